@@ -251,18 +251,27 @@ impl<L: Load> Lane<'_, L> {
 
 /// Makes a single call. The message and the returned body include their gRPC frame headers.
 pub(crate) async fn call(connection: &mut Connection, path: &'static str, message: &[u8]) -> Result<Vec<u8>> {
-    let stream = connection.request(path, message, true).context("the server's window is too small")?;
     let mut body = Vec::new();
+    call_with(connection, path, message, |part| body.extend_from_slice(part)).await?;
+    Ok(body)
+}
+
+/// Like [`call`], but passes the parts of the body to `take` as they arrive.
+pub(crate) async fn call_with(
+    connection: &mut Connection,
+    path: &'static str,
+    message: &[u8],
+    mut take: impl FnMut(&[u8]),
+) -> Result<()> {
+    let stream = connection.request(path, message, true).context("the server's window is too small")?;
     loop {
         while let Some(frame) = connection.frame()? {
             match frame {
-                Frame::Data { stream: from, payload } if from == stream => {
-                    body.extend_from_slice(connection.bytes(payload));
-                }
+                Frame::Data { stream: from, payload } if from == stream => take(connection.bytes(payload)),
                 Frame::Headers { stream: from, ok, end: true, payload } if from == stream => {
                     let block = connection.bytes(payload);
                     anyhow::ensure!(ok, "{path}: {:?}", String::from_utf8_lossy(block));
-                    return Ok(body);
+                    return Ok(());
                 }
                 Frame::Reset { stream: from, code } if from == stream => {
                     return Err(io::Error::other(format!("{path}: reset with code {code}")).into());

@@ -59,7 +59,7 @@ pub(crate) enum Side {
 /// The available loads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LoadName {
-    /// Puts with 1, 200 and 1000 requests in flight.
+    /// Puts with 1, 200 and 1000 requests in flight, and the rate that more cores could reach.
     Put,
     /// Linearizable and serializable reads of single keys, with 1, 200 and 1000 requests in flight.
     Get,
@@ -67,6 +67,10 @@ pub(crate) enum LoadName {
     Txn,
     /// A million keys: load, count, page, compact, defragment, restart, memory.
     Keys,
+    /// One answer of 110 MB, at the current and at an older revision.
+    List,
+    /// The memory of a new member, and after 500,000 puts and a million reads of one key.
+    Memory,
     /// 1000 watchers on one prefix over 10 streams.
     Fanout,
     /// A client that puts one key after the other, with up to 10,000 watches on the key over 100 streams.

@@ -6,6 +6,8 @@ pub(crate) mod failover;
 pub(crate) mod keys;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod list;
+pub(crate) mod memory;
 pub(crate) mod proxy;
 pub(crate) mod snapshot;
 pub(crate) mod watch;
@@ -39,6 +41,14 @@ impl Bench<'_> {
         self.add(name, Unit::PerSecond, figure);
         self.server.settle().await?;
         Ok(outcome)
+    }
+
+    /// Adds the server's resident memory under `name`.
+    #[expect(clippy::cast_precision_loss, reason = "memory is not counted to the byte")]
+    fn memory(&mut self, name: &str) -> Result<()> {
+        let resident = self.server.usage()?.resident;
+        self.add(name, Unit::Bytes, Figure { value: resident as f64, ..Figure::default() });
+        Ok(())
     }
 
     fn add(&mut self, name: &str, unit: Unit, figure: Figure) {

@@ -95,9 +95,10 @@ fn real_etcd() -> Result<PathBuf> {
 /// Runs the selected groups in this order, each with its number of rounds.
 async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> Result<()> {
     use LoadName::{
-        Auth, Cluster, Expiry, Failover, Fanout, Get, KeepAlive, Keys, Proxy, Put, Serial, Snapshot, Txn,
+        Auth, Cluster, Expiry, Failover, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy, Put, Serial,
+        Snapshot, Txn,
     };
-    let groups: [(&[LoadName], usize); 9] = [
+    let groups: [(&[LoadName], usize); 11] = [
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
@@ -107,6 +108,8 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
         (&[Auth], flags.rounds),
         (&[Proxy], flags.rounds),
         (&[Snapshot], 1),
+        (&[List], 1),
+        (&[Memory], 1),
     ];
     for (group, (loads, rounds)) in groups.into_iter().enumerate() {
         for round in 0..rounds {
@@ -131,7 +134,9 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
                     5 => load::failover::all(&mut bench).await,
                     6 => load::auth::all(&mut bench).await,
                     7 => load::proxy::all(&mut bench).await,
-                    _ => load::snapshot::all(&mut bench).await,
+                    8 => load::snapshot::all(&mut bench).await,
+                    9 => load::list::all(&mut bench).await,
+                    _ => load::memory::all(&mut bench).await,
                 };
                 outcome.with_context(|| format!("measure {}", products[product].name))?;
             }

@@ -15,6 +15,9 @@ pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub(crate) const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
+/// The prefix of each [`key`].
+pub(crate) const PREFIX: &str = "/registry/pods/";
+
 /// The size of a value: about that of a small Kubernetes object.
 pub(crate) const VALUE_BYTES: usize = 256;
 
@@ -61,7 +64,7 @@ pub(crate) fn value_of(number: u64, bytes: usize) -> Bytes {
 /// Key `number` of the loads with many keys: 60 bytes long, in a different order than the numbers.
 pub(crate) fn key(number: u64, total: u64) -> Bytes {
     let shuffled = (number.wrapping_mul(7_368_787)) % total.max(1);
-    let text = format!("/registry/pods/namespace-{:04}/deployment-{shuffled:0>19}", shuffled / 2000);
+    let text = format!("{PREFIX}namespace-{:04}/deployment-{shuffled:0>19}", shuffled / 2000);
     debug_assert_eq!(text.len(), 60, "keys have 60 bytes");
     text.into()
 }

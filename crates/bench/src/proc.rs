@@ -32,6 +32,13 @@ impl Usage {
     }
 }
 
+/// The CPU time so far of the thread with this name, if the process has one.
+pub(crate) fn thread_cpu(pid: u32, name: &str) -> Option<Duration> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+    let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    cpu(&stats.find(|stat| stat.contains(&format!(" ({name}) ")))?)
+}
+
 /// The highest memory use of a process since it started, or since [`forget_peak`].
 pub(crate) fn peak(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/status");
@@ -67,6 +74,13 @@ mod tests {
     fn this_process_uses_memory() {
         let usage = Usage::of(std::process::id()).unwrap();
         assert!(usage.resident > 100_000);
+    }
+
+    #[test]
+    fn a_thread_is_found_by_its_whole_name() {
+        let find = || ["measured", "measure"].map(|name| thread_cpu(std::process::id(), name).is_some());
+        let thread = std::thread::Builder::new().name("measured".to_owned()).spawn(find).unwrap();
+        assert_eq!(thread.join().unwrap(), [true, false]);
     }
 
     #[test]

@@ -65,7 +65,7 @@ enum What {
 impl What {
     async fn run(self, bench: &mut Bench<'_>, name: &str, in_flight: usize, window: Duration) -> Result<()> {
         match self {
-            Self::Put => kv::put(bench, name, in_flight, window).await,
+            Self::Put => kv::put(bench, name, in_flight, window).await.map(drop),
             Self::Get { serializable } => kv::get(bench, name, in_flight, serializable, window).await,
         }
     }

@@ -6,13 +6,13 @@ use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 
 use super::Bench;
+use super::list::put_other_key;
 use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
-use crate::messages::{self, COMPACT, DEFRAGMENT, PUT, RANGE, frame, framed};
+use crate::messages::{self, COMPACT, DEFRAGMENT, PREFIX, PUT, RANGE, frame, framed};
 use crate::results::{Figure, Meter, Unit};
 use crate::server::now;
 use crate::wire::Connection;
 
-const PREFIX: &str = "/registry/pods/";
 const PAGE: i64 = 500;
 /// Paging is stopped after this time, and its result extrapolated.
 const PAGING_LIMIT: Duration = Duration::from_secs(60);
@@ -20,18 +20,23 @@ const PAGING_LIMIT: Duration = Duration::from_secs(60);
 /// Loads the keys and runs all measurements on them.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     load(bench).await?;
-    memory(bench, "memory after the load")?;
+    bench.memory("memory after the load")?;
     count(bench, 1).await?;
-    page(bench).await?;
+    page(bench, "page through all keys, limit 500", 0).await?;
+    // No page was read at this revision while it was the current one.
+    let mut connection = Connection::open(bench.server.address()).await?;
+    let older = put_other_key(&mut connection).await?;
+    put_other_key(&mut connection).await?;
+    page(bench, "page through all keys, limit 500, at an older revision", older).await?;
     random_gets(bench).await?;
-    memory(bench, "memory after the reads")?;
+    bench.memory("memory after the reads")?;
     // The last read: where counting visits all keys, 200 counts at once keep a server busy for minutes.
     count(bench, 200).await?;
     compact(bench).await?;
-    memory(bench, "memory after compaction")?;
+    bench.memory("memory after compaction")?;
     put_during(bench, "defragmentation", DEFRAGMENT, &framed(&pb::DefragmentRequest {})).await?;
     restart(bench, "restart, after SIGTERM", "TERM").await?;
-    memory(bench, "memory after the restart")?;
+    bench.memory("memory after the restart")?;
     restart(bench, "restart, after SIGKILL", "KILL").await
 }
 
@@ -45,13 +50,6 @@ async fn load(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-#[expect(clippy::cast_precision_loss, reason = "memory is not counted to the byte")]
-fn memory(bench: &mut Bench<'_>, name: &str) -> Result<()> {
-    let resident = bench.server.usage()?.resident;
-    bench.add(name, Unit::Bytes, Figure { value: resident as f64, ..Figure::default() });
-    Ok(())
-}
-
 async fn count(bench: &mut Bench<'_>, in_flight: usize) -> Result<()> {
     let load = Numbered::new(0, |_, out: &mut Vec<u8>| frame(&messages::count(PREFIX), out));
     let shape = Shape { path: RANGE, in_flight, until: Until::Elapsed(bench.flags.window()) };
@@ -59,13 +57,13 @@ async fn count(bench: &mut Bench<'_>, in_flight: usize) -> Result<()> {
     Ok(())
 }
 
-/// Reads all keys in pages, at the revision of the first page.
+/// Reads all keys in pages at a revision; 0 stands for that of the first page.
 #[expect(clippy::cast_precision_loss, reason = "pages and keys are few enough")]
-async fn page(bench: &mut Bench<'_>) -> Result<()> {
+async fn page(bench: &mut Bench<'_>, name: &str, revision: i64) -> Result<()> {
     let mut connection = Connection::open(bench.server.address()).await?;
     let meter = Meter::start(bench.server)?;
     let mut latencies = crate::stats::Histogram::default();
-    let mut request = pb::RangeRequest { limit: PAGE, ..messages::count(PREFIX) };
+    let mut request = pb::RangeRequest { limit: PAGE, revision, ..messages::count(PREFIX) };
     request.count_only = false;
     let begun = now();
     let mut seen = 0;
@@ -97,7 +95,7 @@ async fn page(bench: &mut Bench<'_>) -> Result<()> {
         note,
         ..meter.figure(bench.server, begun.elapsed().as_secs_f64() / share, latencies.count())?
     };
-    bench.add("page through all keys, limit 500", Unit::Seconds, figure);
+    bench.add(name, Unit::Seconds, figure);
     Ok(())
 }
 

@@ -7,12 +7,16 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 
 use super::Bench;
-use crate::closed_loop::{Load, Numbered, Shape, Until, run};
+use crate::closed_loop::{Load, Numbered, Outcome, Shape, Until, run};
 use crate::flags::LoadName;
 use crate::messages::{self, PUT, RANGE, TXN, frame};
+use crate::proc;
+use crate::results::{Figure, Unit};
 
 const IN_FLIGHT: [usize; 3] = [1, 200, 1000];
 const HOT_KEYS: u64 = 10_000;
+/// The threads of etcd-rs through which every put passes. More cores do not make them faster.
+const SERIAL_THREADS: [&str; 2] = ["raftlog-writer", "raftlog-apply"];
 
 /// Runs the selected loads of put, get and txn.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
@@ -20,7 +24,16 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let window = bench.flags.window();
     if bench.flags.wants(LoadName::Put) {
         for in_flight in IN_FLIGHT {
-            put(bench, "", in_flight, window).await?;
+            let before = serial_cpu(bench);
+            let outcome = put(bench, "", in_flight, window).await?;
+            if let Some((before, after)) = before.zip(serial_cpu(bench)).filter(|_| in_flight > 1) {
+                let puts = u32::try_from(outcome.latencies.count())?.max(1);
+                ceiling(
+                    bench,
+                    in_flight,
+                    after.iter().zip(before).map(|(after, before)| (*after - before) / puts),
+                );
+            }
         }
     }
     if bench.flags.wants(LoadName::Get) {
@@ -41,12 +54,38 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
+/// The CPU time so far of each of the [`SERIAL_THREADS`]; `None` for etcd.
+fn serial_cpu(bench: &Bench<'_>) -> Option<Vec<Duration>> {
+    SERIAL_THREADS.iter().map(|name| proc::thread_cpu(bench.server.pid()?, name)).collect()
+}
+
+/// Adds the CPU time per put of each serial thread, and the rate at which the busiest one fills a core.
+fn ceiling(bench: &mut Bench<'_>, in_flight: usize, times: impl Iterator<Item = Duration>) {
+    let mut add = |what: &str, unit, value| {
+        bench.add(
+            &format!("put, {in_flight} in flight: {what}"),
+            unit,
+            Figure { value, ..Figure::default() },
+        );
+    };
+    let mut longest = Duration::ZERO;
+    for (thread, time) in SERIAL_THREADS.iter().zip(times) {
+        add(&format!("CPU of {thread}"), Unit::Seconds, time.as_secs_f64());
+        longest = longest.max(time);
+    }
+    add("ceiling with more cores", Unit::PerSecond, longest.as_secs_f64().recip());
+}
+
 /// Puts the hot keys. `what` is the prefix of the load's name.
-pub(super) async fn put(bench: &mut Bench<'_>, what: &str, in_flight: usize, window: Duration) -> Result<()> {
+pub(super) async fn put(
+    bench: &mut Bench<'_>,
+    what: &str,
+    in_flight: usize,
+    window: Duration,
+) -> Result<Outcome> {
     let shape = Shape { path: PUT, in_flight, until: Until::Elapsed(window) };
     let name = format!("{what}put, {in_flight} in flight");
-    bench.measure(&name, shape, Numbered::new(0, put_hot)).await?;
-    Ok(())
+    bench.measure(&name, shape, Numbered::new(0, put_hot)).await
 }
 
 /// Reads the hot keys. `what` is the prefix of the load's name.

@@ -165,7 +165,7 @@ impl Audience {
         self.listen_until(|events| events >= expected || begun.elapsed() > limit).await
     }
 
-    /// Receives events until `enough` returns true. It is called after each event and every few milliseconds.
+    /// Receives events until `enough` returns true. It is called after each read and every few milliseconds.
     async fn listen_until(&mut self, enough: impl Fn(u64) -> bool) -> Result<Arrived> {
         let events = Cell::new(0);
         let last = Cell::new(now());
@@ -175,12 +175,12 @@ impl Audience {
                 let turn = connection.turn(|_, message| {
                     let (more, _) = skim_watch_response(message).context("an invalid watch response")?;
                     events.set(events.get() + more);
-                    last.set(now());
                     Ok(())
                 });
                 // After a timeout, check `enough` again.
                 if let Ok(turned) = tokio::time::timeout(Duration::from_millis(5), turn).await {
                     turned?;
+                    last.set(now());
                 }
             }
             anyhow::Ok(())

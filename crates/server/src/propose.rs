@@ -1,8 +1,8 @@
 //! Turns requests into log entries and returns the results to the callers.
 //!
-//! Requests are batched. While entries of this member are in flight, new requests gather in a batch, which is
-//! proposed as one entry once an earlier one is applied. So under load each entry contains all requests that
-//! arrived during one disk write, and the cost of an entry is paid once per batch. A single request is
+//! Requests are batched. An entry takes all requests that a connection has received together. While several
+//! entries of this member are in flight, new requests gather in a batch, which is proposed once an earlier entry
+//! is applied. So the cost of an entry is shared by more requests the higher the load is. A single request is
 //! proposed at once.
 //!
 //! ```text
@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use api::status::{self, Status};
 use raftlog::{Awaited, Node, ProposeError, Submission};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 pub(crate) use self::output::{Answer, OpOutput, Output, OverQuota, Resource, TxnOutput};
@@ -39,8 +40,9 @@ use crate::counter::Counter;
 use crate::propose::command::Command;
 use crate::spans::Proposal;
 
-/// The maximum number of this member's entries in flight. Further requests are batched.
-const IN_FLIGHT_MAX: usize = 2;
+/// The maximum number of this member's entries in flight. Further requests are batched. With fewer, the cores
+/// idle while all callers wait for the same disk write; with more, the entries become small.
+const IN_FLIGHT_MAX: usize = 4;
 /// New requests are rejected while more committed entries than this wait to be applied, as in etcd.
 const BACKLOG_MAX: u64 = 5000;
 /// New requests are rejected while more bytes than this are queued.
@@ -50,6 +52,8 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Proposals {
     log: OnceLock<Box<dyn Log>>,
+    /// The runtime of the callers; none in tests.
+    runtime: OnceLock<Handle>,
     clock: Clock,
     /// The proposer id of this run of the member, stored in its entries. Request ids count on from it.
     origin: u64,
@@ -108,6 +112,7 @@ impl Proposals {
         let origin = (member_id & 0xffff) << 48 | (unix_millis() & 0xff_ffff_ffff) << 8;
         Self {
             log: OnceLock::new(),
+            runtime: OnceLock::new(),
             clock,
             origin,
             request_bytes_max,
@@ -117,8 +122,10 @@ impl Proposals {
         }
     }
 
-    /// Sets the node that receives proposals. Until then they are rejected.
+    /// Sets the node that receives proposals. Until then they are rejected. The current runtime must be that of
+    /// the callers.
     pub(crate) fn connect(&self, node: Node) {
+        self.runtime.get_or_init(Handle::current);
         self.connect_to(Box::new(node));
     }
 
@@ -176,8 +183,21 @@ impl Proposals {
         }
         let until = command.until.map_or(deadline, |until| until.min(deadline));
         waiting.push(command, Waiter { sender, deadline, until, traced: command.traced.clone() });
-        self.send(waiting);
+        if waiting.in_flight < IN_FLIGHT_MAX && !std::mem::replace(&mut waiting.leaving, true) {
+            drop(waiting);
+            let proposals = Arc::clone(self);
+            self.run(move || proposals.send(proposals.waiting()));
+        }
         Ok(receiver)
+    }
+
+    /// Runs `work` in a task of its own. If a connection calls this, the task begins once the connection has
+    /// handled everything that it has received.
+    fn run(&self, work: impl FnOnce() + Send + 'static) {
+        match self.runtime.get() {
+            Some(runtime) => drop(runtime.spawn(async move { work() })),
+            None => work(),
+        }
     }
 
     /// Returns an error if the command is too large, as [`propose`](Self::propose) does.
@@ -195,6 +215,7 @@ impl Proposals {
     /// Passes batches to the log until the maximum number is in flight. The lock is released first, because a
     /// stopped log reports the failure during the call.
     fn send(self: &Arc<Self>, mut waiting: MutexGuard<'_, Waiting>) {
+        waiting.leaving = false;
         let mut leaving = Vec::new();
         while waiting.in_flight < IN_FLIGHT_MAX
             && let Some(batch) = waiting.next_batch()
@@ -268,6 +289,7 @@ mod tests {
     fn requests_are_rejected_while_over_five_thousand_entries_wait_to_be_applied() {
         let (log, proposals) = (Behind::default(), proposals());
         proposals.connect_to(Box::new(log.clone()));
+        proposals.waiting().in_flight = IN_FLIGHT_MAX - 2;
         let put = Command::put(Bytes::new());
         let mut waiting = Vec::new();
         // The last request joins an existing batch, so it adds no entry.

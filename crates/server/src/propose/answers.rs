@@ -36,10 +36,14 @@ impl Proposals {
         }
         waiting.in_flight = waiting.in_flight.saturating_sub(entries);
         self.send(waiting);
-        for (sender, answer) in senders {
-            // The send fails only if the caller no longer waits.
-            drop(sender.send(answer));
-        }
+        // Each result wakes a connection. Woken from here, the first one often takes over this thread's core,
+        // finds only one result, and sends it alone.
+        self.run(move || {
+            for (sender, answer) in senders {
+                // The send fails only if the caller no longer waits.
+                drop(sender.send(answer));
+            }
+        });
     }
 
     /// Handles the installation of a snapshot. It may contain entries of this member, which are then never

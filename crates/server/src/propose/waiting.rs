@@ -35,6 +35,8 @@ pub(super) struct Waiting {
     /// The id after that of the last request proposed while there was a leader.
     pub(super) led_id: u64,
     pub(super) waiters: Waiters,
+    /// Whether a task is about to propose the queued requests.
+    pub(super) leaving: bool,
     pub(super) stopped: bool,
 }
 
@@ -59,6 +61,7 @@ impl Waiting {
             sent_id: first_id,
             led_id: first_id,
             waiters: Waiters { base: first_id, slots: VecDeque::new() },
+            leaving: false,
             stopped: false,
         }
     }

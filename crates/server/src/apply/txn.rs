@@ -12,7 +12,7 @@ use api::LeaseId;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use api::status::{self, Status};
-use mvcc::{RangeOptions, RangeResult, ReadTxn, Reader, WriteTxn};
+use mvcc::{KeyMeta, RangeOptions, RangeResult, ReadTxn, Reader, WriteTxn};
 
 pub(crate) use self::compare::compared;
 use self::compare::holds;
@@ -26,6 +26,7 @@ use crate::state::MemberState;
 /// A view of the keys for comparisons and ranges: that of a reader or of the writer.
 pub(crate) trait View {
     fn range(&self, options: &RangeOptions) -> mvcc::Result<RangeResult>;
+    fn lookup(&self, key: &[u8]) -> Option<KeyMeta>;
     fn revision(&self) -> i64;
     fn compact_revision(&self) -> i64;
 }
@@ -35,6 +36,9 @@ macro_rules! views {
         impl View for $view {
             fn range(&self, options: &RangeOptions) -> mvcc::Result<RangeResult> {
                 self.range(options)
+            }
+            fn lookup(&self, key: &[u8]) -> Option<KeyMeta> {
+                self.lookup(key)
             }
             fn revision(&self) -> i64 {
                 self.revision()

@@ -27,6 +27,16 @@ pub(crate) fn compared(compare: &Compare) -> RangeOptions {
 /// Whether every key of the range satisfies the comparison. If there is none, a missing key counts as
 /// version, revision and lease 0, and never satisfies a comparison of values.
 pub(super) fn holds(view: &impl View, compare: &Compare) -> mvcc::Result<bool> {
+    if compare.range_end.is_empty() && compare.target() != CompareTarget::Value {
+        let kv = view.lookup(&compare.key).map(|meta| KeyValue {
+            create_revision: meta.create_revision,
+            mod_revision: meta.mod_revision.main(),
+            version: meta.version,
+            lease: meta.lease.get(),
+            ..KeyValue::default()
+        });
+        return Ok(satisfies(compare, &kv.unwrap_or_default()));
+    }
     let mut options = compared(compare);
     let mut found = view.range(&options)?;
     if found.kvs.is_empty() {
@@ -99,6 +109,9 @@ mod tests {
             let found = self.view.range(options)?;
             self.most.set(self.most.get().max(found.kvs.len()));
             Ok(found)
+        }
+        fn lookup(&self, key: &[u8]) -> Option<mvcc::KeyMeta> {
+            self.view.lookup(key)
         }
         fn revision(&self) -> i64 {
             self.view.revision()

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -18,8 +17,6 @@ use tonic::Status;
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered {
     sent: Mutex<VecDeque<Instant>>,
-    /// Notified when a request is sent.
-    begun: Notify,
 }
 
 impl Unanswered {
@@ -30,7 +27,6 @@ impl Unanswered {
     /// Records that a request was sent.
     pub(crate) fn push(&self) {
         self.sent().push_back(Instant::now());
-        self.begun.notify_one();
     }
 
     fn oldest(&self) -> Option<Instant> {
@@ -43,7 +39,8 @@ impl Unanswered {
             match self.oldest() {
                 Some(oldest) if oldest.elapsed() >= timeout => return,
                 Some(oldest) => tokio::time::sleep_until(oldest + timeout).await,
-                None => self.begun.notified().await,
+                // A request that is sent meanwhile is not due before that, so it need not wake this task.
+                None => tokio::time::sleep(timeout).await,
             }
         }
     }

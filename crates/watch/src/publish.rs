@@ -10,6 +10,9 @@ use crate::stream::Stream;
 use crate::watcher::Variant;
 use crate::{Result, wire};
 
+/// The maximum size of the keys and values of revisions that are joined into one response.
+const JOINED_BYTES_MAX: usize = 4096;
+
 impl Hub {
     /// Delivers a commit to all synced watchers of its keys, with one response per watcher and revision.
     /// Revisions that the hub already knows are skipped; that happens if the reader was ahead when the hub
@@ -21,47 +24,75 @@ impl Hub {
     /// # Panics
     /// The commit skips a revision, so watchers would miss events.
     pub fn publish(&mut self, commit: &Commit) -> Result<()> {
-        for changes in &commit.changes {
-            if changes.main <= self.revision {
-                continue;
+        self.publish_in_runs(&commit.changes, 0)
+    }
+
+    /// Like [`publish`](Self::publish) for the changes of consecutive commits, but a response may contain several
+    /// small revisions, as those from history do. With many watchers, that is much cheaper for both sides.
+    ///
+    /// # Errors
+    /// A previous value could not be read.
+    ///
+    /// # Panics
+    /// A revision is missing, so watchers would miss events.
+    pub fn publish_joined(&mut self, history: &[Changes]) -> Result<()> {
+        self.publish_in_runs(history, JOINED_BYTES_MAX)
+    }
+
+    /// Delivers runs of revisions that have at most `bytes_max` together; a larger revision is a run by itself.
+    fn publish_in_runs(&mut self, history: &[Changes], bytes_max: usize) -> Result<()> {
+        let mut rest = &history[history.partition_point(|changes| changes.main <= self.revision)..];
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take_while(|changes| {
+                bytes += changes.changes.iter().map(|change| change.kv.len()).sum::<usize>();
+                bytes <= bytes_max
+            });
+            let run;
+            (run, rest) = rest.split_at(fitting.count().max(1));
+            for changes in run {
+                assert_eq!(changes.main, self.revision + 1, "every revision is published, in order");
+                self.revision = changes.main;
             }
-            assert_eq!(changes.main, self.revision + 1, "every revision is published, in order");
-            self.revision = changes.main;
             if !self.groups.is_empty() {
-                self.fan_out(changes)?;
+                self.fan_out(run)?;
             }
         }
         self.answer_delayed_progress();
         Ok(())
     }
 
-    fn fan_out(&mut self, changes: &Changes) -> Result<()> {
+    fn fan_out(&mut self, run: &[Changes]) -> Result<()> {
         let mut matches = std::mem::take(&mut self.matches);
-        for (at, change) in changes.changes.iter().enumerate() {
+        for (at, change) in run.iter().flat_map(|changes| &changes.changes).enumerate() {
             self.groups.matching(&change.key, |group| matches.push((group, at)));
         }
-        if changes.changes.len() > 1 {
+        if run.len() > 1 || run[0].changes.len() > 1 {
             matches.sort_unstable();
         }
-        if !matches.is_empty() {
-            self.deliver(changes, &matches)?;
+        let mut groups = matches.chunk_by(|a, b| a.0 == b.0);
+        if run.len() > 1 && !groups.all(|events| self.groups.get_mut(events[0].0).takes_joined(run)) {
+            run.chunks(1).try_for_each(|revision| self.fan_out(revision))?;
+        } else if !matches.is_empty() {
+            self.deliver(run, &matches)?;
         }
         matches.clear();
         self.matches = matches;
         Ok(())
     }
 
-    /// Delivers one revision. `matches` has pairs of a group and an event, sorted.
-    fn deliver(&mut self, changes: &Changes, matches: &[(usize, usize)]) -> Result<()> {
-        let mut batch = Batch::new(std::slice::from_ref(changes));
+    /// Delivers revisions with one response per watcher. `matches` has pairs of a group and an event, sorted.
+    fn deliver(&mut self, run: &[Changes], matches: &[(usize, usize)]) -> Result<()> {
+        let (first, last) = (run[0].main, run[run.len() - 1].main);
+        let mut batch = Batch::new(run);
         let mut header = Vec::with_capacity(48);
-        wire::header(&mut header, self.options.identity, changes.main, self.raft_term);
+        wire::header(&mut header, self.options.identity, last, self.raft_term);
         let mut behind = Vec::new();
         for events in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = self.groups.get_mut(events[0].0);
             load_previous(&mut batch, group, events, &self.reader)?;
             let limit = self.options.fragment_bytes;
-            let delivery = Delivery::new(&batch, group, events, &header, changes.main, limit);
+            let delivery = Delivery::new(&batch, group, events, &header, first, limit);
             for (at, members) in &mut group.streams {
                 let stream = Stream::at(&mut self.streams, *at);
                 let delivered = delivery.push(&*stream.outbox, members, &mut behind);
@@ -72,7 +103,7 @@ impl Hub {
             }
         }
         for watcher in behind {
-            self.unsync(watcher, changes.main);
+            self.unsync(watcher, first);
         }
         Ok(())
     }
@@ -85,6 +116,18 @@ impl Hub {
 }
 
 impl Group {
+    /// Whether these revisions may be one response. Previous values could make it too large for a client, and a
+    /// watcher that starts within the run must get only a part of it.
+    fn takes_joined(&self, run: &[Changes]) -> bool {
+        let within = run[0].main + 1..=run[run.len() - 1].main;
+        !self.wanted().any(Variant::wants_prev_kv)
+            && !self
+                .streams
+                .iter()
+                .flat_map(|(_, members)| members)
+                .any(|member| within.contains(&member.from))
+    }
+
     /// The variants that members of the group have.
     fn wanted(&self) -> impl Iterator<Item = Variant> + use<> {
         let counts = self.variants;
@@ -109,11 +152,12 @@ fn load_previous(
     Ok(())
 }
 
-/// The delivery of one revision to one group.
+/// The delivery of one response to one group.
 struct Delivery<'a> {
     batch: &'a Batch<'a>,
     events: &'a [(usize, usize)],
     header: &'a [u8],
+    /// The first revision of the response.
     revision: i64,
     fragment_bytes: usize,
     /// The encoded events for each variant.

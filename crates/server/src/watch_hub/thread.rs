@@ -31,7 +31,8 @@ pub(super) struct Thread<'a> {
     progress_interval: Duration,
     /// When the next progress notification of any stream is due.
     next_progress: Option<Duration>,
-    /// The thread does not process the inbox before this time, so that further commits can join.
+    /// The thread does not process the inbox before this time, so that further commits can join. Zero if
+    /// the last turn had events for few streams.
     next_wave: Duration,
 }
 
@@ -68,15 +69,25 @@ impl<'a> Thread<'a> {
     /// Processes the messages and lets watchers catch up that are behind. Returns whether they need another
     /// turn.
     fn turn(&mut self, messages: VecDeque<Message>, behind: bool) -> watch::Result<bool> {
+        let is_wave = !std::mem::take(&mut self.next_wave).is_zero();
         if behind {
             // The reader's state contains all dropped commits. Commits that are still queued are either
             // contained in it, too, or follow it.
             self.hub.reset(self.source.reader.clone());
         }
         self.hub.set_raft_term(self.source.raft_term.load(Ordering::Acquire));
+        let mut joined = Vec::new();
         for message in messages {
-            self.take(message)?;
+            match message {
+                Message::Commit(commit) if is_wave => joined.extend(commit.changes),
+                Message::Room => {}
+                message => {
+                    self.hub.publish_joined(&std::mem::take(&mut joined))?;
+                    self.take(message)?;
+                }
+            }
         }
+        self.hub.publish_joined(&joined)?;
         self.tick();
         let reached = self.hub.flush();
         if reached >= WAVE_STREAMS {

@@ -159,6 +159,15 @@ pub trait ReadTx {
     /// As [`Backend::get`].
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>>;
 
+    /// Returns the values of several keys, in the same order. It is meant for reading much data once, so an
+    /// engine need not cache it.
+    ///
+    /// # Errors
+    /// As [`Backend::get`].
+    fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// Iterates over the records in `from..to` in key order. Without `to` there is no upper bound.
     ///
     /// # Errors

@@ -123,6 +123,12 @@ impl DiskBackend {
         Ok(value.map_err(|error| self.reading(error))?.unwrap_or(0))
     }
 
+    fn values(&self, table: Table, keys: &[&[u8]], options: &ReadOptions) -> Result<Vec<Option<Bytes>>> {
+        let (family, sorted) = (self.family(table), keys.is_sorted());
+        let values = self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), sorted, options);
+        values.into_iter().map(|value| owned(value).map_err(|error| self.reading(error))).collect()
+    }
+
     fn compact_between(&self, table: Table, from: &[u8], to: &[u8]) -> Result<()> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
@@ -141,12 +147,9 @@ impl Backend for DiskBackend {
         if let [key] = keys {
             return Ok(vec![self.get(table, key)?]);
         }
-        let sorted = keys.is_sorted();
         let mut options = ReadOptions::default();
         options.fill_cache(keys.len() < LISTED_KEYS);
-        let family = self.family(table);
-        let values = self.db.batched_multi_get_cf_opt(family, keys.iter().copied(), sorted, &options);
-        values.into_iter().map(|value| owned(value).map_err(|error| self.reading(error))).collect()
+        self.values(table, keys, &options)
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {
@@ -277,6 +280,13 @@ impl ReadTx for DiskReadTx<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
         let value = self.snapshot.get_pinned_cf(self.backend.family(table), key);
         owned(value).map_err(|error| self.backend.reading(error))
+    }
+
+    fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&self.snapshot);
+        options.fill_cache(false);
+        self.backend.values(table, keys, &options)
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use backend::{Cursor, Table};
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use crate::commit::{Change, ChangeKind, Changes};
 use crate::key_value::{self, KeyValue};
@@ -24,9 +24,21 @@ fn corrupt_entry(key: &[u8]) -> Error {
 }
 
 /// Extracts the message from a stored record.
-pub(crate) fn message(key: &[u8], record: Bytes) -> Result<Bytes> {
+pub(crate) fn message(key: &[u8], mut record: Bytes) -> Result<Bytes> {
     let kv_len = Record::decode(&record).ok_or_else(|| corrupt_record(key))?.kv.len();
-    Ok(record.slice(record.len() - kv_len..))
+    record.advance(record.len() - kv_len);
+    Ok(record)
+}
+
+/// Extracts the messages of these changes from the records that `load` returns for their keys.
+pub(crate) fn messages(
+    revisions: &[Revision],
+    load: impl FnOnce(&[&[u8]]) -> backend::Result<Vec<Option<Bytes>>>,
+) -> Result<Vec<Option<Bytes>>> {
+    let keys: Vec<_> = revisions.iter().map(|revision| revision.to_bytes()).collect();
+    let borrowed: Vec<&[u8]> = keys.iter().map(<[u8; 16]>::as_slice).collect();
+    let records = load(&borrowed)?;
+    keys.iter().zip(records).map(|(key, record)| record.map(|r| message(key, r)).transpose()).collect()
 }
 
 /// A key and its metadata at an old revision.
@@ -40,12 +52,7 @@ impl Shared {
             let record = self.backend.get(Table::Rev, &key)?;
             return Ok(vec![record.map(|record| message(&key, record)).transpose()?]);
         }
-        let keys: Vec<_> = revisions.iter().map(|revision| revision.to_bytes()).collect();
-        let borrowed: Vec<&[u8]> = keys.iter().map(<[u8; 16]>::as_slice).collect();
-        let records = self.backend.multi_get(Table::Rev, &borrowed)?;
-        let messages =
-            keys.iter().zip(records).map(|(key, record)| record.map(|r| message(key, r)).transpose());
-        messages.collect()
+        messages(revisions, |keys| self.backend.multi_get(Table::Rev, keys))
     }
 
     /// Returns at most `limit` keys of a span, as they were at an old revision.
@@ -68,14 +75,21 @@ impl Shared {
     /// # Errors
     /// As [`keys_at`](Self::keys_at).
     pub(crate) fn range_at(&self, options: &RangeOptions, revision: i64) -> Result<(Vec<Past>, usize)> {
+        if !options.looks_at_all() && !options.takes_last() {
+            let found = self.keys_at(options.span(), revision, options.keys_max())?;
+            let keys = match found.get(options.limit()) {
+                Some((next, _)) => options.limit() + self.count_rest(next, &options.range_end, revision)?,
+                None => found.len(),
+            };
+            return Ok((found, keys));
+        }
         let (mut found, mut keys) = (VecDeque::new(), 0);
         self.for_each_at(options.span(), revision, |key, meta| {
             keys += 1;
-            let is_full = found.len() == options.keys_max();
-            if !options.passes(&meta) || (is_full && !options.takes_last()) {
+            if !options.passes(&meta) {
                 return true;
             }
-            if is_full {
+            if found.len() == options.keys_max() {
                 found.pop_front();
             }
             found.push_back((Bytes::copy_from_slice(key), meta));

@@ -74,6 +74,7 @@
 
 mod commit;
 mod compaction;
+mod counts;
 mod error;
 mod exchange;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -83,6 +84,7 @@ mod hash;
 mod history;
 mod index_entry;
 mod key_value;
+mod list;
 mod meta;
 mod options;
 mod pins;
@@ -108,6 +110,7 @@ pub use compaction::Compaction;
 pub use error::{Error, Result};
 pub use exchange::{Export, Import, Imported, raise_revision};
 pub use hash::KvHash;
+pub use list::List;
 pub use options::{KeyMeta, Order, RangeOptions, RangeResult, Target};
 pub use preview::Preview;
 pub use read::{ReadTxn, Reader};

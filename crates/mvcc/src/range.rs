@@ -64,28 +64,26 @@ pub(crate) fn ranks(tree: &Tree, span: Span<'_>) -> std::ops::Range<usize> {
 
 /// Computes a range's result from a tree. The caller sets the revision.
 pub(crate) fn in_tree(tree: &Tree, options: &RangeOptions, messages: &impl Messages) -> Result<RangeResult> {
+    if options.count_only {
+        return Ok(counted(ranks(tree, options.span()).len()));
+    }
+    let (found, keys) = select(tree, options);
+    finish(found, keys, options, messages)
+}
+
+/// Returns the examined keys that pass the filters, and the number of all keys in the range.
+pub(crate) fn select<'a>(tree: &'a Tree, options: &RangeOptions) -> (Vec<Item<'a>>, usize) {
+    let passes = |item: &Item<'_>| options.passes(&item.meta());
     if let Span::One(key) = options.span() {
         let found = tree.find(key);
         let keys = usize::from(found.is_some());
-        if options.count_only {
-            return Ok(counted(keys));
-        }
-        let found = found.into_iter().filter(|item| options.passes(&item.meta())).collect();
-        return finish(found, keys, options, messages);
+        return (found.into_iter().filter(passes).collect(), keys);
     }
     let ranks = ranks(tree, options.span());
     let keys = ranks.len();
-    if options.count_only {
-        return Ok(counted(keys));
-    }
     let looked_at = options.looked_at(ranks);
     let items = tree.iter(looked_at.start).take(looked_at.len());
-    let found = if options.is_filtered() {
-        items.filter(|item| options.passes(&item.meta())).collect()
-    } else {
-        items.collect()
-    };
-    finish(found, keys, options, messages)
+    (if options.is_filtered() { items.filter(passes).collect() } else { items.collect() }, keys)
 }
 
 pub(crate) fn counted(keys: usize) -> RangeResult {
@@ -126,7 +124,7 @@ fn valueless(entry: &impl Entry) -> Bytes {
 }
 
 /// The sort is stable, so entries with equal fields stay in their order.
-fn sort<E: Entry>(found: &mut [E], target: Target, order: Order) {
+pub(crate) fn sort<E: Entry>(found: &mut [E], target: Target, order: Order) {
     let number: fn(&KeyMeta) -> i64 = match target {
         Target::Key if order == Order::Descend => return found.reverse(),
         Target::Key | Target::Value => return,
@@ -160,19 +158,26 @@ fn by_value<E: Entry>(found: Vec<E>, order: Order, messages: &impl Messages) -> 
     Ok(valued.into_iter().map(|(_, entry, kv)| (entry, kv)).collect())
 }
 
-/// Loads the entries' messages, in the order in which they are stored.
+/// Loads the entries' messages.
 pub(crate) fn fetch<E: Entry>(found: &[E], messages: &impl Messages) -> Result<Vec<Bytes>> {
     if let [one] = found {
         return messages.messages(&[one.meta().mod_revision]);
     }
-    let mut wanted: Vec<(Revision, usize)> =
-        found.iter().enumerate().map(|(at, entry)| (entry.meta().mod_revision, at)).collect();
+    fetch_changes(found.iter().map(|entry| entry.meta().mod_revision), messages)
+}
+
+/// Returns the messages of changes in the given order. They are loaded in the order in which they are stored.
+pub(crate) fn fetch_changes(
+    changes: impl Iterator<Item = Revision>,
+    messages: &impl Messages,
+) -> Result<Vec<Bytes>> {
+    let mut wanted: Vec<(Revision, usize)> = changes.zip(0..).collect();
     wanted.sort_unstable();
     let revisions: Vec<Revision> = wanted.iter().map(|(revision, _)| *revision).collect();
     if revisions.is_empty() {
         return Ok(Vec::new());
     }
-    let mut kvs = vec![Bytes::new(); found.len()];
+    let mut kvs = vec![Bytes::new(); wanted.len()];
     for ((_, at), kv) in wanted.into_iter().zip(messages.messages(&revisions)?) {
         kvs[at] = kv;
     }

@@ -92,7 +92,7 @@ impl Reader {
         }
     }
 
-    /// Whether [`range`](Self::range) has to scan every key of the range on disk, because no index of the
+    /// Whether [`range`](Self::range) may have to scan every key of the range on disk, because no index of the
     /// requested revision is in memory.
     #[must_use]
     pub fn walks(&self, options: &RangeOptions) -> bool {
@@ -242,11 +242,16 @@ impl ReadTxn {
             Some(tree) => range::in_tree(&tree, options, &messages)?,
             None => in_past(&self.shared, &self.view.tree, options, revision, &messages)?,
         };
-        if revision == now && result.more {
-            lock(&self.shared.pins).pin(&self.view);
-        }
+        self.keep_for_next_page(revision, result.more);
         result.revision = now;
         Ok(result)
+    }
+
+    /// Keeps this view's index in memory if a range was read at its revision and has more keys.
+    pub(crate) fn keep_for_next_page(&self, revision: i64, more: bool) {
+        if revision == self.view.revision && more {
+            lock(&self.shared.pins).pin(&self.view);
+        }
     }
 
     /// The index of a revision, if it is in memory.

@@ -44,6 +44,7 @@ impl Store {
             failed: AtomicBool::new(false),
             replaced: AtomicBool::new(false),
             pins: Mutex::new(Pins::default()),
+            counts: Mutex::default(),
             progress: Mutex::new(Progress::resume(saved, state.scheduled)),
             hashes: Mutex::new(CompactionHashes::default()),
             hashing: Mutex::default(),

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use backend::Backend;
 
 use crate::compaction::Progress;
+use crate::counts::Counts;
 use crate::hash::CompactionHashes;
 use crate::pins::Pins;
 use crate::tree::Tree;
@@ -41,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) replaced: AtomicBool,
     /// Old roots of the index, for reads in pages.
     pub(crate) pins: Mutex<Pins>,
+    /// The sizes of ranges at old revisions, for reads in pages.
+    pub(crate) counts: Mutex<Counts>,
     /// The progress of compaction. The lock is held while a chunk is compacted.
     pub(crate) progress: Mutex<Progress>,
     /// The hashes taken by the last compactions.

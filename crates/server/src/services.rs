@@ -20,6 +20,7 @@ pub(crate) mod fuzzing;
 mod health;
 mod kv;
 mod lease;
+mod list;
 mod lock;
 mod loopback;
 mod maintenance;
@@ -127,7 +128,7 @@ pub(crate) struct Limits {
 pub(crate) enum Answer {
     /// A framed message.
     One(Bytes),
-    /// A stream of framed messages.
+    /// A stream of framed messages, or a large message in parts.
     Many(Box<dyn Frames>),
 }
 
@@ -193,15 +194,27 @@ impl GrpcServer {
         }
         let Some(call) = call else { return answered };
         let outcome = match answered {
-            Ok(Answer::Many(frames)) => return Ok(Answer::Many(call.stream(frames))),
+            Ok(Answer::Many(frames)) => return Ok(Answer::Many(call.stream(messages.taken(), frames))),
             Ok(Answer::One(frame)) => Ok(frame),
             Err(failure) => Err(failure),
         };
         let took = call.end(messages.taken(), &outcome);
-        if took > self.limits.slow {
-            slow(path, took, messages.taken(), &outcome);
-        }
+        self.log_if_slow(path, took, messages.taken(), outcome.as_ref().map(Bytes::len));
         outcome.map(Answer::One)
+    }
+
+    /// Logs a slow call with etcd's message. The log contains only the sizes of request and response.
+    fn log_if_slow(&self, path: &str, took: Duration, request: usize, response: Result<usize, &Failure>) {
+        if took > self.limits.slow {
+            tracing::warn!(
+                "time spent" = ?took,
+                "response type" = path,
+                "request size" = request,
+                "response size" = response.unwrap_or(0),
+                error = response.err().map(|failure| failure.text.as_ref()),
+                "request stats"
+            );
+        }
     }
 
     async fn answer(
@@ -221,6 +234,12 @@ impl GrpcServer {
                 let request = messages.only().await?;
                 let operation = traced::operation(path, &request);
                 traced::within(operation, handler(self, &caller, request)).await.map(Answer::One)
+            }
+            Handler::Range => {
+                let (request, in_parts) = (messages.only().await?, messages.is_grpc());
+                let operation = traced::operation(path, &request);
+                let read = |raw| kv::answer_range(self, &caller, raw, in_parts);
+                traced::within(operation, Box::pin(self.retry_on_stale_auth(&caller, request, read))).await
             }
             Handler::Stream(handler) => {
                 let frames = handler(self, &caller, messages).await?;
@@ -352,16 +371,4 @@ fn failed(failure: &Failure) -> Response<Body> {
     let mut response = answer(Body::Done);
     response.headers_mut().extend(failure.trailers());
     response
-}
-
-/// Logs a slow call with etcd's message. The log never contains the request or the response.
-fn slow(path: &str, took: Duration, request_size: usize, outcome: &Framed) {
-    tracing::warn!(
-        "time spent" = ?took,
-        "response type" = path,
-        "request size" = request_size,
-        "response size" = outcome.as_ref().map_or(0, Bytes::len),
-        error = outcome.as_ref().err().map(|failure| failure.text.as_ref()),
-        "request stats"
-    );
 }

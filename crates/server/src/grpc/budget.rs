@@ -19,7 +19,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::status;
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -32,7 +33,7 @@ pub(crate) const SMALL_BYTES: usize = 64 * 1024;
 const UNIT_BYTES: usize = 4096;
 /// The size of the pieces in which a response is sent: the initial window of HTTP/2. The rest of a larger piece
 /// would be a packet of its own, and clients that do not set TCP_NODELAY would confirm many of them 40 ms late.
-const PIECE_BYTES: usize = 65_535;
+pub(crate) const PIECE_BYTES: usize = 65_535;
 /// How long a client may read nothing while others wait.
 const READ_STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a response is checked whose client reads nothing.
@@ -105,33 +106,52 @@ impl Budget {
     ///
     /// # Errors
     /// The client has gone, or reads too slowly while others wait.
-    pub(crate) async fn send(&self, mut frame: Bytes, client: &mpsc::Sender<Framed>) -> Result<(), Failure> {
+    pub(crate) async fn send(&self, frame: Bytes, client: &mpsc::Sender<Framed>) -> Result<(), Failure> {
+        let copy = |at| Ok(Bytes::copy_from_slice(&frame[at..frame.len().min(at + PIECE_BYTES)]));
+        self.send_pieces(stream::iter((0..frame.len()).step_by(PIECE_BYTES).map(copy)), client).await
+    }
+
+    /// Like [`send`](Self::send), for a response that arrives in pieces of [`PIECE_BYTES`].
+    pub(crate) async fn send_pieces(
+        &self,
+        mut pieces: impl Stream<Item = Framed> + Unpin,
+        client: &mpsc::Sender<Framed>,
+    ) -> Result<(), Failure> {
         // Each piece extends this time, to at most [`READ_STALL_TIMEOUT`] from then.
         let mut deadline = Instant::now() + READ_STALL_TIMEOUT;
-        while !frame.is_empty() {
+        loop {
+            let asked = Instant::now();
+            let Some(piece) = pieces.next().await else { return Ok(()) };
+            // A slow disk is not the client's fault.
+            deadline += asked.elapsed();
+            self.send_piece(piece?, &mut deadline, client).await?;
+        }
+    }
+
+    async fn send_piece(
+        &self,
+        piece: Bytes,
+        deadline: &mut Instant,
+        client: &mpsc::Sender<Framed>,
+    ) -> Result<(), Failure> {
+        loop {
             let room = timeout(CHECK_INTERVAL, client.reserve()).await;
             let now = Instant::now();
             if self.waiting.load(Ordering::Relaxed) == 0 {
                 // It has delayed no other response.
-                deadline = now + READ_STALL_TIMEOUT;
-            } else if now >= deadline
+                *deadline = now + READ_STALL_TIMEOUT;
+            } else if now >= *deadline
                 && self.slow.fetch_add(1, Ordering::Relaxed).is_multiple_of(CHECKS_PER_ABORT)
             {
-                let bytes = frame.len();
-                tracing::warn!(
-                    bytes,
-                    "aborting a response: the client reads it too slowly while others wait"
-                );
+                tracing::warn!("aborting a response: the client reads it too slowly while others wait");
                 return Err(status::REQUEST_TOO_MANY_REQUESTS.into());
             }
             let Ok(room) = room else { continue };
             let room = room.map_err(|_| Failure::canceled())?;
-            let piece = Bytes::copy_from_slice(&frame[..frame.len().min(PIECE_BYTES)]);
-            frame.advance(piece.len());
             room.send(Ok(piece));
-            deadline = (deadline + PIECE_TIME).min(now + READ_STALL_TIMEOUT);
+            *deadline = (*deadline + PIECE_TIME).min(now + READ_STALL_TIMEOUT);
+            return Ok(());
         }
-        Ok(())
     }
 }
 
@@ -176,10 +196,18 @@ impl Share {
     /// Returns the same bytes, which now hold the share until the last of them is dropped. The surplus is
     /// released at once.
     pub(crate) fn hold(mut self, frame: Bytes) -> Bytes {
-        let Some(permit) = &mut self.0 else { return frame };
-        let surplus = permit.num_permits().saturating_sub(units(frame.len()) as usize);
-        drop(permit.split(surplus));
+        if self.0.is_none() {
+            return frame;
+        }
+        self.shrink(frame.len());
         Bytes::from_owner(Held { frame, _share: self })
+    }
+
+    /// Releases what a response of this size does not need.
+    pub(crate) fn shrink(&mut self, bytes: usize) {
+        if let Some(permit) = &mut self.0 {
+            drop(permit.split(permit.num_permits().saturating_sub(units(bytes) as usize)));
+        }
     }
 }
 

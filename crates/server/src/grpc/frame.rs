@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use api::status;
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use prost::Message;
@@ -29,8 +29,7 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 pub(crate) fn push(frames: &mut BytesMut, parts: &[&[u8]]) {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     frames.reserve(PREFIX_BYTES + length);
-    frames.put_u8(0);
-    frames.put_u32(message_length(length));
+    frames.extend_from_slice(&prefix(length));
     for part in parts {
         frames.extend_from_slice(part);
     }
@@ -39,8 +38,7 @@ pub(crate) fn push(frames: &mut BytesMut, parts: &[&[u8]]) {
 /// Creates a frame with a message of `length` bytes that `encode` writes.
 pub(crate) fn framed(length: usize, encode: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
-    frame.put_u8(0);
-    frame.put_u32(message_length(length));
+    frame.extend_from_slice(&prefix(length));
     encode(&mut frame);
     debug_assert_eq!(frame.len(), PREFIX_BYTES + length, "the length in the prefix is the written one");
     frame.freeze()
@@ -53,8 +51,10 @@ pub(crate) fn message(message: &impl Message) -> Bytes {
     })
 }
 
-fn message_length(length: usize) -> u32 {
-    u32::try_from(length).expect("responses are limited to less than 4 GiB")
+/// The prefix of an uncompressed message of this length.
+pub(crate) fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = u32::try_from(length).expect("responses are limited to less than 4 GiB").to_be_bytes();
+    [0, a, b, c, d]
 }
 
 /// Reads framed messages of at most `limit` bytes from the body of a request.
@@ -168,6 +168,11 @@ impl Messages {
             partial: Partial::default(),
             inflated: Partial::default(),
         }
+    }
+
+    /// Whether the messages come from a gRPC call, so that the response is sent as it is.
+    pub(crate) fn is_grpc(&self) -> bool {
+        matches!(self.source, Some(Source::Body(_)))
     }
 
     /// Sets the counter for the messages of a stream.

@@ -173,9 +173,14 @@ impl Call<'_> {
         self.tally.end(self.at, self.began, code)
     }
 
-    /// Wraps the response of a streaming call, so that its messages and its end are counted.
-    pub(crate) fn stream(mut self, frames: Box<dyn Frames>) -> Box<dyn Frames> {
+    /// Wraps a response that is sent in parts, so that its messages and its end are counted.
+    /// `received` is the size of the request, if the method is unary.
+    pub(crate) fn stream(mut self, received: usize, frames: Box<dyn Frames>) -> Box<dyn Frames> {
         self.is_over = true;
+        let method = &self.tally.methods[self.at];
+        if method.kind == "unary" {
+            method.bytes_received.add(received as u64);
+        }
         let tally = Arc::clone(self.tally);
         Box::new(Sent { frames, rest: 0, tally, at: self.at, began: self.began, is_over: false })
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcServer, check, decode, encode};
+use super::{Answer, GrpcServer, check, decode, encode, list};
 use crate::apply;
 use crate::grpc::budget::{self, Share};
 use crate::grpc::{Failure, Framed, blocking, frame};
@@ -29,11 +29,30 @@ use crate::state::{self, MemberState};
 const LARGE_KEYS: i64 = 1000;
 /// The same limit in bytes.
 const LARGE_BYTES: usize = 1024 * 1024;
+/// If creating a response would take more memory than this, it is sent while it is read. Smaller ones, and so
+/// any single value, gain more from the cache of the backend.
+const LIST_BYTES: usize = 4 * 1024 * 1024;
 
 /// How many compactions may interrupt a read before it fails.
 const OVERTAKEN_MAX: usize = 8;
 
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+
+/// Reads a range for a caller that needs the whole response.
 pub(super) async fn range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    match answer_range(rpc, caller, raw, false).await? {
+        Answer::One(frame) => Ok(frame),
+        Answer::Many(_) => unreachable!("no parts were requested"),
+    }
+}
+
+/// Reads a range. With `in_parts`, a large response is returned [while it is read](list).
+pub(super) async fn answer_range(
+    rpc: &Arc<GrpcServer>,
+    caller: &Caller,
+    raw: Bytes,
+    in_parts: bool,
+) -> Result<Answer, Failure> {
     let request: RangeRequest = decode(&raw)?;
     if !request.serializable && rpc.shared.members.is_learner() {
         return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
@@ -48,10 +67,10 @@ pub(super) async fn range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) ->
     let walks = walks_far_back(&rpc.shared.reader, &options);
     if options.count_only {
         if !walks {
-            return read(&rpc.shared, &options, &right);
+            return read(&rpc.shared, &options, &right).map(Answer::One);
         }
         let shared = Arc::clone(&rpc.shared);
-        return blocking(move || read(&shared, &options, &right)).await?;
+        return blocking(move || read(&shared, &options, &right)).await?.map(Answer::One);
     }
     let many = walks || has_many_keys(&rpc.shared.reader, &options);
     let past = options.revision > 0;
@@ -63,7 +82,12 @@ pub(super) async fn range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) ->
         weigh(&rpc.shared.reader, &options, guess)
     };
     if !many && !past && bytes < budget::SMALL_BYTES {
-        return read(&rpc.shared, &options, &right);
+        return read(&rpc.shared, &options, &right).map(Answer::One);
+    }
+    if in_parts && bytes > LIST_BYTES && list::is_possible(&options) {
+        let request = list::Request { rpc: Arc::clone(rpc), options, right, bytes: raw.len() };
+        // The box keeps the future of small reads small.
+        return Box::pin(request.begin(bytes)).await.map(Answer::Many);
     }
     let mut share = rpc.budget.reserve(bytes).await;
     loop {
@@ -76,7 +100,7 @@ pub(super) async fn range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) ->
         };
         let frame = framed?;
         if frame.len() <= share.bytes() || share.is_whole(&rpc.budget) {
-            return Ok(share.hold(frame));
+            return Ok(Answer::One(share.hold(frame)));
         }
         // The response is larger than expected: the data has grown, or its size could not be estimated.
         // Waiting for a larger share while holding this one could deadlock.

@@ -39,6 +39,8 @@ pub(super) enum Needs {
 pub(super) enum Handler {
     /// One request, one response.
     Unary(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, Bytes) -> BoxFuture<'a, Framed>),
+    /// The unary method Range, which sends a large response while it reads it.
+    Range,
     /// A stream of requests and responses.
     Stream(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, &'a mut Messages) -> BoxFuture<'a, Opened>),
 }
@@ -122,7 +124,7 @@ macro_rules! stream {
 static METHODS: &[Method] = &[
     // The most frequent methods come first.
     // On a learner, the handler refuses linearizable ranges.
-    retried!("/etcdserverpb.KV/Range", Request, kv::range).on_learner(),
+    Method::new(kv::RANGE, Needs::Request, Handler::Range).on_learner(),
     retried!("/etcdserverpb.KV/Put", Request, kv::put),
     retried!("/etcdserverpb.KV/Txn", Request, kv::txn),
     retried!("/etcdserverpb.KV/DeleteRange", Request, kv::delete_range),

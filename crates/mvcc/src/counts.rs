@@ -1,0 +1,61 @@
+//! Counts the rest of a range for clients that read an old revision in pages.
+//!
+//! Each page states the number of keys up to the end of the range. Without a [pinned](crate::pins) index that
+//! takes a scan, so all pages together would take quadratic time. But an old revision never changes: a later
+//! page subtracts the keys that lie between an earlier page and itself. The pages need not be adjacent, because
+//! a client may send them to the members in turns.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::Result;
+use crate::options::Span;
+use crate::view::{Shared, lock};
+
+/// The maximum number of clients whose last count is kept.
+const COUNTS_MAX: usize = 32;
+
+/// The last counts, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Counts(VecDeque<Count>);
+
+/// The number of keys in a range at a revision.
+#[derive(Debug)]
+struct Count {
+    key: Bytes,
+    range_end: Vec<u8>,
+    revision: i64,
+    keys: usize,
+}
+
+impl Counts {
+    /// Removes the count of the smallest range that has the same end as this one and contains it.
+    fn take(&mut self, key: &[u8], range_end: &[u8], revision: i64) -> Option<Count> {
+        let fits =
+            |count: &Count| count.revision == revision && count.range_end == range_end && *count.key <= *key;
+        let (at, _) =
+            self.0.iter().enumerate().filter(|(_, count)| fits(count)).max_by_key(|(_, count)| &count.key)?;
+        self.0.remove(at)
+    }
+
+    fn push(&mut self, count: Count) {
+        if self.0.len() == COUNTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(count);
+    }
+}
+
+impl Shared {
+    /// The number of keys from `key`, which is before `range_end`, up to that end at an old revision.
+    pub(crate) fn count_rest(&self, key: &Bytes, range_end: &[u8], revision: i64) -> Result<usize> {
+        let earlier = lock(&self.counts).take(key, range_end, revision);
+        let keys = match earlier {
+            Some(earlier) => earlier.keys - self.count_at(Span::Between(&earlier.key, key), revision)?,
+            None => self.count_at(Span::new(key, range_end), revision)?,
+        };
+        lock(&self.counts).push(Count { key: key.clone(), range_end: range_end.to_vec(), revision, keys });
+        Ok(keys)
+    }
+}

@@ -1,0 +1,104 @@
+//! Reads a range whose size is known before its values are loaded.
+//!
+//! The index has the length of each value. So a server can begin a response with its length, and send the
+//! first values while it loads the others. They come from a snapshot of the backend, so that no compaction can
+//! interrupt a response that has begun.
+
+use std::fmt;
+
+use backend::{ReadTx, Table};
+use bytes::Bytes;
+
+use crate::range::{self, Entry, Messages};
+use crate::read::asked_revision;
+use crate::{Error, RangeOptions, ReadTxn, Result, Revision, history, key_value, options};
+
+/// The keys of a range, whose values are not loaded yet. Until it is dropped, the backend keeps compacted
+/// records on disk.
+pub struct List<'a> {
+    /// The number of keys in the range, ignoring limit and filters.
+    pub count: i64,
+    /// Whether the limit excluded any keys.
+    pub more: bool,
+    /// The last change of each key, and the length of its message.
+    pairs: Vec<(Revision, usize)>,
+    snapshot: Box<dyn ReadTx + 'a>,
+}
+
+impl ReadTxn {
+    /// Finds the keys of a range. The options `keys_only` and `count_only`, and sorting by value, are ignored.
+    ///
+    /// # Errors
+    /// As [`Reader::range`](crate::Reader::range); [`Error::Compacted`] also if this view's revision is
+    /// requested and has been compacted since.
+    pub fn list(&self, options: &RangeOptions) -> Result<List<'_>> {
+        let revision = asked_revision(options.revision, self.revision(), &self.shared)?;
+        let snapshot = self.shared.backend.read()?;
+        // A compaction is published before it deletes anything, so the snapshot has all records.
+        self.shared.check_compacted(revision)?;
+        let list = match self.tree_at(revision) {
+            Some(tree) => List::new(range::select(&tree, options), options, snapshot),
+            None => List::new(self.shared.range_at(options, revision)?, options, snapshot),
+        };
+        self.keep_for_next_page(revision, list.more);
+        Ok(list)
+    }
+}
+
+impl<'a> List<'a> {
+    fn new<E: Entry>(
+        (mut found, keys): (Vec<E>, usize),
+        options: &RangeOptions,
+        snapshot: Box<dyn ReadTx + 'a>,
+    ) -> Self {
+        range::sort(&mut found, options.target, options.order);
+        let pair =
+            |entry: &E| (entry.meta().mod_revision, key_value::stored_len(&entry.key(), &entry.meta()));
+        let pairs = found.iter().take(options.limit()).map(pair).collect();
+        Self { count: options::count(keys), more: found.len() > options.limit(), pairs, snapshot }
+    }
+
+    /// The length of each key's encoded `mvccpb.KeyValue`, in the order of the result.
+    pub fn lengths(&self) -> impl Iterator<Item = usize> {
+        self.pairs.iter().map(|(_, length)| *length)
+    }
+
+    /// Loads the encoded `mvccpb.KeyValue`s in the order of the result. A chunk ends with the key at which it
+    /// reaches `chunk_bytes`. It is an error if the backend failed or is corrupt.
+    pub fn chunks(&self, chunk_bytes: usize) -> impl Iterator<Item = Result<Vec<Bytes>>> {
+        let mut bytes = 0;
+        let ends_chunk = move |(_, length): &(Revision, usize)| {
+            bytes = if bytes >= chunk_bytes { *length } else { bytes + length };
+            bytes >= chunk_bytes
+        };
+        self.pairs.split_inclusive(ends_chunk).map(|pairs| {
+            let kvs = range::fetch_changes(pairs.iter().map(|(revision, _)| *revision), self)?;
+            match pairs.iter().zip(&kvs).find(|((_, length), kv)| kv.len() != *length) {
+                Some(((revision, _), _)) => {
+                    Err(corrupt(*revision, "the index has another length for the record"))
+                }
+                None => Ok(kvs),
+            }
+        })
+    }
+}
+
+impl Messages for List<'_> {
+    fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
+        let found = history::messages(revisions, |keys| self.snapshot.multi_get(Table::Rev, keys))?;
+        let present = |(kv, revision): (Option<Bytes>, &Revision)| {
+            kv.ok_or_else(|| corrupt(*revision, "the record of a live key is missing"))
+        };
+        found.into_iter().zip(revisions).map(present).collect()
+    }
+}
+
+fn corrupt(revision: Revision, reason: &str) -> Error {
+    Error::corrupt(Table::Rev, &revision.to_bytes(), reason)
+}
+
+impl fmt::Debug for List<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("List").field("count", &self.count).field("more", &self.more).finish_non_exhaustive()
+    }
+}

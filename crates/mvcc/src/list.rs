@@ -40,7 +40,7 @@ impl ReadTxn {
             Some(tree) => List::new(range::select(&tree, options), options, snapshot),
             None => List::new(self.shared.range_at(options, revision)?, options, snapshot),
         };
-        self.keep_for_next_page(revision, list.more);
+        self.shared.keep_for_next_page(&self.view, revision, list.more);
         Ok(list)
     }
 }

@@ -1,5 +1,6 @@
 //! Reads of committed state.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
@@ -83,7 +84,8 @@ impl Reader {
     /// future; otherwise the backend failed or is corrupt.
     pub fn range(&self, options: &RangeOptions) -> Result<RangeResult> {
         loop {
-            match self.read().range(options) {
+            let shared = self.current.load();
+            match shared.range(&shared.view.load(), options) {
                 // A compaction deleted a record between the index lookup and the load. The request is for the
                 // current revision, so retry at the new one.
                 Err(Error::Compacted) if options.revision <= 0 => {}
@@ -110,8 +112,9 @@ impl Reader {
     /// keys than they return, visit each key.
     #[must_use]
     pub fn weigh(&self, options: &RangeOptions) -> u64 {
-        let now = self.read();
-        let tree = now.tree_at(options.revision).unwrap_or_else(|| now.view.tree.clone());
+        let shared = self.current.load();
+        let view = shared.view.load();
+        let tree = shared.tree_at(&view, options.revision).unwrap_or(Cow::Borrowed(&view.tree));
         let by_value = options.target == Target::Value;
         let weight = |item: crate::tree::Item<'_>| {
             let value = if options.keys_only && !by_value { 0 } else { item.meta().value_size };
@@ -235,31 +238,41 @@ impl ReadTxn {
     /// # Errors
     /// As [`Reader::range`].
     pub fn range(&self, options: &RangeOptions) -> Result<RangeResult> {
-        let now = self.view.revision;
-        let revision = asked_revision(options.revision, now, &self.shared)?;
-        let messages = Committed { shared: &self.shared, revision };
-        let mut result = match self.tree_at(revision) {
-            Some(tree) => range::in_tree(&tree, options, &messages)?,
-            None => in_past(&self.shared, &self.view.tree, options, revision, &messages)?,
-        };
-        self.keep_for_next_page(revision, result.more);
-        result.revision = now;
-        Ok(result)
-    }
-
-    /// Keeps this view's index in memory if a range was read at its revision and has more keys.
-    pub(crate) fn keep_for_next_page(&self, revision: i64, more: bool) {
-        if revision == self.view.revision && more {
-            lock(&self.shared.pins).pin(&self.view);
-        }
+        self.shared.range(&self.view, options)
     }
 
     /// The index of a revision, if it is in memory.
-    pub(crate) fn tree_at(&self, revision: i64) -> Option<Tree> {
-        if revision == self.view.revision {
-            return Some(self.view.tree.clone());
+    pub(crate) fn tree_at(&self, revision: i64) -> Option<Cow<'_, Tree>> {
+        self.shared.tree_at(&self.view, revision)
+    }
+}
+
+/// These reads borrow their view, because all cores would compete for its reference count.
+impl Shared {
+    fn range(&self, view: &View, options: &RangeOptions) -> Result<RangeResult> {
+        let revision = asked_revision(options.revision, view.revision, self)?;
+        let messages = Committed { shared: self, revision };
+        let result = match self.tree_at(view, revision) {
+            Some(tree) => range::in_tree(&tree, options, &messages)?,
+            None => in_past(self, &view.tree, options, revision, &messages)?,
+        };
+        self.keep_for_next_page(view, revision, result.more);
+        Ok(RangeResult { revision: view.revision, ..result })
+    }
+
+    /// Keeps the view's index in memory if a range was read at its revision and has more keys.
+    pub(crate) fn keep_for_next_page(&self, view: &View, revision: i64, more: bool) {
+        if revision == view.revision && more {
+            lock(&self.pins).pin(view);
         }
-        lock(&self.shared.pins).find(revision)
+    }
+
+    /// The index of a revision, if it is in memory. Zero or less stands for the view's revision.
+    fn tree_at<'a>(&self, view: &'a View, revision: i64) -> Option<Cow<'a, Tree>> {
+        if revision <= 0 || revision == view.revision {
+            return Some(Cow::Borrowed(&view.tree));
+        }
+        lock(&self.pins).find(revision).map(Cow::Owned)
     }
 }
 

@@ -192,6 +192,7 @@ fn a_read_transaction_is_a_snapshot_of_all_tables(open: Open<'_>) -> Result<()> 
     })?;
     assert_eq!(before.get(Table::Lease, b"a")?.as_deref(), Some(b"1".as_slice()));
     assert_eq!(before.get(Table::Alarm, b"b")?, None);
+    assert_eq!(before.multi_get(Table::Lease, &[b"b", b"a"])?, [None, Some("1".into())]);
     assert_eq!(all(before.scan(Table::Lease, b"", None)?)?, [(b"a".to_vec(), b"1".to_vec())]);
     assert_eq!(all(before.scan(Table::Alarm, b"", None)?)?, []);
     drop(before);

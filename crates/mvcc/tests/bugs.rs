@@ -206,3 +206,46 @@ fn the_weight_of_a_range_includes_all_values_it_reads() {
         }) >= 10_000
     );
 }
+
+/// A response that has begun cannot be repeated at a newer revision.
+#[test]
+fn a_compaction_does_not_interrupt_a_list_but_refuses_the_next() {
+    let (_, mut store) = open();
+    put(&mut store, "a", "old");
+    let (view, all) = (store.reader().read(), RangeOptions::prefix(""));
+    let (expected, list) = (view.range(&all).unwrap().kvs, view.list(&all).unwrap());
+    let revision = put(&mut store, "a", "new");
+    let mut txn = store.write();
+    let compaction = txn.compact(revision).unwrap();
+    txn.commit().unwrap();
+    while compaction.run_chunk(10).unwrap() {}
+    assert_eq!(compaction.deleted(), 1);
+    assert_eq!(list.chunks(1).next().unwrap().unwrap(), expected);
+    assert!(matches!(view.list(&all), Err(Error::Compacted)));
+}
+
+/// Each page at an old revision scanned the rest of its range to count it, so paging took quadratic time.
+#[test]
+fn later_pages_at_an_old_revision_do_not_scan_the_rest_of_the_range() {
+    let (backend, mut store) = open();
+    // Key `n` is created at revision `n + 2`.
+    (0..100).for_each(|n| assert_eq!(put(&mut store, &format!("{n:02}"), ""), n + 2));
+    let page = |first: i64, end: i64, revision: i64| {
+        let mut options = RangeOptions::new(format!("{first:02}"), format!("{end:02}"));
+        (options.limit, options.revision) = (5, revision);
+        let found = store.reader().range(&options).unwrap();
+        assert_eq!((found.kvs.len(), found.count), (5, end.min(revision - 1) - first), "{options:?}");
+    };
+    let clients = [(99, 100), (99, 90), (80, 100)];
+    // A page may also lie before an earlier one.
+    for first in [20, 0] {
+        clients.into_iter().for_each(|(end, revision)| page(first, end, revision));
+    }
+    // A scan would now count too few keys.
+    let mut tx = backend.begin();
+    tx.delete_range(Table::Index, b"6", b"z");
+    backend.commit(tx).unwrap();
+    for first in [5, 25, 25, 10, 40] {
+        clients.into_iter().for_each(|(end, revision)| page(first, end, revision));
+    }
+}

@@ -285,6 +285,19 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn requests_that_a_task_makes_together_share_an_entry() {
+        let (log, proposals) = (Behind::default(), proposals());
+        proposals.runtime.get_or_init(Handle::current);
+        proposals.connect_to(Box::new(log.clone()));
+        for entries in 1..=2 {
+            let _waiting = [(); 10].map(|()| proposals.enqueue(&Command::put(Bytes::new())).unwrap());
+            tokio::task::yield_now().await;
+            assert_eq!(log.entries.load(Ordering::Relaxed), entries);
+            assert!(proposals.waiting().next_batch().is_none());
+        }
+    }
+
     #[test]
     fn requests_are_rejected_while_over_five_thousand_entries_wait_to_be_applied() {
         let (log, proposals) = (Behind::default(), proposals());

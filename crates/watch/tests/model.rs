@@ -31,6 +31,8 @@ enum Step {
     Commit(Vec<Vec<Op>>),
     /// Publish all unpublished commits.
     Publish,
+    /// The same, with several revisions in a response.
+    PublishJoined,
     Watch {
         stream: usize,
         key: u8,
@@ -82,7 +84,8 @@ fn step() -> impl Strategy<Value = Step> {
     let requests = proptest::collection::vec(proptest::collection::vec(op(), 1..4), 1..4);
     prop_oneof![
         6 => requests.prop_map(Step::Commit),
-        6 => Just(Step::Publish),
+        3 => Just(Step::Publish),
+        3 => Just(Step::PublishJoined),
         5 => watch,
         2 => (stream.clone(), 0..5_usize).prop_map(|(stream, nth)| Step::Cancel { stream, nth }),
         3 => stream.clone().prop_map(Step::Progress),
@@ -167,6 +170,10 @@ impl Play {
         match step {
             Step::Commit(requests) => self.commit(&requests),
             Step::Publish => self.publish(),
+            Step::PublishJoined => {
+                let history: Vec<_> = self.held.drain(..).flat_map(|commit| commit.changes).collect();
+                self.world.hub.publish_joined(&history).unwrap();
+            }
             Step::Watch { stream, key: at, end, back, filters, prev_kv, fragment } => {
                 let current = self.world.store.reader().revision();
                 let request = WatchCreateRequest {

@@ -129,3 +129,25 @@ fn watchers_of_one_key_on_many_streams_all_get_its_events() {
         assert_eq!(ids, expected);
     }
 }
+
+#[test]
+fn revisions_are_joined_only_into_small_responses_that_begin_at_the_start_revision() {
+    let cases: [(_, _, &[usize]); 5] = [
+        (request("k"), 1, &[4]),
+        (request("k"), 2000, &[2, 2]),
+        (request("k"), 5000, &[1, 1, 1, 1]),
+        (WatchCreateRequest { prev_kv: true, ..request("k") }, 1, &[1, 1, 1, 1]),
+        (WatchCreateRequest { start_revision: 4, ..request("k") }, 1, &[1, 1]),
+    ];
+    for (request, value_bytes, expected) in cases {
+        let (mut world, inbox, value) = (World::new(), Inbox::endless(), "v".repeat(value_bytes));
+        let stream = world.hub.open(inbox.clone());
+        world.hub.create(stream, &request);
+        assert!(inbox.next().unwrap().created);
+        let history: Vec<_> =
+            (0..4).flat_map(|_| world.commit(|txn| put(txn, "k", &value)).changes).collect();
+        world.hub.publish_joined(&history).unwrap();
+        let events: Vec<_> = inbox.read().iter().map(|response| response.events.len()).collect();
+        assert_eq!(events, expected, "{request:?}");
+    }
+}

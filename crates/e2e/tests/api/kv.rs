@@ -41,6 +41,30 @@ each_target! {
         assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (5, 5, 1));
     }
 
+    /// A response of megabytes has the same pairs as small reads, also if the range has become much smaller since.
+    async fn a_large_range_is_complete_now_and_at_an_older_revision(member) {
+        let mut all = Vec::new();
+        for number in 0..40 {
+            let key = format!("k{:02}", number * 7 % 40);
+            member.put(&key, &key.repeat(number * 5000)).await;
+            all.push(member.get(&key).await.unwrap());
+        }
+        let newest = member.range(pb::RangeRequest { limit: 30, ..sorted_by(SortTarget::Mod, SortOrder::Descend) }).await;
+        assert!(newest.kvs.iter().eq(all.iter().rev().take(30)));
+        assert_eq!((newest.more, newest.count, revision(newest.header.as_ref())), (true, 40, 41));
+
+        all.sort_by(|a, b| a.key.cmp(&b.key));
+        assert!(member.range(range("a", "z")).await.kvs == all);
+        member.delete_with(delete("k12", "z")).await;
+        for limit in [0, 40] {
+            let older = member.range(pb::RangeRequest { revision: 41, limit, ..range("a", "z") }).await;
+            assert!(older.kvs == all);
+            assert_eq!((older.more, older.count, revision(older.header.as_ref())), (false, 40, 42));
+        }
+        let future = member.kv().range(pb::RangeRequest { revision: 43, ..range("a", "z") }).await;
+        refused(future, Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
+    }
+
     /// A delete without a matching key creates no revision.
     async fn deleting_nothing_creates_no_revision(member) {
         member.put("a", "1").await;

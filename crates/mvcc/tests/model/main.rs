@@ -195,12 +195,23 @@ impl Run {
                 let options = asked.at(self.model.revision);
                 let found = answer(self.store.reader().range(&options));
                 assert_eq!(found, self.model.range(&options), "{options:?}");
+                if !options.keys_only && !options.count_only && options.target != Target::Value {
+                    assert_eq!(answer(self.list(&options)), found, "{options:?}");
+                }
             }
             Step::Stream(asked) => self.stream(&asked),
             Step::Changes(from, revisions, bytes) => self.changes(&from, revisions, bytes),
             Step::Hash(at) => self.hash(&at),
         }
         self.check();
+    }
+
+    fn list(&self, options: &RangeOptions) -> Result<RangeResult, Error> {
+        let view = self.store.reader().read();
+        let list = view.list(options)?;
+        let kvs = list.chunks(25).collect::<Result<Vec<_>, _>>()?.concat();
+        assert!(list.lengths().eq(kvs.iter().map(Bytes::len)));
+        Ok(RangeResult { revision: view.revision(), count: list.count, more: list.more, kvs })
     }
 
     fn commit(&mut self, requests: &[Request]) {

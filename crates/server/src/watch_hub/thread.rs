@@ -80,9 +80,10 @@ impl<'a> Thread<'a> {
         for message in messages {
             match message {
                 Message::Commit(commit) if is_wave => joined.extend(commit.changes),
-                Message::Room => {}
                 message => {
-                    self.hub.publish_joined(&std::mem::take(&mut joined))?;
+                    if !joined.is_empty() {
+                        self.hub.publish_joined(&std::mem::take(&mut joined))?;
+                    }
                     self.take(message)?;
                 }
             }
@@ -344,6 +345,25 @@ mod tests {
         shared.watches.publish(put(&mut store, "v".into()));
         settle(&mut thread);
         assert!(thread.next_wave > Duration::ZERO);
+    }
+
+    #[test]
+    fn delayed_commits_share_a_response_and_no_request_overtakes_them() {
+        for (streams, expected) in [(1, &[1, 1, 1, 1, 0][..]), (WAVE_STREAMS, &[1, 3, 0])] {
+            let (mut store, shared) = member();
+            let mut thread = thread(&shared, LONG);
+            let streams: Vec<_> = (0..streams).map(|_| watch(&shared, false)).collect();
+            settle(&mut thread);
+            assert!(responses(&streams[0])[0].created);
+            shared.watches.publish(put(&mut store, "v".into()));
+            settle(&mut thread);
+            (0..3).for_each(|_| shared.watches.publish(put(&mut store, "v".into())));
+            streams[0].cancel(0);
+            settle(&mut thread);
+            let events: Vec<_> =
+                responses(&streams[0]).iter().map(|response| response.events.len()).collect();
+            assert_eq!(events, expected);
+        }
     }
 
     /// After a restart or an election, watch responses contained the term of the last commit that the hub had

@@ -6,15 +6,13 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let started_as = std::env::args_os().next().unwrap_or_default();
     if Path::new(&started_as).file_name().is_some_and(|name| name == "etcd-rs" || name == "etcd") {
         if let Some(commit) = option_env!("ETCD_RS_GIT_SHA") {
             server::flags::set_commit(commit);
         }
+        allocator::release_free_memory();
         return server::main();
     }
     etcd_rs_ctl::main(etcd_rs_ctl::Program::Ctl)

@@ -12,6 +12,7 @@ use crate::layers;
 /// The crates of the workspace, and the crates that each may depend on. `[dev-dependencies]` are not
 /// restricted.
 const ARROWS: &[(&str, &[&str])] = &[
+    ("allocator", &[]),
     ("api", &[]),
     ("auth", &["api", "backend"]),
     ("backend", &["rocksdb"]),
@@ -19,7 +20,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("boltdb", &[]),
     ("client", &["api", "tls"]),
     ("console", &[]),
-    ("ctl", &["api", "backend", "boltdb", "client", "dns", "mvcc", "server", "tls"]),
+    ("ctl", &["allocator", "api", "backend", "boltdb", "client", "dns", "mvcc", "server", "tls"]),
     ("dns", &[]),
     ("e2e", &["api", "client", "server"]),
     ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
@@ -35,8 +36,23 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
-            "api", "auth", "backend", "boltdb", "client", "console", "dns", "lease", "mvcc", "profile",
-            "proxy", "raftlog", "tls", "v2", "wal", "watch",
+            "allocator",
+            "api",
+            "auth",
+            "backend",
+            "boltdb",
+            "client",
+            "console",
+            "dns",
+            "lease",
+            "mvcc",
+            "profile",
+            "proxy",
+            "raftlog",
+            "tls",
+            "v2",
+            "wal",
+            "watch",
         ],
     ),
     ("smoke", &[]),

@@ -1,5 +1,6 @@
-//! Background work: auto-compaction, lease expiry, and monitoring of the quota and the disk space.
+//! Background work: auto-compaction, flushes, lease expiry, and monitoring of the quota and the disk space.
 
 pub(crate) mod auto_compaction;
+pub(crate) mod flush;
 pub(crate) mod leases;
 pub(crate) mod space;

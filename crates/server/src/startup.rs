@@ -72,6 +72,8 @@ pub struct Server {
 #[derive(Debug, Default)]
 struct Threads {
     handles: Vec<JoinHandle<()>>,
+    /// Dropping this stops the thread that flushes.
+    flusher: Option<std::sync::mpsc::Sender<()>>,
 }
 
 impl Threads {
@@ -148,6 +150,7 @@ impl Server {
         let stopped = self.node.shutdown().await;
         self.peers.stop().await;
         self.compactions.stop();
+        self.threads.flusher = None;
         // The threads use the store, so they must end before it can be opened again.
         let threads = std::mem::take(&mut self.threads.handles);
         drop(self.node);

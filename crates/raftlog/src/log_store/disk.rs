@@ -186,8 +186,9 @@ impl Disk for RocksDisk {
     fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
         self.with("writing", |db| {
             let (log, meta) = (family(db, "log"), family(db, "meta"));
-            let mut batch = WriteBatch::default();
-            let mut record = Vec::new();
+            let capacity = capacity(changes);
+            let (mut batch, mut record) =
+                (WriteBatch::with_capacity_bytes(capacity), Vec::with_capacity(capacity));
             for change in changes {
                 match change {
                     Change::Entry(entry) => {
@@ -250,6 +251,14 @@ impl Disk for RocksDisk {
     }
 }
 
+/// A size for the buffers of a batch, so that they need not grow. It is rounded, because the allocator keeps
+/// memory for each size that it has seen.
+fn capacity(changes: &[Change<'_>]) -> usize {
+    let bytes =
+        changes.iter().map(|change| if let Change::Entry(entry) = change { entry.size() } else { 64 });
+    bytes.sum::<usize>().next_power_of_two()
+}
+
 fn family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
     db.cf_handle(name).expect("all families are created when the log is opened")
 }
@@ -297,8 +306,8 @@ fn db_options() -> Options {
 fn log_options() -> Options {
     let mut options = Options::default();
     options.set_compression_type(DBCompressionType::None);
-    options.set_write_buffer_size(8 << 20);
-    options.set_max_write_buffer_number(8);
+    options.set_write_buffer_size(4 << 20);
+    options.set_max_write_buffer_number(16);
     options.set_num_levels(2);
     options.set_level_zero_file_num_compaction_trigger(2);
     // Files only move down, so they do not accumulate. A stall here would cost the member its leadership.

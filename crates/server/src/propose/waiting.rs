@@ -152,12 +152,14 @@ impl Batch {
         bytes
     }
 
-    pub(super) fn entry(mut self, origin: u64) -> Entry {
-        let requests_len = self.requests.len();
-        encode_key(2, WireType::Varint, &mut self.requests);
-        encode_varint(origin, &mut self.requests);
+    pub(super) fn entry(self, origin: u64) -> Entry {
         let Self { requests, first_id, end_id } = self;
-        Entry { bytes: requests.freeze(), requests_len, first_id, end_id }
+        let mut proposer = Vec::new();
+        encode_key(2, WireType::Varint, &mut proposer);
+        encode_varint(origin, &mut proposer);
+        // The log keeps recent entries in memory. This copy has no spare capacity.
+        let bytes = [&requests[..], &proposer].concat().into();
+        Entry { bytes, requests_len: requests.len(), first_id, end_id }
     }
 }
 

@@ -29,6 +29,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::grpc::{Budget, GrpcMetrics};
 use crate::maintenance::auto_compaction;
+use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
 use crate::maintenance::space::Space;
 use crate::net::Access;
@@ -47,9 +48,9 @@ use crate::state::parts::Parts;
 use crate::watch_hub::Watches;
 
 /// The size of the recent log entries kept in memory, from which they are applied.
-const LOG_CACHE_BYTES: usize = 8 * 1024 * 1024;
-/// The size of committed state that is not written to files yet. After a crash it is replayed from the log,
-/// so this also limits the time of a restart.
+const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum size of committed state that is not written to files yet. After a crash it is replayed from the
+/// log, so this also limits the time of a restart.
 const WRITE_BUFFER_BYTES: usize = 32 * 1024 * 1024;
 /// How often waiting requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
@@ -326,7 +327,7 @@ impl Starting {
 }
 
 impl Joined {
-    /// Starts the threads of the watch hub and of the compactor.
+    /// Starts the threads of the watch hub, the flusher and the compactor.
     fn start_threads(
         &self,
         threads: &mut Threads,
@@ -339,6 +340,14 @@ impl Joined {
         threads.start("watch-hub", move || {
             if let Err(error) = Watches::run(shared.watch_source(), hub, interval) {
                 // The send fails only if the member is already stopping.
+                drop(failures.send(error.into()));
+            }
+        })?;
+        let (shared, failures) = (Arc::clone(&self.shared), failed.clone());
+        let (flusher, running) = std::sync::mpsc::channel();
+        threads.flusher = Some(flusher);
+        threads.start("flusher", move || {
+            if let Err(error) = flush::run(&shared, &running) {
                 drop(failures.send(error.into()));
             }
         })?;

@@ -96,7 +96,8 @@ struct Sent {
 impl Submission for Sent {
     fn awaited(&mut self) -> Option<Awaited> {
         let now = self.proposals.clock.now();
-        let until = self.entry.keep_awaited(&self.proposals.waiting().waiters, now)?;
+        let waiting = self.proposals.waiting();
+        let until = self.entry.keep_awaited(|id| waiting.waiters.awaited_until(id, now))?;
         Some(Awaited { data: self.entry.bytes.clone(), patience: Some(until.saturating_sub(now)) })
     }
 

@@ -177,23 +177,31 @@ pub(super) struct Entry {
 impl Entry {
     /// Removes the requests for which no caller waits. Returns the latest time until which a caller waits, or
     /// `None` if no caller does.
-    pub(super) fn keep_awaited(&mut self, waiters: &Waiters, now: Duration) -> Option<Duration> {
+    ///
+    /// A caller may leave at any moment, so `awaited_until` is asked once for each request.
+    pub(super) fn keep_awaited(
+        &mut self,
+        mut awaited_until: impl FnMut(u64) -> Option<Duration>,
+    ) -> Option<Duration> {
         let (requests, rest) = self.bytes.split_at(self.requests_len);
-        let awaited = |id| waiters.get(id).filter(|waiter| waiter.waits_at(now));
-        let (mut until, mut kept_len) = (None, 0);
+        let (mut latest, mut offset) = (None, 0);
+        // A copy is made only once a request is left out.
+        let mut kept: Option<Vec<u8>> = None;
         for (id, request) in command::requests(requests) {
-            if let Some(waiter) = awaited(id) {
-                until = until.max(Some(waiter.until));
-                kept_len += request.len();
+            let until = awaited_until(id);
+            match (until, &mut kept) {
+                (Some(_), Some(kept)) => kept.extend_from_slice(request),
+                (None, None) => kept = Some(requests[..offset].to_vec()),
+                (Some(_), None) | (None, Some(_)) => {}
             }
+            latest = latest.max(until);
+            offset += request.len();
         }
-        if kept_len < requests.len() {
-            let kept = command::requests(requests).filter(|(id, _)| awaited(*id).is_some());
-            let kept: Vec<&[u8]> = kept.map(|(_, request)| request).chain([rest]).collect();
-            self.bytes = kept.concat().into();
-            self.requests_len = kept_len;
+        if let Some(kept) = kept {
+            self.bytes = [&kept, rest].concat().into();
+            self.requests_len = kept.len();
         }
-        until
+        latest
     }
 }
 
@@ -207,12 +215,6 @@ pub(super) struct Waiter {
     pub(super) until: Duration,
     /// Times the proposal, if the call is sampled for tracing.
     pub(super) traced: Option<Arc<Proposal>>,
-}
-
-impl Waiter {
-    fn waits_at(&self, now: Duration) -> bool {
-        self.until > now && !self.sender.is_closed()
-    }
 }
 
 /// Waiters by request id. Ids are consecutive and completed nearly in order, so a queue with gaps is used as
@@ -245,6 +247,12 @@ impl Waiters {
     /// Whether a caller still waits for this request.
     pub(super) fn is_awaited(&self, id: u64) -> bool {
         self.get(id).is_some_and(|waiter| !waiter.sender.is_closed())
+    }
+
+    /// The time until which the caller of this request waits; `None` if it has left or that time is over.
+    pub(super) fn awaited_until(&self, id: u64, now: Duration) -> Option<Duration> {
+        let waiter = self.get(id)?;
+        (waiter.until > now && !waiter.sender.is_closed()).then_some(waiter.until)
     }
 
     pub(super) fn take(&mut self, id: u64) -> Option<Waiter> {
@@ -331,6 +339,34 @@ mod tests {
         assert_eq!(waiters.expired(Duration::from_secs(2)).len(), 2);
         assert_eq!(waiters.base, 4);
         assert!(waiters.take(4).is_some());
+    }
+
+    /// Regression: a caller left while its entry was trimmed. The entry kept a wrong length, and the next attempt
+    /// to propose it crashed the member.
+    #[test]
+    fn an_entry_stays_well_formed_whenever_its_callers_leave() {
+        const REQUESTS: u64 = 4;
+        const ATTEMPTS: u64 = 3;
+        // Each digit of `leaving` tells how often the caller of one request is found waiting.
+        for leaving in 0..(ATTEMPTS + 1).pow(4) {
+            let stays = |id: u64| (leaving >> (2 * id)) & 3;
+            let mut batch = Batch::default();
+            for id in 0..REQUESTS {
+                Command::put(format!("request {id}").into()).encode(id + 1, &mut batch.requests);
+            }
+            let mut entry = batch.entry(3);
+            let mut asked = std::collections::BTreeMap::new();
+            for attempt in 1..=ATTEMPTS {
+                let until = entry.keep_awaited(|id| {
+                    let count = asked.entry(id).and_modify(|count| *count += 1).or_insert(1);
+                    (*count <= stays(id - 1)).then(|| Duration::from_secs(id))
+                });
+                let waiting: Vec<u64> = (1..=REQUESTS).filter(|id| stays(id - 1) >= attempt).collect();
+                let decoded = api::internal::Batch::decode(entry.bytes.clone()).unwrap();
+                assert_eq!(decoded.requests.iter().map(|request| request.id).collect::<Vec<_>>(), waiting);
+                assert_eq!((decoded.proposer, until), (3, waiting.last().map(|id| Duration::from_secs(*id))));
+            }
+        }
     }
 
     #[test]

@@ -89,7 +89,24 @@ pub(crate) fn environment(variables: impl Iterator<Item = (OsString, OsString)>)
     variables
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
         .filter(|(name, _)| name.starts_with("ETCDCTL_"))
+        .map(|(name, value)| {
+            let has_password = name.ends_with("PASSWORD") || (name.ends_with("USER") && value.contains(':'));
+            let value = if has_password { without_line_end(&value) } else { bare(&value) };
+            (name, value.to_owned())
+        })
         .collect()
+}
+
+/// Removes the white space and the quotes that environment files leave around a value.
+pub(crate) fn bare(value: &str) -> &str {
+    let value = value.trim();
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|text| !text.contains(quote));
+    inside('"').or_else(|| inside('\'')).map_or(value, str::trim)
+}
+
+/// Like [`bare`], for a value with a password, which may have blanks and quotes.
+pub(crate) fn without_line_end(value: &str) -> &str {
+    value.trim_end_matches(['\r', '\n'])
 }
 
 fn variable(flag: &Flag) -> String {
@@ -400,8 +417,23 @@ mod tests {
         crate::flags::parse(&inherited(), &args).unwrap()
     }
 
+    /// Regression: with an environment file that had CRLF, file names and passwords had a carriage return, and
+    /// timeouts were ignored.
+    #[test]
+    fn variables_lose_the_remains_of_environment_files() {
+        for (name, typed, expected) in [
+            ("ETCDCTL_CACERT", "\"ca.crt\" \r", "ca.crt"),
+            ("ETCDCTL_DIAL_TIMEOUT", "5s\r", "5s"),
+            ("ETCDCTL_USER", "ann \r", "ann"),
+            ("ETCDCTL_USER", "ann:a \r", "ann:a "),
+            ("ETCDCTL_PASSWORD", "'a'\r", "'a'"),
+        ] {
+            assert_eq!(variables(&[(name, typed)])[name], expected, "{name}");
+        }
+    }
+
     fn variables(pairs: &[(&str, &str)]) -> Environment {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        environment(pairs.iter().map(|(name, value)| (name.into(), value.into())))
     }
 
     #[test]

@@ -47,6 +47,7 @@ pub use remark::StartupNotices;
 use remark::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
 use table::{Flag, Kind};
 pub(crate) use value::go_duration;
+use value::{bare, path_in_use};
 
 /// The former name of [`StartupNotices`].
 #[deprecated(note = "renamed to `StartupNotices`")]
@@ -80,9 +81,7 @@ fn commit() -> &'static str {
 /// Parses the arguments and the environment of this process. Prints the help, the version or an error.
 #[must_use]
 pub fn from_process() -> Launch {
-    let environment: Vec<(String, String)> =
-        std::env::vars().filter(|(name, _)| name.starts_with("ETCD_")).collect();
-    match parse(std::env::args().skip(1), &environment) {
+    match environment().and_then(|environment| parse(std::env::args().skip(1), &environment)) {
         Ok(Parsed::Config(config, remarks)) => Launch::Run(config, remarks),
         Ok(Parsed::Say(text)) => {
             // Fails if the reader, such as `head`, has read enough.
@@ -94,6 +93,16 @@ pub fn from_process() -> Launch {
             Launch::Done(ExitCode::from(refusal.code))
         }
     }
+}
+
+/// The `ETCD_*` variables of this process.
+fn environment() -> Result<Vec<(String, String)>, Refusal> {
+    let named = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
+    let decode = |(name, value): (String, std::ffi::OsString)| match value.into_string() {
+        Ok(value) => Ok((name, value)),
+        Err(_) => Err(Refusal::startup(format!("the value of {name} is not UTF-8 text"))),
+    };
+    named.filter(|(name, _)| name.starts_with("ETCD_")).map(decode).collect()
 }
 
 enum Parsed {
@@ -241,7 +250,8 @@ fn configure(
         given.add(flag, value);
     }
     let typed = matches.get_many::<String>("config-file").and_then(Iterator::last);
-    let from_file = typed.filter(|path| !path.is_empty()).or_else(|| variable(environment, CONFIG_FILE));
+    let typed = typed.filter(|path| !bare(path).is_empty()).or_else(|| variable(environment, CONFIG_FILE));
+    let from_file = typed.map(|path| path_in_use(path, bare(path))).transpose().map_err(Refusal::startup)?;
     let mut lines = file::Lines::new();
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
@@ -258,7 +268,7 @@ fn configure(
             ));
         }
     }
-    derive(&mut config, &given, &mut remarks);
+    derive(&mut config, &given, &mut remarks).map_err(Refusal::startup)?;
     remarks.settings = given.settings;
     config.check().map_err(|error| match from_file {
         Some(path) => Refusal::startup(file::locate(path, &lines, &error.to_string())),
@@ -274,12 +284,17 @@ struct Given {
     names: Vec<&'static str>,
     /// Those that differ from their defaults, as `name=value` with the value as it was typed. For the log.
     settings: Vec<String>,
+    /// The value of `--name` as it was typed.
+    typed_name: Option<String>,
 }
 
 impl Given {
     fn add(&mut self, flag: &Flag, value: &str) {
         self.names.push(flag.name);
-        self.names.extend(features::ignored_gates(flag.name, value));
+        if flag.name == "name" {
+            self.typed_name = Some(value.to_owned());
+        }
+        self.names.extend(features::ignored_gates(flag.name, bare(value)));
         if value != flag.default {
             let value = if SECRETS.contains(&flag.name) { HIDDEN } else { value };
             self.settings.push(format!("{}={value}", flag.name));
@@ -300,7 +315,7 @@ fn variable_name(flag: &str) -> String {
 
 /// Returns the value of a variable, unless it is empty.
 fn variable<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a String> {
-    environment.iter().find(|(known, value)| known == name && !value.is_empty()).map(|(_, value)| value)
+    environment.iter().find(|(known, value)| known == name && !bare(value).is_empty()).map(|(_, value)| value)
 }
 
 fn apply_variables(
@@ -363,9 +378,14 @@ fn advertise_by_default(config: &mut Config, default: &Config, host: IpAddr) -> 
 }
 
 /// Sets the values that depend on which flags were given.
-fn derive(config: &mut Config, given: &Given, remarks: &mut StartupNotices) {
+///
+/// # Errors
+/// The default data directory is ambiguous.
+fn derive(config: &mut Config, given: &Given, remarks: &mut StartupNotices) -> Result<(), String> {
     if !given.contains("data-dir") || config.data_dir.as_os_str().is_empty() {
-        config.data_dir = PathBuf::from(format!("{}.etcd", config.name));
+        let [typed, named] = [given.typed_name.as_ref().unwrap_or(&config.name), &config.name]
+            .map(|name| format!("{name}.etcd"));
+        config.data_dir = PathBuf::from(path_in_use(&typed, &named)?);
         remarks.push(StartupNotice::DefaultDataDir(config.data_dir.clone()));
     }
     for name in &given.names {
@@ -395,6 +415,7 @@ fn derive(config: &mut Config, given: &Given, remarks: &mut StartupNotices) {
             config.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name)).collect();
         config.initial_cluster = members.join(",");
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -456,7 +477,7 @@ mod tests {
 
     /// The file of `docker run --env-file` is not read by a shell, so quotes there are part of the value.
     #[test]
-    fn quotes_around_a_value_are_ignored_except_in_texts() {
+    fn quotes_around_a_value_are_ignored() {
         let quoted = [
             ("ETCD_HEARTBEAT_INTERVAL", "\"200\""),
             ("ETCD_GRPC_KEEPALIVE_TIMEOUT", "'5s'"),
@@ -471,8 +492,48 @@ mod tests {
         assert!(!config.pre_vote);
         assert_eq!(config.initial_cluster_state, crate::config::ClusterState::Existing);
         assert_eq!(config.listen_peer_urls, ["http://127.0.0.1:1", "http://127.0.0.1:2"]);
-        assert_eq!(config.name, "\"a\"");
+        assert_eq!(config.name, "a");
         assert!(run(&[], &[("ETCD_HEARTBEAT_INTERVAL", "\"")]).is_err());
+    }
+
+    /// Regression: with an environment file that had CRLF, the member started an empty cluster in `data\r`.
+    #[test]
+    fn every_variable_has_the_same_effect_with_white_space_or_quotes_around_it() {
+        for flag in table::all().filter(|flag| flag.name != "discovery-password") {
+            let name = variable_name(flag.name);
+            let effect = |value: &str| run(&[], &[(&name, value)]).ok().map(|config| format!("{config:?}"));
+            let text = matches!(flag.kind, Kind::Text | Kind::Path | Kind::List).then_some("x");
+            for value in [flag.default, ""].into_iter().chain(text) {
+                let quoted = (!value.contains('"')).then(|| format!("\"{value}\"\r"));
+                for typed in [format!("{value}\r"), format!(" {value} \t")].into_iter().chain(quoted) {
+                    assert_eq!(effect(&typed), effect(value), "{name}={typed:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_password_loses_only_its_line_ending() {
+        let mut config = Config::default();
+        let flag = table::all().find(|flag| flag.name == "discovery-password").unwrap();
+        flag.set(&mut config, "'a' \r").unwrap();
+        assert_eq!(config.discovery.registry.password, "'a' ");
+    }
+
+    #[test]
+    fn a_member_keeps_a_data_directory_whose_name_has_white_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let stem = format!("{}/a", dir.path().display());
+        for (variable, suffix) in [("ETCD_DATA_DIR", ""), ("ETCD_NAME", ".etcd")] {
+            let (clean, literal) = (format!("{stem}{suffix}"), format!("{stem}\r{suffix}"));
+            let chosen = || run(&[], &[(variable, &format!("{stem}\r"))]).map(|config| config.data_dir);
+            std::fs::create_dir(&clean).unwrap();
+            assert_eq!(chosen().unwrap(), PathBuf::from(&clean));
+            std::fs::create_dir_all(format!("{literal}/member")).unwrap();
+            assert_eq!(chosen().unwrap(), PathBuf::from(&literal));
+            std::fs::create_dir(format!("{clean}/member")).unwrap();
+            assert!(chosen().unwrap_err().text.ends_with("move the wrong one aside"));
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The type of flags, and the table of all flags by section.
 
-use super::value::{choice, unquoted};
+use super::value::{bare, choice, path_in_use};
 use crate::config::Config;
 
 /// Applies the text of a flag to the configuration. The error says which values are allowed.
@@ -70,9 +70,13 @@ impl Flag {
     /// # Errors
     /// The value is invalid. The text says which values are allowed.
     pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
+        let has_password =
+            self.name == "discovery-password" || (self.name == "discovery-user" && value.contains(':'));
         let value = match self.kind {
-            Kind::Text | Kind::Path => value,
-            _ => unquoted(value),
+            // Blanks and quotes may be part of a password.
+            _ if has_password => value.trim_end_matches(['\r', '\n']),
+            Kind::Path => path_in_use(value, bare(value))?,
+            _ => bare(value),
         };
         match self.kind {
             // If the default is empty, an empty value selects it.

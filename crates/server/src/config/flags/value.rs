@@ -4,7 +4,7 @@
 //! in other ways, such as `yes` or `8.589934592e+09`. These are accepted if they are unambiguous. Errors say
 //! which values are allowed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::GoDuration;
@@ -64,11 +64,33 @@ pub(super) fn sorted_list(value: &str) -> Result<Vec<String>, String> {
     Ok(list)
 }
 
-/// Removes the quotes around a value. Docker keeps those in the file of `--env-file`.
-pub(super) fn unquoted(value: &str) -> &str {
-    let inside =
-        |quote| value.trim().strip_prefix(quote)?.strip_suffix(quote).filter(|text| !text.contains(quote));
-    inside('"').or_else(|| inside('\'')).unwrap_or(value)
+/// Removes white space and quotes around a value. Shells keep the carriage returns of a file with CRLF, and
+/// Docker also keeps blanks and quotes in the file of `--env-file`.
+pub(super) fn bare(value: &str) -> &str {
+    let value = value.trim();
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|text| !text.contains(quote));
+    inside('"').or_else(|| inside('\'')).map_or(value, str::trim)
+}
+
+/// Chooses between a path as it was typed and its [`bare`] form. The typed path counts only if it has data:
+/// etcd and earlier versions took it literally, so a member may have run there.
+///
+/// # Errors
+/// Both paths have data.
+pub(super) fn path_in_use<'a>(typed: &'a str, bare: &'a str) -> Result<&'a str, String> {
+    let has_data = |path: &str| {
+        std::fs::read_dir(path)
+            .map_or_else(|_| Path::new(path).exists(), |mut entries| entries.next().is_some())
+    };
+    if typed == bare || !has_data(typed) {
+        return Ok(bare);
+    }
+    if has_data(bare) {
+        return Err(format!(
+            "both {bare:?} and {typed:?} exist, because a value has white space or quotes around it; move the wrong one aside"
+        ));
+    }
+    Ok(typed)
 }
 
 /// Parses a whole number in Go's notations, such as `1000`, `1_000` or `0x3e8`. Helm writes large numbers as

@@ -12,7 +12,7 @@ pub fn config_file(bytes: &[u8]) {
             return;
         }
     };
-    derive(&mut config, &given, &mut StartupNotices::default());
+    drop(derive(&mut config, &given, &mut StartupNotices::default()));
     if config.check().is_ok() {
         assert!(config.min_lease_ttl() >= 1);
         assert!(config.request_timeout() > config.election_timeout);

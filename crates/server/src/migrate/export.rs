@@ -61,7 +61,20 @@ fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: Sorted) -> R
 /// Copies a table whose records have etcd's format.
 fn copied<W: Write>(writer: &mut Writer<W>, bucket: &[u8], view: &dyn ReadTx, table: Table) -> Result<()> {
     writer.bucket(bucket)?;
-    each(view, table, |key, value| Ok(writer.put(key, value)?))
+    each(view, table, |key, value| {
+        // Only the names of users and roles vary in length. Earlier versions did not limit them.
+        if key.len() > boltdb::KEY_BYTES_MAX {
+            let kind = if table == Table::AuthRoles { "role" } else { "user" };
+            return Err(Error::DataDir(format!(
+                "the name of the {kind} {:?}... has {} bytes, and a snapshot allows {}; replace the {kind} by one with a \
+                 shorter name",
+                String::from_utf8_lossy(&key[..32]),
+                key.len(),
+                boltdb::KEY_BYTES_MAX
+            )));
+        }
+        Ok(writer.put(key, value)?)
+    })
 }
 
 fn each(view: &dyn ReadTx, table: Table, mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {

@@ -33,6 +33,18 @@ type Header = Option<pb::ResponseHeader>;
 
 /// Checks that the caller may make the change, and returns the command for it.
 async fn authorize_write(rpc: &GrpcServer, caller: &Caller, change: Change) -> Result<Command, Failure> {
+    let name_bytes = match &change {
+        Change::UserAdd(user) => user.name.len(),
+        Change::RoleAdd(role) => role.name.len(),
+        _ => 0,
+    };
+    // The name is a key in snapshots.
+    if name_bytes > boltdb::KEY_BYTES_MAX {
+        return Err(Failure::invalid(format!(
+            "etcd-rs: the name of a user or role may have {} bytes, not {name_bytes}",
+            boltdb::KEY_BYTES_MAX
+        )));
+    }
     rpc.authorize_write(caller, Command::auth_change(change), |permit| permit.root()).await
 }
 

@@ -61,7 +61,7 @@ mod token;
 
 pub use error::{Error, Result};
 pub use password::{DEFAULT_BCRYPT_COST, Passwords};
-pub use permission::Access;
+pub use permission::{Access, is_valid_range};
 pub use rules::{Identity, Reader, Role, Rules, User};
 pub use store::AuthStore;
 pub use token::{Now, Tokens};

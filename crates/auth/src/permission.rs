@@ -56,7 +56,8 @@ fn permits(permission: &Permission, access: Access) -> bool {
 
 /// Whether a permission may have this range: the key is not empty, and the end is empty (a single key), a
 /// zero byte (all keys from `key` on) or greater than the key.
-pub(crate) fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
+#[must_use]
+pub fn is_valid_range(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (range_end.is_empty() || is_from_key(range_end) || range_end > key)
 }
 

@@ -1,14 +1,29 @@
-//! File names in arguments, and durable renames.
+//! File names in arguments, locked files, and durable renames.
+
+mod part_file;
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub(crate) use part_file::PartFile;
+
+/// The interval between attempts to lock a file.
+pub(crate) const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts an argument to a path.
 pub(crate) fn path(argument: &[u8]) -> PathBuf {
     OsString::from_vec(argument.to_vec()).into()
+}
+
+/// Whether `path` still refers to this file.
+pub(crate) fn is_named(file: &File, path: &Path) -> io::Result<bool> {
+    let (file, named) = (file.metadata()?, fs::metadata(path)?);
+    Ok((file.dev(), file.ino()) == (named.dev(), named.ino()))
 }
 
 /// Syncs the directory of a file, which makes its creation or renaming durable.

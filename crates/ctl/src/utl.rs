@@ -14,6 +14,7 @@ pub(crate) mod migrate_from_etcd;
 mod required;
 mod rewrite;
 pub(crate) mod snapshot;
+mod stopped;
 
 use crate::command::{Action, Command, completion, help, version};
 use crate::flags::{Flag, Kind};

@@ -13,6 +13,8 @@
 //! - The log never begins after the state, because it is only purged up to the flushed state.
 //! - At the same index both have the same entry.
 
+mod stopped;
+
 use crate::application::LogId;
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;

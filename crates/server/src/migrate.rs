@@ -19,6 +19,7 @@
 //! start. For the same reason the storage version is always 3.6.0: the format has not changed up to 3.7.0,
 //! etcd 3.6 and 3.7 accept it, and older versions ignore it.
 
+mod disputed;
 mod etcd_dir;
 mod etcd_entry;
 mod etcd_members;
@@ -28,11 +29,15 @@ pub(crate) mod from_etcd;
 pub(crate) mod fuzzing;
 mod import;
 mod restore;
+mod stopped;
 mod v2_keys;
+mod verify;
 
 pub use self::from_etcd::{Migrate, Migrated};
 pub(crate) use export::{STORAGE_VERSION, write};
 pub use restore::{Restore, Restored};
+pub use stopped::{LogLocation, StoppedMember};
+pub use verify::verify_snapshot;
 
 const ALARM: &[u8] = b"alarm";
 const AUTH: &[u8] = b"auth";

@@ -27,16 +27,17 @@ impl DataDir {
     }
 }
 
-/// Opens the state of a stopped etcd-rs member.
+/// Opens the state of a stopped etcd-rs member in place. After a crash it lacks the last entries of the log.
 pub(crate) async fn open_state(state: &Path, lock_timeout: Option<Duration>) -> Outcome<Arc<DiskBackend>> {
     if !state.exists() {
         return Err(database::missing(state));
     }
-    let opened =
-        database::wait(state, lock_timeout, || match DiskBackend::open(state, backend::Options::default()) {
+    let opened = database::wait(state, lock_timeout, async || {
+        match DiskBackend::open(state, backend::Options::default()) {
             Ok(backend) => Ok(Some(backend)),
             Err(backend::Error::InUse { .. }) => Ok(None),
             Err(error) => Err(Failure::error(error)),
-        });
+        }
+    });
     Ok(Arc::new(opened.await?))
 }

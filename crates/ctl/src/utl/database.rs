@@ -6,7 +6,6 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,11 +14,9 @@ use tokio::time::Instant;
 
 use super::log;
 use crate::failure::{Failure, Outcome};
+use crate::files::{LOCK_RETRY_INTERVAL, is_named};
 use crate::flags::Parsed;
 use crate::go;
-
-/// The interval between attempts to take the lock.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The purpose of opening a file, which selects the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +53,7 @@ pub(crate) async fn locked(path: &Path, access: Access, lock_timeout: Option<Dur
         return Err(Failure::error(format!("read {}: is a directory", path.display())));
     }
     let failed = |what: &str, error: io::Error| Failure::error(format!("{what} {}: {error}", path.display()));
-    wait(path, lock_timeout, || {
+    wait(path, lock_timeout, async || {
         // Some file systems grant an exclusive lock only on a file that is open for writing.
         let file = OpenOptions::new().read(true).write(access == Access::Replace).open(path);
         let file = file.map_err(|error| failed("open", error))?;
@@ -76,12 +73,6 @@ pub(crate) async fn locked(path: &Path, access: Access, lock_timeout: Option<Dur
     .await
 }
 
-/// Whether `path` still refers to this file.
-fn is_named(file: &File, path: &Path) -> io::Result<bool> {
-    let (file, named) = (file.metadata()?, fs::metadata(path)?);
-    Ok((file.dev(), file.ino()) == (named.dev(), named.ino()))
-}
-
 /// The error for a file that is missing or cannot be reached, with etcdutl's message.
 pub(crate) fn missing(path: &Path) -> Failure {
     let error = fs::metadata(path).err().unwrap_or_else(|| io::ErrorKind::NotFound.into());
@@ -92,12 +83,12 @@ pub(crate) fn missing(path: &Path) -> Failure {
 pub(crate) async fn wait<T>(
     path: &Path,
     lock_timeout: Option<Duration>,
-    mut attempt: impl FnMut() -> Outcome<Option<T>>,
+    mut attempt: impl AsyncFnMut() -> Outcome<Option<T>>,
 ) -> Outcome<T> {
     let started = Instant::now();
     let mut told = false;
     loop {
-        if let Some(done) = attempt()? {
+        if let Some(done) = attempt().await? {
             return Ok(done);
         }
         if let Some(limit) = lock_timeout.filter(|limit| started.elapsed() >= *limit) {
@@ -114,7 +105,7 @@ pub(crate) async fn wait<T>(
                 &[("path", path.display().to_string().as_str().into())],
             );
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
     }
 }
 

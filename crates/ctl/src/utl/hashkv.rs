@@ -1,17 +1,18 @@
 //! `hashkv`: computes the hash that a running member returns for `endpoint hashkv` from its files.
 //!
 //! etcdutl opens the file for writing, after which a snapshot can no longer be restored. Here etcd's file is
-//! only read. The state of etcd-rs is opened as by the server, but its records are not changed.
+//! only read. A data directory of etcd-rs is read from a copy, with the entries of its log.
 
 mod history;
 
 use std::path::Path;
 use std::time::Duration;
 
-use mvcc::{KvHash, Store};
+use mvcc::KvHash;
+use server::{LogLocation, StoppedMember};
 
-use super::data_dir::{DataDir, open_state};
 use super::database::{self, Access};
+use super::stopped::MemberCopy;
 use crate::command::{Command, Invocation, help};
 use crate::failure::{Failure, Outcome};
 use crate::files;
@@ -42,18 +43,11 @@ async fn run(invocation: Invocation) -> Outcome {
 }
 
 async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
-    let file = if path.is_dir() {
-        match DataDir::find(path)? {
-            DataDir::Etcd(file) => file,
-            DataDir::Own(state) => {
-                let backend = open_state(&state, lock_timeout).await?;
-                let store = Store::open(backend);
-                return store.and_then(|store| store.reader().hash_kv(revision)).map_err(words);
-            }
-        }
-    } else {
-        path.to_owned()
-    };
+    if let Some(dir) = StoppedMember::find(path) {
+        let copy = MemberCopy::read(&dir, &LogLocation::Recorded, lock_timeout).await?;
+        return copy.member.reader().hash_kv(revision).map_err(words);
+    }
+    let file = if path.is_dir() { path.join("member/snap/db") } else { path.to_owned() };
     let reader = database::open(&file, Access::Read, lock_timeout).await?;
     history::hash(&reader, revision)
 }

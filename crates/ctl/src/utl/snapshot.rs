@@ -1,6 +1,7 @@
-//! `snapshot status` and `snapshot restore`, for both programs.
+//! `snapshot status` and `snapshot restore`, for both programs, and `snapshot save` from a data directory.
 
 pub(crate) mod restore;
+mod save;
 pub(crate) mod status;
 
 use crate::command::{Action, Command};
@@ -8,6 +9,6 @@ use crate::command::{Action, Command};
 pub(crate) static COMMAND: Command = Command::new(
     "snapshot",
     "<subcommand>",
-    "Inspects and restores snapshots",
-    Action::Parent(&[&restore::COMMAND, &status::COMMAND]),
+    "Saves, inspects and restores snapshots",
+    Action::Parent(&[&restore::COMMAND, &save::COMMAND, &status::COMMAND]),
 );

@@ -212,7 +212,7 @@ fn members(mut members: Members, log_dir: &Path, database: &Reader<File>, applie
 }
 
 /// Returns the IDs of all members in a database, including removed ones.
-fn ever_known(database: &Reader<File>) -> Result<BTreeSet<u64>> {
+pub(super) fn ever_known(database: &Reader<File>) -> Result<BTreeSet<u64>> {
     let mut known = BTreeSet::new();
     for bucket in [MEMBERS, MEMBERS_REMOVED] {
         each(database, bucket, |record| {

@@ -354,8 +354,8 @@ fn conf_change(data: Bytes) -> std::result::Result<MemberChange, String> {
 /// Converts an entry of etcd to one of this server. Up to version 3.4, etcd's log contains plain passwords.
 /// They are hashed here; etcd hashes them when it applies the entry.
 ///
+/// # Errors
 /// Hashing a password failed.
-/// A password cannot be hashed.
 pub(super) async fn translate(
     entry: &Entry,
     request: Option<Request>,

@@ -24,12 +24,11 @@ use std::time::Duration;
 use ::auth::Passwords;
 use backend::Backend;
 use raftlog::Application as _;
-use wal::Entry;
 
-use super::etcd_dir::EtcdDir;
+use super::etcd_dir::{EtcdDir, ever_known};
 use super::etcd_entry::{self, Meaning};
 use super::restore::{check_empty, place, precede};
-use super::{import, v2_keys};
+use super::{disputed, import, v2_keys};
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
 use crate::config::Config;
@@ -38,10 +37,8 @@ use crate::state::AppliedMeta;
 use crate::state::Identity;
 use crate::state::parts::Parts;
 
-/// A batch is applied when its entries reach this size.
-const BATCH_BYTES: usize = 1 << 20;
-/// A batch is applied when it has this number of entries.
-const BATCH_ENTRIES: usize = 1000;
+/// Progress is reported after this number of entries.
+const PROGRESS_ENTRIES: u64 = 1000;
 
 /// Creates the data directory of a new cluster's member from that of a stopped etcd 3, which is not changed.
 #[derive(Clone, Debug)]
@@ -89,8 +86,8 @@ impl Migrate {
     /// the migration fails, the new files are deleted.
     ///
     /// # Errors
-    /// The source does not belong to an etcd, is in use or is damaged; the settings are inconsistent; or the
-    /// new data directory is not empty.
+    /// The source does not belong to an etcd, is in use or is damaged; the result of an entry in its log
+    /// depends on the release of etcd; the settings are inconsistent; or the new data directory is not empty.
     pub async fn run(&self, progress: &mut (dyn FnMut(u64, u64) + Send)) -> Result<Migrated> {
         self.check_apart()?;
         check_empty(&self.data_dir)?;
@@ -178,6 +175,9 @@ async fn replay(
     let store = source.v2_store()?;
     let (revision, keys) =
         if store.is_empty() { applied } else { v2_keys::add(&store, config, identity, backend)? };
+    let mut members = ever_known(&source.database)?;
+    members.insert(source.member.id);
+    import::adopt_quota_alarms(&*disk, &members)?;
     let mut tx = disk.begin();
     AppliedMeta::forget(&mut tx);
     disk.commit(tx)?;
@@ -198,21 +198,30 @@ async fn apply_log(
     let mut applier = Applier::new(parts.store, parts.meta, parts.shared);
     let passwords = Passwords::new(config.bcrypt_cost)?;
     let mut entries = source.entries()?;
-    let mut batch = Batch::default();
     let total = source.last - source.applied;
-    let mut done = 0;
-    loop {
-        let entry = entries.next()?;
-        if batch.is_full() || entry.is_none() {
-            done += batch.entries.len() as u64;
-            batch.apply(&mut applier)?;
-            // There are no watchers, so no events are kept.
-            shared.watches.installed();
-            progress(done, total);
+    let stored_revision = shared.users.rules().revision();
+    // Entries are applied one by one, because each is judged by the state before it.
+    while let Some(entry) = entries.next()? {
+        let request = match etcd_entry::read(&entry)? {
+            Meaning::Request(request) => Some(*request),
+            Meaning::Members(_) | Meaning::Nothing => None,
+        };
+        let index = entry.index;
+        if let Some(what) =
+            request.as_ref().and_then(|request| disputed::describe(&shared, stored_revision, request))
+        {
+            return Err(undecidable(index, what));
         }
-        let Some(entry) = entry else { break };
-        batch.add(&entry, &passwords).await?;
+        applier
+            .apply(&[etcd_entry::translate(&entry, request, &passwords).await?])
+            .map_err(|error| Error::DataDir(format!("applying entry {index} of the log failed: {error}")))?;
+        // There are no watchers, so no events are kept.
+        shared.watches.installed();
+        if index.is_multiple_of(PROGRESS_ENTRIES) {
+            progress(index - source.applied, total);
+        }
     }
+    progress(total, total);
     let compacted = tokio::select! {
         () = shared.compactions.idle() => {
             shared.compactions.stop();
@@ -227,36 +236,12 @@ async fn apply_log(
     Ok((shared.reader.revision(), shared.reader.keys()))
 }
 
-/// Entries that are applied in one batch.
-#[derive(Default)]
-struct Batch {
-    entries: Vec<raftlog::Entry>,
-    bytes: usize,
-}
-
-impl Batch {
-    fn is_full(&self) -> bool {
-        self.bytes >= BATCH_BYTES || self.entries.len() >= BATCH_ENTRIES
-    }
-
-    async fn add(&mut self, entry: &Entry, passwords: &Passwords) -> Result<()> {
-        let request = match etcd_entry::read(entry)? {
-            Meaning::Request(request) => Some(*request),
-            Meaning::Members(_) | Meaning::Nothing => None,
-        };
-        let entry = etcd_entry::translate(entry, request, passwords).await?;
-        self.bytes += entry.data.len();
-        self.entries.push(entry);
-        Ok(())
-    }
-
-    fn apply(&mut self, applier: &mut Applier) -> Result<()> {
-        let Self { entries, .. } = std::mem::take(self);
-        let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(()) };
-        applier
-            .apply(&entries)
-            .map_err(|error| Error::DataDir(format!("applying the log from entry {first} failed: {error}")))
-    }
+/// The error for an entry whose result is unknown.
+fn undecidable(index: u64, what: &str) -> Error {
+    Error::DataDir(format!(
+        "entry {index} of the log is {what}, and the log does not show whether etcd has applied it. Let etcd decide: \
+         start it on this directory, put any key, stop it with SIGTERM, and migrate again"
+    ))
 }
 
 #[cfg(test)]

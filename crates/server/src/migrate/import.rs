@@ -1,11 +1,12 @@
 //! Reads etcd's database file into the tables of a member.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::etcdserverpb::AlarmMember;
-use backend::{Backend, DiskBackend, Table, WriteTx};
+use api::etcdserverpb::{AlarmMember, AlarmType};
+use backend::{Backend, DiskBackend, MemBackend, Table, WriteTx};
 use boltdb::{Reader, Record};
 use mvcc::{Import, Imported};
 use prost::Message as _;
@@ -15,10 +16,14 @@ use super::{
     SCHEDULED_COMPACT_REV,
 };
 use crate::error::{Error, Result};
-use crate::state::{Alarms, alarm_key, prefix_quotas};
+use crate::state::prefix_quotas::{self, PrefixQuotas};
+use crate::state::{Alarms, alarm_key, alarms};
 
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;
+
+/// The size of the records that [`check`] keeps in memory.
+const CHECKED_BYTES: usize = 1 << 20;
 
 /// The minimum size of the write buffer.
 const WRITE_BUFFER_BYTES_MIN: usize = 16 << 20;
@@ -31,8 +36,50 @@ pub(super) fn create(
     bump: Option<i64>,
 ) -> Result<(Arc<DiskBackend>, Imported)> {
     let disk = Arc::new(DiskBackend::open(path, options(reader.len_bytes()))?);
-    let backend = &*disk;
-    let imported = keys(reader, backend, bump)?;
+    let (scheduled, finished) = compactions(reader)?;
+    let mut import = Import::new(&*disk, scheduled, finished);
+    each(reader, KEY, |record| Ok(import.add(record.key, record.value)?))?;
+    let imported = import.finish(bump)?;
+    small_tables(reader, &*disk)?;
+    Ok((disk, imported))
+}
+
+/// Fails if [`create`] would refuse the database. The keys are imported in pieces, and each piece is dropped.
+pub(super) fn check(reader: &Reader<File>) -> Result<()> {
+    let (scheduled, finished) = compactions(reader)?;
+    let mut records = reader.bucket(KEY)?.ok_or(boltdb::Error::Invalid)?.cursor();
+    let mut is_complete = false;
+    while !is_complete {
+        let backend = MemBackend::new();
+        let (mut import, mut bytes) = (Import::new(&backend, scheduled, finished), 0);
+        while bytes < CHECKED_BYTES && !is_complete {
+            match records.next_record()? {
+                Some(record) => {
+                    import.add(record.key, record.value)?;
+                    bytes += record.key.len() + record.value.len();
+                }
+                None => is_complete = true,
+            }
+        }
+        import.finish(None)?;
+    }
+    small_tables(reader, &MemBackend::new())
+}
+
+/// Lets the NOSPACE alarms of the old cluster's `members` end when the new cluster has space. An alarm with
+/// another id was raised by a client, and stays.
+pub(super) fn adopt_quota_alarms(backend: &dyn Backend, members: &BTreeSet<u64>) -> Result<()> {
+    let mut tx = backend.begin();
+    for alarm in Alarms::open(backend)?.list(AlarmType::Nospace) {
+        if members.contains(&alarm.member_id) {
+            alarms::import_quota_alarm(&mut tx, alarm.member_id);
+        }
+    }
+    Ok(backend.commit(tx)?)
+}
+
+/// Imports users, leases, alarms and quotas, and checks that a member can load them.
+fn small_tables(reader: &Reader<File>, backend: &dyn Backend) -> Result<()> {
     let mut tx = backend.begin();
     for (bucket, table) in [
         (AUTH, Table::Auth),
@@ -59,7 +106,8 @@ pub(super) fn create(
     lease::Lessor::open(backend, lease::Options::default())?;
     auth::AuthStore::open(backend)?;
     Alarms::open(backend)?;
-    Ok((disk, imported))
+    PrefixQuotas::open(backend)?;
+    Ok(())
 }
 
 /// With a small write buffer, most data is flushed during the import, and less memory is needed. But each flush
@@ -78,7 +126,8 @@ fn commit_if_large(backend: &dyn Backend, tx: &mut WriteTx) -> Result<()> {
     Ok(())
 }
 
-fn keys(reader: &Reader<File>, backend: &DiskBackend, bump: Option<i64>) -> Result<Imported> {
+/// The revisions of the last scheduled and the last finished compaction.
+fn compactions(reader: &Reader<File>) -> Result<(i64, i64)> {
     let missing = || Error::Snapshot(boltdb::Error::Invalid);
     // A bbolt file without these buckets does not belong to etcd.
     let meta = reader.bucket(META)?.ok_or_else(missing)?;
@@ -93,10 +142,7 @@ fn keys(reader: &Reader<File>, backend: &DiskBackend, bump: Option<i64>) -> Resu
             ))
         })
     };
-    let (scheduled, finished) = (compaction(SCHEDULED_COMPACT_REV)?, compaction(FINISHED_COMPACT_REV)?);
-    let mut import = Import::new(backend, scheduled, finished);
-    each(reader, KEY, |record| Ok(import.add(record.key, record.value)?))?;
-    Ok(import.finish(bump)?)
+    Ok((compaction(SCHEDULED_COMPACT_REV)?, compaction(FINISHED_COMPACT_REV)?))
 }
 
 /// Visits the records of a bucket. It may be missing, because older versions of etcd do not have all buckets.

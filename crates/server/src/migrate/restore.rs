@@ -14,7 +14,6 @@
 //! the snapshot is a database that is still among these files.
 
 use std::fs::{self, File};
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -25,22 +24,16 @@ use boltdb::Reader;
 use bytes::Bytes;
 use mvcc::Imported;
 use raftlog::Entry;
-use sha2::{Digest as _, Sha256};
 
-use super::etcd_dir::EtcdDir;
+use super::etcd_dir::{EtcdDir, ever_known};
 use super::etcd_members::Members;
-use super::{import, v2_keys};
+use super::{import, v2_keys, verify};
 use crate::cluster::bootstrap::{self, DataDir, Origin};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::state::AppliedMeta;
 use crate::state::Identity;
 use crate::state::prefix_quotas::PrefixQuotas;
-
-/// The size of the hash after a snapshot, in bytes.
-const TRAILER: u64 = 32;
-/// The length of a snapshot without a hash is a multiple of this.
-const SECTOR: u64 = 512;
 
 /// Creates the data directory of a new cluster's member from a snapshot, with etcd's checks and error
 /// messages.
@@ -131,7 +124,11 @@ impl Restore {
             }
             _ => {}
         }
-        self.check_hash()?;
+        if self.skip_hash_check {
+            verify::open(&self.snapshot)?;
+        } else {
+            verify::check_hash(&self.snapshot)?;
+        }
         let reader = Reader::open(&self.snapshot)?;
         let restored = place(&self.data_dir, identity, &origin, async |state: &Path| {
             let (backend, Imported { revision, keys }) = import::create(state, &reader, self.bump_revision)?;
@@ -140,6 +137,7 @@ impl Restore {
                 Some(store) => v2_keys::add(store, &config, identity, Arc::clone(&backend) as _)?,
                 None => (revision, keys as u64),
             };
+            import::adopt_quota_alarms(&*backend, &ever_known(&reader)?)?;
             // As in etcd, terms begin at 0 again.
             precede(&backend, 0, revision, keys)?;
             // The user who restores may not be the member's, and must give it both directories.
@@ -169,45 +167,6 @@ impl Restore {
             }
         };
         (store.filter(|store| !store.is_empty()), error)
-    }
-
-    /// Compares the hash at the end of the file with the hash of its contents.
-    fn check_hash(&self) -> Result<()> {
-        let open = || format!("open {}", self.snapshot.display());
-        let file = match File::open(&self.snapshot) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(Error::DataDir(format!("{}: no such file or directory", open())));
-            }
-            file => file.map_err(Error::io(open()))?,
-        };
-        let len = file.metadata().map_err(Error::io(open()))?.len();
-        if len % SECTOR != TRAILER {
-            if self.skip_hash_check {
-                return Ok(());
-            }
-            return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
-        }
-        if self.skip_hash_check {
-            return Ok(());
-        }
-        let mut database = (&file).take(len - TRAILER);
-        let mut hash = Sha256::new();
-        let mut buffer = vec![0; 1 << 16];
-        let read = || format!("read {}", self.snapshot.display());
-        loop {
-            match database.read(&mut buffer).map_err(Error::io(read()))? {
-                0 => break,
-                bytes => hash.update(&buffer[..bytes]),
-            }
-        }
-        let mut expected = [0; 32];
-        (&file).read_exact(&mut expected).map_err(Error::io(read()))?;
-        let found: [u8; 32] = hash.finalize().into();
-        if found == expected {
-            return Ok(());
-        }
-        let list = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
-        Err(Error::DataDir(format!("expected sha256 [{}], got [{}]", list(expected), list(found))))
     }
 }
 

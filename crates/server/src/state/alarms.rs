@@ -200,6 +200,12 @@ pub(crate) fn apply_quota(shared: &MemberState, txn: &mut WriteTxn<'_>, request:
     Ok(Output::Revision(txn.revision()))
 }
 
+/// Stores the NOSPACE alarm of a member as one that ends when there is space again. For imported alarms, since
+/// etcd's format does not record why an alarm was raised.
+pub(crate) fn import_quota_alarm(tx: &mut backend::WriteTx, member: u64) {
+    tx.put(Table::Alarm, &alarm_key(AlarmType::Nospace.into(), member), Origin::Quota.record());
+}
+
 type Raised = BTreeMap<(i32, u64), Origin>;
 
 /// Raises an alarm. An active alarm is not changed.

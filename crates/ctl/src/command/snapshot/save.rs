@@ -3,17 +3,16 @@
 //! The snapshot is written to a temporary file and renamed once it is complete and synced. The requested name
 //! never holds a partial snapshot.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::io::Write as _;
+use std::path::Path;
 
 use client::Client;
 use tokio::time::Instant;
 
 use super::super::{Command, Invocation, Session, say};
 use crate::failure::{Failure, Outcome};
-use crate::files;
+use crate::files::{self, PartFile};
 use crate::go;
 use crate::output::err_line;
 use crate::printer::{json_string, si};
@@ -39,16 +38,11 @@ async fn run(invocation: Invocation) -> Outcome {
         )));
     }
     ensure_an_answer(&session, &client).await?;
-    let part = appended(&path, ".part");
-    let saving = save(&client, &path, &part);
-    let outcome = match session.globals.explicit_timeout() {
+    let saving = save(&client, &path);
+    let version = match session.globals.explicit_timeout() {
         Some(limit) => tokio::time::timeout(limit, saving).await.unwrap_or_else(|_| Err(too_late())),
         None => saving.await,
-    };
-    if outcome.is_err() {
-        drop(fs::remove_file(&part));
-    }
-    let version = outcome?;
+    }?;
     say(format!("Snapshot saved at {}", path.display()))?;
     if version.is_empty() { Ok(()) } else { say(format!("Server version {version}")) }
 }
@@ -68,30 +62,21 @@ fn too_late() -> Failure {
 }
 
 /// Receives a snapshot, and returns the version of the server.
-async fn save(client: &Client, path: &Path, part: &Path) -> Outcome<String> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(part)
-        .map_err(|error| could_not("open", "open", &[part], &error))?;
+async fn save(client: &Client, path: &Path) -> Outcome<String> {
+    let mut part = PartFile::create(path).await?;
     let started = Instant::now();
     let endpoint = client.endpoints().join(",");
     info("fetching snapshot", &[("endpoint", &endpoint)]);
-    let (bytes, version) = receive(client, &mut file).await?;
+    let (bytes, version) = receive(client, &mut part.file).await?;
     if bytes % SECTOR != TRAILER {
         return Err(Failure::interrupted(format!("sha256 checksum not found [bytes: {bytes}]")));
     }
-    file.sync_all().map_err(|error| could_not("sync", "sync", &[part], &error))?;
     let took = go::Duration::from(started.elapsed()).to_string();
     info(
         "fetched snapshot",
         &[("endpoint", &endpoint), ("size", &si(bytes)), ("took", &took), ("etcd-version", &version)],
     );
-    fs::rename(part, path).map_err(|error| could_not("rename", "rename", &[part, path], &error))?;
-    files::sync_directory(path)
-        .map_err(|error| could_not("sync the directory of", "sync", &[path], &error))?;
+    part.finish()?;
     info("saved", &[("path", &path.display().to_string())]);
     Ok(version)
 }
@@ -112,14 +97,6 @@ async fn receive(client: &Client, file: &mut File) -> Outcome<(u64, String)> {
     Ok((bytes, version))
 }
 
-/// An error of a file operation, formatted as in Go.
-fn could_not(what: &str, call: &str, files: &[&Path], error: &io::Error) -> Failure {
-    let name =
-        |between: &str| files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(between);
-    let (told, failed) = (name(" to "), name(" "));
-    Failure::interrupted(format!("could not {what} {told} ({call} {failed}: {})", go::os_error(error)))
-}
-
 /// This command prints errors in gRPC's format.
 fn refused(error: client::Error) -> Failure {
     match error {
@@ -128,12 +105,6 @@ fn refused(error: client::Error) -> Failure {
         }
         other => Failure::interrupted(other),
     }
-}
-
-fn appended(path: &Path, end: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(end);
-    name.into()
 }
 
 fn info(message: &str, fields: &[(&str, &str)]) {

@@ -16,13 +16,15 @@ use crate::printer::si;
 use crate::progress::Progress;
 use crate::utl::database::{self, Access};
 use crate::utl::log;
+use crate::utl::stopped::SnapshotFile;
 
 pub(crate) static COMMAND: Command = Command {
     name: "restore",
-    usage: "<filename> [options]",
+    usage: "<filename or data directory> [options]",
     short: "Creates the data directory of a member from a snapshot",
     long: "The snapshot is of etcd-rs or etcd 3. With --skip-hash-check it can also be member/snap/db of a stopped etcd.\n\
-           The keys of the v2 API are then restored from the other files of that data directory.",
+           The keys of the v2 API are then restored from the other files of that data directory.\n\
+           The data directory of a stopped etcd-rs is taken, too, also as its member/snap/db. It is not changed.",
     flags: &[
         Flag::uint("bump-revision", "0", "raise the latest revision by this number"),
         Flag::string("data-dir", "", "data directory to create (default \"<name>.etcd\")"),
@@ -64,9 +66,11 @@ async fn run(invocation: Invocation) -> Outcome {
     let [file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot restore requires exactly one argument"));
     };
-    let snapshot = files::path(file);
+    let argument = files::path(file);
     let (_, parsed) = invocation.session()?;
-    let restore = restore(snapshot, &parsed)?;
+    let mut restore = restore(argument.clone(), &parsed)?;
+    let snapshot = SnapshotFile::of(&argument, database::lock_timeout(&parsed)).await?;
+    restore.snapshot.clone_from(&snapshot.path);
     // The lock prevents reading the database of a running etcd. For a missing file, `restore` reports etcd's
     // error.
     let _lock = match restore.snapshot.exists() {
@@ -80,7 +84,7 @@ async fn run(invocation: Invocation) -> Outcome {
     log_members(cluster, members);
     log_v2_keys(&restored);
     let fields = [
-        ("path", restore.snapshot.display().to_string().as_str().into()),
+        ("path", argument.display().to_string().as_str().into()),
         ("data-dir", restore.data_dir.display().to_string().as_str().into()),
         ("current-rev", restored.revision.into()),
         ("keys", restored.keys.into()),

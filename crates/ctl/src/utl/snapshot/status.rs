@@ -1,4 +1,4 @@
-//! `snapshot status`: checks every page of a snapshot file, and shows its contents.
+//! `snapshot status`: checks every page and record of a snapshot file, and shows its contents.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -11,12 +11,22 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::command::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::files;
+use crate::output::err_line;
 use crate::printer::{Answer, SnapshotStatus};
 use crate::utl::database::{self, Access};
+use crate::utl::stopped::SnapshotFile;
 
-pub(crate) static COMMAND: Command =
-    Command::new("status", "<filename>", "Shows the hash, revision and size of a snapshot file", run!(run))
-        .long("With --write-out=simple, prints: hash, revision, total keys, total size, storage version.");
+pub(crate) static COMMAND: Command = Command::new(
+    "status",
+    "<filename>",
+    "Checks a snapshot file, and shows its hash, revision and size",
+    run!(run),
+)
+.long(
+    "The command fails for a file that `snapshot restore` refuses. In place of the file it takes the data directory of a\n\
+     stopped etcd-rs, which is not changed.\n\
+     With --write-out=simple, prints: hash, revision, total keys, total size, storage version.",
+);
 
 async fn run(invocation: Invocation) -> Outcome {
     let [file] = invocation.args() else {
@@ -24,8 +34,15 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let path = files::path(file);
     let (session, parsed) = invocation.session()?;
-    let reader = database::open(&path, Access::Read, database::lock_timeout(&parsed)).await?;
+    let lock_timeout = database::lock_timeout(&parsed);
+    let snapshot = SnapshotFile::of(&path, lock_timeout).await?;
+    let reader = database::open(&snapshot.path, Access::Read, lock_timeout).await?;
     let status = status(&reader)?;
+    if !server::verify_snapshot(&snapshot.path).map_err(Failure::error)? {
+        err_line(
+            "Warning: the file has no hash, so changed values cannot be detected; restoring it requires --skip-hash-check",
+        );
+    }
     session.print(&Answer::SnapshotStatus(&status))
 }
 

@@ -1,5 +1,7 @@
 //! The data directory: its lock, its format, and the information stored at the first start.
 
+mod stopped_copy;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,12 +24,12 @@ const FENCE: &str = "DIVERGED";
 /// distinguished from one that does not exist yet.
 const LOG: &str = "LOG_DIR";
 
-/// etcd first creates a directory with this name. Here it is a dangling symbolic link, so that an etcd
-/// started on this data by mistake fails instead of creating an empty cluster beside it. Older versions of
-/// etcd-rs ignore the link.
+/// etcd first creates a directory with this name. Here it is a file, so that an etcd started on this data by
+/// mistake fails instead of creating an empty cluster beside it, or replacing the log in `--wal-dir`.
 const ETCD_SNAP: &str = "snap";
 const ETCD_WAL: &str = "wal";
-const NOTICE: &str = "the-data-in-this-directory-belongs-to-etcd-rs";
+const NOTICE: &str =
+    "The data in this directory belongs to etcd-rs. This file keeps etcd from starting here.\n";
 
 /// The locked data directory of a member.
 #[derive(Debug)]
@@ -118,8 +120,9 @@ impl DataDir {
         let before = fs::read_to_string(&mark).map_err(Error::io(format!("read {}", mark.display())))?;
         Err(Error::DataDir(format!(
             "the log of this member is not in {}; it was in {}. Mount its disk, or set --wal-dir to its directory. If \
-             it is lost, remove this member from its cluster (`etcd-rs-ctl member remove`), delete {} and add it again; a \
-             single member must be restored from a snapshot",
+             it is lost, remove this member from its cluster (`etcd-rs-ctl member remove`), move {} aside and add it \
+             again. A single member must be restored from a snapshot; `etcd-rs-utl snapshot save --without-log` makes one \
+             that lacks the most recent writes",
             log.display(),
             before.trim_end(),
             self.member.display()
@@ -219,7 +222,7 @@ fn has_etcd(member: &Path) -> bool {
     let wal = member.join(ETCD_WAL);
     let is_own = member.join("FORMAT").exists()
         && (wal.join("log").exists() || fs::read_dir(&wal).is_ok_and(|mut files| files.next().is_none()));
-    (wal.exists() && !is_own) || member.join(ETCD_SNAP).exists()
+    (wal.exists() && !is_own) || member.join(ETCD_SNAP).is_dir()
 }
 
 /// Rejects a data directory that contains the data of both etcd-rs and etcd. Only the operator knows which
@@ -240,14 +243,14 @@ pub(crate) fn check_unmixed(data_dir: &Path) -> Result<()> {
     )))
 }
 
-/// Creates the link that makes etcd fail. It is only a precaution, so the member also runs on file systems
-/// without links.
+/// Creates the file that makes etcd fail. It replaces the dangling link of earlier versions, which copying
+/// tools could not follow. It is only a precaution, so the member also runs without it.
 fn keep_etcd_out(member: &Path) {
-    match std::os::unix::fs::symlink(NOTICE, member.join(ETCD_SNAP)) {
-        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            tracing::warn!(%error, "cannot protect this data directory from being used by etcd");
-        }
-        _ => {}
+    let path = member.join(ETCD_SNAP);
+    if !path.is_file()
+        && let Err(error) = write_synced(&path, NOTICE.as_bytes())
+    {
+        tracing::warn!(%error, "cannot protect this data directory from being used by etcd");
     }
 }
 
@@ -367,6 +370,20 @@ mod tests {
         let etcd = tempfile::tempdir().unwrap();
         fs::create_dir_all(etcd.path().join("member/wal")).unwrap();
         assert!(DataDir::open(etcd.path()).unwrap_err().to_string().contains("data of etcd"));
+    }
+
+    /// Regression: `member/snap` was a dangling link, so `scp -r`, `cp -rL` and `tar -h` failed.
+    #[test]
+    fn the_link_of_earlier_versions_becomes_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let snap = dir.path().join("member/snap");
+        drop(DataDir::open(dir.path()).unwrap());
+        fs::remove_file(&snap).unwrap();
+        std::os::unix::fs::symlink("the-data-in-this-directory-belongs-to-etcd-rs", &snap).unwrap();
+        for _ in 0..2 {
+            drop(DataDir::open(dir.path()).unwrap());
+            assert!(fs::symlink_metadata(&snap).unwrap().is_file());
+        }
     }
 
     /// With `--wal-dir=DATA-DIR/member/wal` a member did not start a second time: it took its own log for

@@ -1,0 +1,53 @@
+//! `snapshot save` of `etcd-rs-utl`: saves a snapshot from the data directory of a stopped member.
+
+use server::{LogLocation, StoppedMember};
+
+use crate::command::{Command, Invocation};
+use crate::failure::{Failure, Outcome};
+use crate::files::{self, PartFile};
+use crate::flags::Flag;
+use crate::output::out_line;
+use crate::utl::database;
+use crate::utl::stopped::MemberCopy;
+
+pub(crate) static COMMAND: Command = Command {
+    name: "save",
+    usage: "<data directory> <filename>",
+    short: "Saves a snapshot from the data directory of a stopped member",
+    long: "The member is of etcd-rs, and may be healthy, killed, removed or diverged. The snapshot has every write that the\n\
+           member acknowledged. The directory is not changed: the command works on a copy in TMPDIR.\n\
+           For a running member, use `etcd-rs-ctl snapshot save`.",
+    flags: &[
+        Flag::string("wal-dir", "", "directory of the log, if it has moved since the member last ran"),
+        Flag::bool("without-log", "ignore a lost or damaged log; the most recent writes are then missing"),
+    ],
+    action: run!(run),
+};
+
+async fn run(invocation: Invocation) -> Outcome {
+    let [data_dir, file] = invocation.args() else {
+        return Err(Failure::bad_args("snapshot save expects two arguments <data directory> <filename>"));
+    };
+    let (data_dir, path) = (files::path(data_dir), files::path(file));
+    let (_, parsed) = invocation.session()?;
+    let log = match (parsed.get("wal-dir").filter(|dir| !dir.is_empty()), parsed.on("without-log")) {
+        (Some(_), true) => return Err(Failure::bad_args("--wal-dir and --without-log exclude each other")),
+        (Some(dir), false) => LogLocation::In(dir.into()),
+        (None, true) => LogLocation::Lost,
+        (None, false) => LogLocation::Recorded,
+    };
+    let Some(dir) = StoppedMember::find(&data_dir) else {
+        if std::fs::read_dir(&data_dir).is_err() && !data_dir.is_file() {
+            return Err(database::missing(&data_dir.join("member")));
+        }
+        return Err(Failure::error(format!(
+            "{} is not a data directory of etcd-rs; for one of etcd, use `etcd-rs-utl migrate-from-etcd`",
+            data_dir.display()
+        )));
+    };
+    let part = PartFile::create(&path).await?;
+    let copy = MemberCopy::read(&dir, &log, database::lock_timeout(&parsed)).await?;
+    copy.save(&part.file).map_err(Failure::error)?;
+    part.finish()?;
+    Ok(out_line(format!("Snapshot saved at {}", path.display()))?)
+}

@@ -1,0 +1,68 @@
+//! Reads the log of a stopped member into its application, without starting a node.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::application::{Application, ApplicationError, Entry};
+use crate::error::{Error, Result};
+use crate::failure::Failure;
+use crate::log_store::LogStore;
+use crate::log_store::disk::RocksDisk;
+use crate::node::Node;
+use crate::record::{self, Identity};
+use crate::sole_voter::SoleVoter;
+use crate::supervisor::{self, Parts};
+use crate::types::LogEntry;
+
+impl Node {
+    /// Applies all entries of the log in `dir` that the application lacks, and starts no node. `owner` has the
+    /// ids of the member and of the cluster to which the log must belong, if they are known.
+    ///
+    /// Entries that are not known to be committed are applied, too, because after a crash the log does not show
+    /// which of its last entries were acknowledged. So the application must not take part in this cluster
+    /// again. Opening a log changes its files; pass a copy to keep them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is in use, damaged or of another member, if the log and the state do not match, or if
+    /// the application fails.
+    pub async fn replay_stopped(
+        dir: &Path,
+        owner: Option<(u64, u64)>,
+        application: &mut impl Application,
+    ) -> Result<()> {
+        let (disk, failure) = (Arc::new(RocksDisk::open(dir)?), Failure::new());
+        let sole_voter = Arc::new(SoleVoter::new(0));
+        let (log, writer) = LogStore::open(disk, 0, failure.clone(), sole_voter, Arc::default())?;
+        let replayed = async {
+            if let Some((member, cluster)) = owner {
+                log.identify(Identity { cluster, member }).await?;
+            }
+            apply_rest(&log, application).await
+        };
+        let replayed = replayed.await;
+        supervisor::stop(Parts::new(log, writer, failure)).await;
+        replayed
+    }
+}
+
+async fn apply_rest(log: &LogStore, application: &mut impl Application) -> Result<()> {
+    let applied = application.applied().last;
+    super::check(log, applied).await?;
+    let mut next = applied.map_or(0, |applied| applied.index + 1);
+    loop {
+        let batch: Vec<Entry> = log.read(next, u64::MAX).await?.into_iter().map(entry).collect();
+        let Some(last) = batch.last() else { return Ok(()) };
+        next = last.index + 1;
+        let failed =
+            |error: ApplicationError| Error::Application { operation: "apply", source: error.into() };
+        application.apply(&batch).map_err(failed)?;
+    }
+}
+
+fn entry(entry: LogEntry) -> Entry {
+    let log_id = entry.position();
+    let membership =
+        entry.payload.membership.map(|members| record::encode_stored_membership(log_id, &members));
+    Entry { term: log_id.term, index: log_id.index, data: entry.payload.data.0, membership }
+}

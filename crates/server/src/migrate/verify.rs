@@ -1,0 +1,69 @@
+//! Checks a snapshot file: the hash at its end, and the records that a restore would import.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use boltdb::Reader;
+use sha2::{Digest as _, Sha256};
+
+use super::import;
+use crate::error::{Error, Result};
+
+/// The size of the hash after a snapshot, in bytes.
+const TRAILER: u64 = 32;
+/// The length of a snapshot without a hash is a multiple of this.
+const SECTOR: u64 = 512;
+
+/// Makes the checks of [`Restore`](super::Restore) on a snapshot, and writes nothing. Returns whether the file
+/// has a hash. The database file of an etcd has none, and is restored only with `skip_hash_check`.
+///
+/// # Errors
+/// The file is damaged or not a snapshot.
+pub fn verify_snapshot(path: &Path) -> Result<bool> {
+    let has_hash = !open(path)?.1.is_multiple_of(SECTOR);
+    if has_hash {
+        check_hash(path)?;
+    }
+    import::check(&Reader::open(path)?)?;
+    Ok(has_hash)
+}
+
+/// Opens a snapshot, and returns it with its length.
+pub(super) fn open(path: &Path) -> Result<(File, u64)> {
+    let open = || format!("open {}", path.display());
+    let file = match File::open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return Err(Error::DataDir(format!("{}: no such file or directory", open())));
+        }
+        file => file.map_err(Error::io(open()))?,
+    };
+    let len = file.metadata().map_err(Error::io(open()))?.len();
+    Ok((file, len))
+}
+
+/// Compares the hash at the end of the file with the hash of its contents.
+pub(super) fn check_hash(path: &Path) -> Result<()> {
+    let (file, len) = open(path)?;
+    if len % SECTOR != TRAILER {
+        return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
+    }
+    let mut database = (&file).take(len - TRAILER);
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; 1 << 16];
+    let read = || format!("read {}", path.display());
+    loop {
+        match database.read(&mut buffer).map_err(Error::io(read()))? {
+            0 => break,
+            bytes => hash.update(&buffer[..bytes]),
+        }
+    }
+    let mut expected = [0; 32];
+    (&file).read_exact(&mut expected).map_err(Error::io(read()))?;
+    let found: [u8; 32] = hash.finalize().into();
+    if found == expected {
+        return Ok(());
+    }
+    let list = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
+    Err(Error::DataDir(format!("expected sha256 [{}], got [{}]", list(expected), list(found))))
+}

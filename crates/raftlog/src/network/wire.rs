@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 use crate::record::{self, EntryRecord, LogIdRecord, VoteRecord};
-use crate::types::{self, LogEntry, TypeConfig};
+use crate::types::{self, LogEntry, RaftLogId, TypeConfig, Vote};
 
 /// The prefix of all paths.
 pub(crate) const SERVICE: &str = "/raftlog.Peer/";
@@ -228,13 +228,20 @@ pub(crate) fn malformed(what: &str) -> Status {
     Status::invalid_argument(format!("missing or invalid {what} in the message of a peer"))
 }
 
+/// Drops a commit position of a later term than that of the leader. openraft 0.10.0-alpha.37 may read one if the
+/// leader is replaced while it builds a request. The receiver would then commit entries that the later term has
+/// overwritten. Senders and receivers both check this, since the other one may run an older version.
+fn known_to(leader: &Vote, committed: Option<RaftLogId>) -> Option<RaftLogId> {
+    committed.filter(|committed| committed.leader_id.term <= leader.leader_id.term)
+}
+
 impl AppendRequest {
     pub(crate) fn new(request: &AppendEntriesRequest<TypeConfig>) -> Self {
         Self {
             vote: Some(VoteRecord::new(&request.vote)),
             previous: request.prev_log_id.as_ref().map(LogIdRecord::of_raft),
             entries: request.entries.iter().map(EntryRecord::new).collect(),
-            committed: request.leader_commit.as_ref().map(LogIdRecord::of_raft),
+            committed: known_to(&request.vote, request.leader_commit).as_ref().map(LogIdRecord::of_raft),
             time: 0,
         }
     }
@@ -246,17 +253,18 @@ impl AppendRequest {
         let first = first.ok_or_else(|| malformed("position"))?;
         let entries: Result<Vec<LogEntry>, _> =
             self.entries.into_iter().zip(first..).map(|(record, index)| record.into_entry(index)).collect();
+        let vote = self.vote.ok_or_else(|| malformed("vote"))?.into_vote();
         Ok(AppendEntriesRequest {
-            vote: self.vote.ok_or_else(|| malformed("vote"))?.into_vote(),
+            vote,
             prev_log_id: self.previous.map(LogIdRecord::into_raft),
             entries: entries.map_err(|error| Status::invalid_argument(error.to_string()))?,
-            leader_commit: self.committed.map(LogIdRecord::into_raft),
+            leader_commit: known_to(&vote, self.committed.map(LogIdRecord::into_raft)),
         })
     }
 }
 
 /// The result of appending entries.
-pub(crate) type Appended = Result<Option<types::RaftLogId>, StreamAppendError<TypeConfig>>;
+pub(crate) type Appended = Result<Option<RaftLogId>, StreamAppendError<TypeConfig>>;
 
 impl AppendResponse {
     pub(crate) fn new(appended: &Appended) -> Self {
@@ -322,5 +330,27 @@ impl SnapshotOffer {
             last_log_id: self.last.map(LogIdRecord::into_raft),
             last_membership: membership,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_position_of_a_later_term_is_neither_sent_nor_accepted() {
+        for (term, is_kept) in [(2, true), (3, true), (4, false)] {
+            let (vote, committed) = (Vote::new_committed(3, 1), LogIdRecord { term, index: 9 });
+            let leader_commit = Some(committed.into_raft());
+            let sent = AppendRequest::new(&AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit,
+            });
+            assert_eq!(sent.committed.is_some(), is_kept);
+            let received = AppendRequest { committed: Some(committed), ..sent }.into_raft().unwrap();
+            assert_eq!(received.leader_commit.is_some(), is_kept);
+        }
     }
 }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::raft::Raft;
 
-/// Whether a quorum has acknowledged this leader within the last election timeout; see
-/// [`Node::leads`](crate::Node::leads).
+/// Whether openraft has counted an acknowledgement by a quorum within the last election timeout. This is only a
+/// hint: see [`confirmations`](crate::confirmations).
 pub(crate) fn is_confirmed(raft: &Raft, election_timeout: Duration) -> bool {
     let metrics = raft.data_metrics();
     let acknowledged = metrics.borrow_watched().last_quorum_acked;

@@ -89,6 +89,7 @@
 
 mod application;
 mod config;
+mod confirmations;
 mod contact;
 mod error;
 mod failover;
@@ -125,6 +126,7 @@ pub use application::{Application, ApplicationError, Applied, Entry, Flushing, L
 pub use config::{Config, Member};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use leadership::Leadership;
+pub use log_store::check::check_log;
 pub use membership::{Change, ChangeError, Membership};
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 #[doc(hidden)]

@@ -37,6 +37,7 @@ use self::links::{Links, Purpose};
 use self::requests::Requests;
 use self::wire::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteMessage};
 use crate::config::Member;
+use crate::confirmations::Confirmations;
 use crate::lag::Lag;
 use crate::leader_clock::LeaderClock;
 use crate::pace::Pace;
@@ -76,6 +77,7 @@ pub(crate) struct Network {
     pub(crate) lag: Arc<Lag>,
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) reach: Arc<Reach>,
+    pub(crate) confirmations: Arc<Confirmations>,
 }
 
 /// The client for one member.
@@ -90,6 +92,7 @@ pub(crate) struct Peer {
     lag: Arc<Lag>,
     clock: Arc<LeaderClock>,
     reach: Arc<Reach>,
+    confirmations: Arc<Confirmations>,
     pace: Pace,
 }
 
@@ -109,6 +112,7 @@ impl Network {
             lag: Arc::clone(&self.lag),
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),
+            confirmations: Arc::clone(&self.confirmations),
             pace: Pace::new(self.heartbeat),
         }
     }
@@ -194,9 +198,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let message = AppendRequest::new(&request);
         self.links.late_heartbeats.fetch_add(u64::from(self.pace.send()), Ordering::Relaxed);
         let heartbeat = || AppendRequest { time: self.clock.now(), ..message.clone() };
+        let sent = self.confirmations.now();
         let answer = repeat::send(&self.links, self.target, self.heartbeat, wire::HEARTBEAT, heartbeat).await;
         let mut answer: AppendResponse = answer.map_err(|status| rpc_error(&status))?;
         self.pace.answered();
+        if answer.higher_vote.is_none() {
+            self.confirmations.record(self.target, request.vote, sent);
+        }
         self.reach.told(self.target, answer.cut_off);
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
         Ok(match answer.into_raft() {

@@ -14,7 +14,7 @@ use tonic::Status as GrpcStatus;
 
 use crate::application::{Application, LogId};
 use crate::config::Config;
-use crate::contact;
+use crate::confirmations::Confirmations;
 use crate::error::{CallError, Error, ProposeError, ReadIndexError, Result};
 use crate::failure::Failure;
 use crate::forward::Proposer;
@@ -57,6 +57,7 @@ struct Inner {
     read_index: ReadIndex,
     proposer: Arc<Proposer>,
     links: Arc<Links>,
+    confirmations: Arc<Confirmations>,
     handler: Arc<dyn RequestHandler>,
     peers: PeerService,
     transfer: Transfer,
@@ -201,15 +202,33 @@ impl Node {
         if *self.inner.stopped.borrow() {
             return Err(ReadIndexError::Stopped);
         }
+        match self.read_index_alone() {
+            Some(index) => Ok(index),
+            None => self.inner.read_index.get().await,
+        }
+    }
+
+    /// Like [`read_index`](Self::read_index), for an answer that only the leader can give. Returns an index only if
+    /// no newer leader than this member was elected before the call. This does not rest on time.
+    pub async fn read_index_as_leader(&self) -> Option<u64> {
+        match self.read_index_alone() {
+            Some(index) => Some(index),
+            None if self.inner.leadership.borrow().is_leader => self.inner.read_index.get_as_leader().await,
+            None => None,
+        }
+    }
+
+    fn read_index_alone(&self) -> Option<u64> {
         // In this order, the position was applied by a leader while it led. The latest entries may be missing
         // in it, but the state itself contains everything that was acknowledged.
-        let applied = *self.inner.applied.borrow();
-        if self.inner.sole_voter.leads()
-            && let Some(applied) = applied
-        {
-            return Ok(applied.index);
-        }
-        self.inner.read_index.get().await
+        let applied = (*self.inner.applied.borrow())?;
+        self.leads_alone().then_some(applied.index)
+    }
+
+    /// Whether this member leads a cluster that has no other members. Its state then contains everything that was
+    /// acknowledged.
+    pub fn leads_alone(&self) -> bool {
+        self.inner.sole_voter.leads()
     }
 
     /// Waits until the entry at `index` has been applied on this member.
@@ -244,13 +263,18 @@ impl Node {
     /// there is another leader already, it was elected less than an election timeout ago. It keeps what this
     /// one promises for a certain time, such as a lease, if it adds an election timeout to that time and counts
     /// from its own election.
+    ///
+    /// That other leader may already have changed the state. So call
+    /// [`read_index_as_leader`](Self::read_index_as_leader) before an answer that depends on the state.
     pub fn leads(&self) -> bool {
         if self.inner.sole_voter.leads() {
             return true;
         }
-        let metrics = self.inner.raft.server_metrics();
-        let leads = metrics.borrow_watched().state == ServerState::Leader;
-        leads && contact::is_confirmed(&self.inner.raft, self.inner.transfer.election_timeout)
+        let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
+        let (membership, age) =
+            (metrics.membership_config.membership(), self.inner.transfer.election_timeout);
+        metrics.state == ServerState::Leader
+            && self.inner.confirmations.has_recent_quorum(metrics.vote, membership, age)
     }
 
     /// The membership of the cluster, as a watch channel. A change takes effect when it is appended to the

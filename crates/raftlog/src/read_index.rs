@@ -1,8 +1,8 @@
 //! Read indexes: the position up to which entries must be applied before a linearizable read.
 //!
-//! A leader must confirm with a quorum that it still leads; other members ask the leader. One round of
-//! requests serves all reads that were queued before it started. Reads that arrive later wait for the next
-//! round:
+//! A leader must [confirm](crate::confirmations) with a quorum that it still leads; other members ask the leader.
+//! One round of requests serves all reads that were queued before it started. Reads that arrive later wait for
+//! the next round:
 //!
 //! ```text
 //! reads    a  b c          d e        f
@@ -12,15 +12,14 @@
 //! A member that asks the leader sends its vote. If it has not voted for a newer leader, it confirms this one.
 //! With three voters, the two are a quorum, so the leader [responds](confirmed) without asking others.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{LinearizerOption, ReadPolicy, ServerState};
+use openraft::ServerState;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::confirmations::{self, Confirmations};
 use crate::error::ReadIndexError;
 use crate::leadership::Leadership;
 use crate::log_store::LogStore;
@@ -28,7 +27,7 @@ use crate::network::links::{Links, Purpose};
 use crate::network::wire::{self, ReadIndexRequest, ReadIndexResponse};
 use crate::raft::Raft;
 use crate::record::VoteRecord;
-use crate::types::Vote;
+use crate::types::{StoredMembership, Vote};
 
 /// The timeout of a round, after which it is repeated.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,9 +38,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 struct Waiter {
     index: oneshot::Sender<u64>,
-    /// Whether another member sent the request. It believes that this one leads; if not, waiting is
-    /// pointless.
-    is_remote: bool,
+    /// Whether the caller only wants an index that this member gives as the leader.
+    needs_to_lead: bool,
 }
 
 /// Passes reads to the task that runs the rounds.
@@ -58,11 +56,12 @@ impl ReadIndex {
         raft: Raft,
         log: LogStore,
         links: Arc<Links>,
+        confirmations: Arc<Confirmations>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, impl Future<Output = ()>) {
         let (waiting, receiver) = mpsc::unbounded_channel();
         let slow = Arc::<AtomicU64>::default();
-        let rounds = run(raft, log, links, leadership, receiver, Arc::clone(&slow));
+        let rounds = run(raft, log, links, confirmations, leadership, receiver, Arc::clone(&slow));
         (Self { waiting, slow }, rounds)
     }
 
@@ -81,9 +80,9 @@ impl ReadIndex {
         self.slow.load(Ordering::Relaxed)
     }
 
-    async fn ask(&self, is_remote: bool) -> Option<u64> {
+    async fn ask(&self, needs_to_lead: bool) -> Option<u64> {
         let (index, answer) = oneshot::channel();
-        self.waiting.send(Waiter { index, is_remote }).ok()?;
+        self.waiting.send(Waiter { index, needs_to_lead }).ok()?;
         answer.await.ok()
     }
 }
@@ -103,6 +102,7 @@ async fn run(
     raft: Raft,
     log: LogStore,
     links: Arc<Links>,
+    confirmations: Arc<Confirmations>,
     mut leadership: watch::Receiver<Leadership>,
     mut waiting: mpsc::UnboundedReceiver<Waiter>,
     slow: Arc<AtomicU64>,
@@ -115,11 +115,18 @@ async fn run(
         while let Ok(waiter) = waiting.try_recv() {
             waiters.push(waiter);
         }
-        let Leadership { leader, is_leader, .. } = *leadership.borrow_and_update();
-        let round = match leader {
-            _ if is_leader => here(&raft).await,
+        let known = *leadership.borrow_and_update();
+        let round = match known.leader {
+            _ if known.is_leader => {
+                let mut changes = leadership.clone();
+                tokio::select! {
+                    biased;
+                    round = here(&raft, &confirmations) => round,
+                    _ = changes.wait_for(|now| *now != known) => Err(Missed::NoAnswer),
+                }
+            }
             Some(leader) => {
-                waiters.retain(|waiter| !waiter.is_remote);
+                waiters.retain(|waiter| !waiter.needs_to_lead);
                 let mut changes = leadership.clone();
                 tokio::select! {
                     round = there(&links, leader, log.vote()) => round,
@@ -127,7 +134,7 @@ async fn run(
                 }
             }
             None => {
-                waiters.retain(|waiter| !waiter.is_remote);
+                waiters.retain(|waiter| !waiter.needs_to_lead);
                 Err(Missed::NoAnswer)
             }
         };
@@ -151,16 +158,41 @@ async fn run(
     }
 }
 
-/// Runs a round on this member, which is the leader.
-async fn here(raft: &Raft) -> Result<u64, Missed> {
-    // Use openraft's read index, never its lease read, which depends on clocks.
-    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(ROUND_TIMEOUT);
-    match raft.get_read_linearizer(option).await {
-        Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-        Err(error) if error.fatal().is_some() => Err(Missed::Stopped),
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(Missed::Late),
-        Err(_) => Err(Missed::NoAnswer),
+/// What a leader knows at one moment.
+struct LeaderView {
+    vote: Vote,
+    membership: Arc<StoredMembership>,
+    /// No entry after this one was committed by this leader or an earlier one.
+    index: u64,
+}
+
+impl LeaderView {
+    /// The view of this member, if it takes itself for the leader.
+    async fn of(raft: &Raft) -> Result<Self, Missed> {
+        let view = raft.with_raft_state(|state| {
+            // The vote alone is not enough: a removed leader keeps it when it restarts.
+            let vote = (state.server_state == ServerState::Leader).then(|| *state.vote_ref())?;
+            // Before the first entry of its term is committed, a leader may not know how far its predecessor had
+            // committed. But its log contains all of these entries.
+            let committed = state.local_committed().filter(|last| last.leader_id.term == vote.leader_id.term);
+            let index = committed.or(state.log_ids.last())?.index;
+            Some(Self { vote, membership: Arc::clone(state.membership_state.effective()), index })
+        });
+        view.await.map_err(|_| Missed::Stopped)?.ok_or(Missed::NoAnswer)
     }
+}
+
+/// Runs a round on this member, which is the leader.
+///
+/// The reads began before the round. If a quorum accepts heartbeats that were sent after that, no newer leader was
+/// elected before the reads began. This holds however late messages arrive and however long a process pauses.
+async fn here(raft: &Raft, confirmations: &Confirmations) -> Result<u64, Missed> {
+    let begun = confirmations.now();
+    raft.trigger().heartbeat().await.map_err(|_| Missed::Stopped)?;
+    let view = LeaderView::of(raft).await?;
+    let confirmed = confirmations.wait_for_quorum(view.vote, view.membership.membership(), begun);
+    tokio::time::timeout(ROUND_TIMEOUT, confirmed).await.map_err(|_| Missed::Late)?;
+    Ok(view.index)
 }
 
 /// Asks another member, which is the leader. `vote` is that of this member.
@@ -178,20 +210,11 @@ async fn there(links: &Links, leader: u64, vote: Option<Vote>) -> Result<u64, Mi
 /// voted for a newer one until then. So if they are a quorum, no newer leader was elected before the read
 /// began, and this leader knows of all writes that were acknowledged by then.
 pub(crate) async fn confirmed(raft: &Raft, asker: u64, vote: Vote) -> Option<u64> {
-    let index = raft.with_raft_state(move |state| {
-        let (own, committed) = (state.vote_ref(), state.local_committed()?);
-        // The vote alone is not enough: a removed leader keeps it when it restarts.
-        let leads = state.server_state == ServerState::Leader && own.leader_id == vote.leader_id;
-        // Before the first entry of its term is committed, a leader may not know how far its predecessor had
-        // committed.
-        let is_current = committed.leader_id.term == own.leader_id.term;
-        let mut configs = state.membership_state.effective().membership().get_joint_config().iter();
-        let confirming = BTreeSet::from([own.leader_id.voted_for, asker]);
-        let is_quorum = configs.all(|voters| confirming.intersection(voters).count() > voters.len() / 2);
-        (leads && is_current && is_quorum).then_some(committed.index)
-    });
     // If openraft has stopped, the caller finds out when it asks in the usual way.
-    index.await.ok().flatten()
+    let view = LeaderView::of(raft).await.ok()?;
+    let confirms = |id| [view.vote.leader_id.voted_for, asker].contains(&id);
+    let is_quorum = confirmations::is_quorum(view.membership.membership(), confirms);
+    (view.vote.leader_id == vote.leader_id && is_quorum).then_some(view.index)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::Inner;
 use crate::application::{Application, Applied, LogId};
 use crate::config::{Config, Member};
+use crate::confirmations::Confirmations;
 use crate::contact::Contact;
 use crate::error::{Error, Result};
 use crate::failover::Failover;
@@ -98,8 +99,9 @@ pub(super) async fn start(
         election_timeout: config.election_timeout,
     };
     let failover = shared.watch_leader(&config, &transfer);
+    let (links, confirmations) = (Arc::clone(&shared.links), Arc::clone(&shared.confirmations));
     let (read_index, rounds) =
-        ReadIndex::new(raft.clone(), log.clone(), Arc::clone(&shared.links), leadership.clone());
+        ReadIndex::new(raft.clone(), log.clone(), links, confirmations, leadership.clone());
     tokio::spawn(rounds);
     let proposer = Arc::new(Proposer {
         id: config.id,
@@ -123,6 +125,7 @@ pub(super) async fn start(
         read_index,
         proposer,
         links: shared.links,
+        confirmations: shared.confirmations,
         handler: shared.handler,
         transfer,
         applied,
@@ -181,6 +184,7 @@ struct Shared {
     links: Arc<Links>,
     handler: Arc<dyn RequestHandler>,
     contact: Arc<Contact>,
+    confirmations: Arc<Confirmations>,
     clock: Arc<LeaderClock>,
     reach: Arc<Reach>,
     snapshot_dir: PathBuf,
@@ -201,6 +205,7 @@ impl Shared {
             links: Arc::new(links),
             handler: config.answer.clone().unwrap_or_else(|| Arc::new(NoHandler)),
             contact: Arc::default(),
+            confirmations: Arc::default(),
             clock: Arc::new(LeaderClock::start()),
             reach: Arc::default(),
             snapshot_dir: clear_snapshots(&config.dir)?,
@@ -228,6 +233,7 @@ impl Shared {
             lag,
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),
+            confirmations: Arc::clone(&self.confirmations),
         };
         let raft = Box::pin(Raft::new(config.id, openraft, network, log, state_machine));
         let raft = raft.await.map_err(|error| Error::Core(error.to_string()))?;

@@ -7,6 +7,7 @@ use crate::read_index::confirmed;
 use crate::types::Vote;
 use crate::{Awaited, Change, Node, ProposeError, Submission};
 
+mod deposed;
 pub(crate) mod members;
 
 /// If two members request votes in the same millisecond, the votes are split and none is elected. This costs

@@ -5,7 +5,7 @@
 //! milliseconds the time is stopped until all queued writes are done; for the members, a write takes no
 //! longer than that. The time does not wait for entries to be applied, because elections do not depend on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
@@ -17,6 +17,7 @@ use futures_util::future::{self, BoxFuture};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -88,6 +89,8 @@ impl Cuts {
 pub(crate) struct Pipes {
     services: Arc<Mutex<BTreeMap<u64, PeerService>>>,
     cuts: Arc<watch::Sender<Cuts>>,
+    /// The senders and receivers between which bytes are held back.
+    held: Arc<watch::Sender<BTreeSet<(u64, u64)>>>,
 }
 
 impl Pipes {
@@ -104,6 +107,29 @@ impl Pipes {
     /// Cuts existing and future connections, and restores those that were cut before.
     pub(crate) fn cut(&self, cuts: Cuts) {
         self.cuts.send_replace(cuts);
+    }
+
+    /// Holds back all bytes from one member to another, or delivers them late.
+    pub(crate) fn hold(&self, from: u64, to: u64, is_held: bool) {
+        self.held.send_if_modified(
+            |held| if is_held { held.insert((from, to)) } else { held.remove(&(from, to)) },
+        );
+    }
+
+    /// Carries one direction of a connection until it is closed.
+    async fn carry(
+        &self,
+        way: (u64, u64),
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) {
+        let (mut held, mut bytes) = (self.held.subscribe(), vec![0; 1 << 16]);
+        while let Ok(length @ 1..) = from.read(&mut bytes).await {
+            drop(held.wait_for(|held| !held.contains(&way)).await);
+            if to.write_all(&bytes[..length]).await.is_err() {
+                return;
+            }
+        }
     }
 }
 
@@ -135,7 +161,8 @@ impl Dial for End {
             _ => {}
         }
         let Some(peers) = peers else { return fail(io::ErrorKind::ConnectionRefused) };
-        let (ours, theirs) = tokio::io::duplex(1 << 20);
+        let ((ours, near), (far, theirs)) = (tokio::io::duplex(1 << 20), tokio::io::duplex(1 << 20));
+        let (pipes, near, far) = (self.pipes.clone(), tokio::io::split(near), tokio::io::split(far));
         tokio::spawn(async move {
             let service = service_fn(move |request| {
                 let peers = peers.clone();
@@ -144,6 +171,8 @@ impl Dial for End {
             let builder = auto::Builder::new(TokioExecutor::new());
             tokio::select! {
                 _ = builder.serve_connection(TokioIo::new(theirs), service) => {}
+                () = pipes.carry((from, to), near.0, far.1) => {}
+                () = pipes.carry((to, from), far.0, near.1) => {}
                 _ = cuts.wait_for(is_cut) => {}
             }
         });

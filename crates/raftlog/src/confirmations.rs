@@ -1,0 +1,129 @@
+//! The responses to this member's heartbeats, by which a leader learns that it still leads.
+//!
+//! A member that accepts a heartbeat has voted for no newer leader since the heartbeat was sent. Each heartbeat is a
+//! call of its own, so a response belongs to exactly one of them, however late it arrives.
+//!
+//! openraft 0.10.0-alpha.37 also counts the responses on a stream of entries, and may credit one of them to a later
+//! request. So no guarantee rests on its read index or on its time of the last acknowledgement. openraft 0.10.2
+//! corrects this.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::types::{Membership, Vote};
+
+/// When a heartbeat was sent. The number orders events that the clock cannot tell apart.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Moment {
+    number: u64,
+    at: Instant,
+}
+
+/// A heartbeat that a member has accepted.
+#[derive(Debug, Clone, Copy)]
+struct Accepted {
+    vote: Vote,
+    sent: Moment,
+}
+
+/// The newest heartbeat that each other member has accepted.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    moments: AtomicU64,
+    newest: watch::Sender<BTreeMap<u64, Accepted>>,
+}
+
+impl Confirmations {
+    /// A moment that is later than all that were returned before.
+    pub(crate) fn now(&self) -> Moment {
+        Moment { number: self.moments.fetch_add(1, Ordering::SeqCst), at: Instant::now() }
+    }
+
+    /// Records that `member` has accepted a heartbeat with `vote`. The heartbeat left this member after `sent`.
+    pub(crate) fn record(&self, member: u64, vote: Vote, sent: Moment) {
+        self.newest.send_if_modified(|newest| {
+            let is_newer = newest.get(&member).is_none_or(|known| known.sent.number < sent.number);
+            if is_newer {
+                newest.insert(member, Accepted { vote, sent });
+            }
+            is_newer
+        });
+    }
+
+    /// Waits until a quorum has accepted heartbeats with `vote` that were sent after `begun`.
+    pub(crate) async fn wait_for_quorum(&self, vote: Vote, membership: &Membership, begun: Moment) {
+        let is_confirmed =
+            |newest: &_| has_quorum(newest, vote, membership, |sent| sent.number > begun.number);
+        // This struct holds the sender, so the wait cannot fail.
+        drop(self.newest.subscribe().wait_for(is_confirmed).await);
+    }
+
+    /// Whether a quorum has accepted heartbeats with `vote` that are younger than `age`.
+    pub(crate) fn has_recent_quorum(&self, vote: Vote, membership: &Membership, age: Duration) -> bool {
+        has_quorum(&self.newest.borrow(), vote, membership, |sent| sent.at.elapsed() < age)
+    }
+}
+
+fn has_quorum(
+    newest: &BTreeMap<u64, Accepted>,
+    vote: Vote,
+    membership: &Membership,
+    counts: impl Fn(Moment) -> bool,
+) -> bool {
+    let confirms = |accepted: &Accepted| accepted.vote == vote && counts(accepted.sent);
+    is_quorum(membership, |id| id == vote.leader_id.voted_for || newest.get(&id).is_some_and(confirms))
+}
+
+/// Whether `agrees` is true for a majority of each set of voters.
+pub(crate) fn is_quorum(membership: &Membership, agrees: impl Fn(u64) -> bool) -> bool {
+    let is_majority =
+        |voters: &BTreeSet<u64>| voters.iter().filter(|id| agrees(**id)).count() > voters.len() / 2;
+    membership.get_joint_config().iter().all(is_majority)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::config::Member;
+
+    /// Voters 1 to 5, and the learner 6.
+    fn membership() -> Membership {
+        let members: BTreeMap<u64, Member> = (1..=6).map(|id| (id, Member::default())).collect();
+        Membership::new(vec![(1..=5).collect()], members).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_later_heartbeats_of_the_same_leader_to_voters_count() {
+        let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
+        let earlier = confirmations.now();
+        let begun = confirmations.now();
+        let is_confirmed =
+            || confirmations.wait_for_quorum(vote, &membership(), begun).now_or_never().is_some();
+        confirmations.record(2, vote, confirmations.now());
+        confirmations.record(2, vote, earlier);
+        confirmations.record(3, vote, earlier);
+        confirmations.record(4, Vote::new_committed(2, 1), confirmations.now());
+        confirmations.record(6, vote, confirmations.now());
+        assert!(!is_confirmed());
+        confirmations.record(5, vote, confirmations.now());
+        assert!(is_confirmed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_is_as_old_as_its_heartbeat() {
+        let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
+        let sent = confirmations.now();
+        tokio::time::advance(Duration::from_secs(2)).await;
+        confirmations.record(2, vote, sent);
+        confirmations.record(3, vote, sent);
+        let within =
+            |seconds| confirmations.has_recent_quorum(vote, &membership(), Duration::from_secs(seconds));
+        assert_eq!((within(1), within(3)), (false, true));
+    }
+}

@@ -1,0 +1,64 @@
+//! A leader that was replaced without knowing it, and receives old responses late.
+
+use std::time::Duration;
+
+use openraft::raft::TransferLeaderRequest;
+use tokio::time::{sleep, timeout};
+
+use super::members::{Cuts, ELECTION, Members};
+use crate::types::{TypeConfig, Vote};
+
+/// Regression: the late acknowledgement of an entry counted for a request that was sent after a read had begun. So
+/// the old leader answered the read without the writes of the new one.
+#[tokio::test(start_paused = true)]
+async fn late_acknowledgements_confirm_no_read() {
+    for (entries, gap, is_reversed) in sweep() {
+        let members = Members::open(|_| {}).await;
+        let (old, term) = members.settled().await;
+        let (leader, mut others) = (members.nodes[&old].clone(), [old % 3 + 1, (old + 1) % 3 + 1]);
+        leader.propose("old".into()).await.unwrap();
+        for other in others {
+            members.pipes.hold(other, old, true);
+        }
+        for _ in 0..entries {
+            drop(leader.propose("acknowledged late".into()));
+            sleep(ELECTION / 50).await;
+        }
+        for other in others {
+            members.pipes.hold(old, other, true);
+        }
+        members.pipes.cut(Cuts { deaf: Some(old), ..Cuts::default() });
+        // The election begins at once, as it does after the port of a leader has refused connections.
+        let next = &members.nodes[&others[0]];
+        let request =
+            TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(term, old), others[0], None);
+        next.inner.raft.handle_transfer_leader(request).await.unwrap().unwrap();
+        members.leader_but(old).await;
+        next.propose("new".into()).await.unwrap();
+        assert!(leader.status().is_leader, "the old leader has not noticed");
+
+        let reads = async {
+            let any = async { leader.read_index().await.ok() };
+            tokio::join!(timeout(2 * ELECTION, any), timeout(2 * ELECTION, leader.read_index_as_leader()))
+        };
+        if is_reversed {
+            others.reverse();
+        }
+        let deliver = async {
+            for other in others {
+                sleep(gap).await;
+                members.pipes.hold(other, old, false);
+            }
+        };
+        let ((read, as_leader), ()) = tokio::join!(reads, deliver);
+        let case = format!("{entries} entries, delivered {gap:?} apart");
+        assert_eq!((read.ok(), as_leader), (None, Ok(None)), "{case}");
+        assert!(!leader.leads(), "{case}");
+        members.close().await;
+    }
+}
+
+fn sweep() -> impl Iterator<Item = (usize, Duration, bool)> {
+    let gaps = |entries| [0, 10, 100].map(|millis| (entries, Duration::from_millis(millis)));
+    (0..3).flat_map(gaps).flat_map(|(entries, gap)| [(entries, gap, false), (entries, gap, true)])
+}

@@ -1,5 +1,4 @@
-//! The entry point for fuzzing the decoder of in-memory checkpoints: it takes any bytes and panics if an
-//! invariant breaks.
+//! The entry points for fuzzing the decoders: each takes any bytes and panics if an invariant breaks.
 
 use crate::mem::{read_record, write_record};
 
@@ -12,6 +11,15 @@ pub fn checkpoint(bytes: &[u8]) {
     assert!(bytes.starts_with(&again));
 }
 
+/// Searches a `MANIFEST` of RocksDB for a foreign record, and checks that the bytes before it have none.
+#[cfg(feature = "rocksdb")]
+pub fn manifest(bytes: &[u8]) {
+    if let Some(at) = rocksdb::inspect::foreign_record(bytes) {
+        assert!(bytes[at + 6] > 4);
+        assert_eq!(rocksdb::inspect::foreign_record(&bytes[..at]), None);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -19,5 +27,7 @@ mod tests {
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
         smoke::run("backend_checkpoint", checkpoint);
+        #[cfg(feature = "rocksdb")]
+        smoke::run("backend_manifest", manifest);
     }
 }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
+use rocksdb::inspect::{self, Fault};
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBPinnableSlice, DBRawIterator,
     FlushOptions, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch, WriteOptions, properties,
@@ -55,10 +56,40 @@ impl DiskBackend {
     /// The directory is in use, is corrupt, or cannot be read or written.
     pub fn open(path: impl AsRef<Path>, options: Options) -> Result<Self> {
         let generation = Generation::current(path.as_ref())?;
+        if !has_database(&generation.dir())? {
+            generation.check_new()?;
+        }
         let db = database(&generation.dir(), options)?;
         // The database is locked by this process, so no other process uses another generation.
         generation.clear_others()?;
         Ok(Self::new(db, generation, options))
+    }
+
+    /// Opens a directory for reading, without changing or locking a file. The result is `None` if the
+    /// directory was never used. No process may write to the directory meanwhile.
+    ///
+    /// # Errors
+    /// A file is missing, corrupt or unreadable.
+    pub fn open_read_only(path: impl AsRef<Path>, options: Options) -> Result<Option<Self>> {
+        let generation = Generation::find(path.as_ref())?;
+        if !has_database(&generation.dir())? {
+            return generation.check_new().map(|()| None);
+        }
+        let db =
+            inspect::open_read_only(&options.database(open_files_max()), &generation.dir(), options.tables());
+        Ok(Some(Self::new(db.map_err(refusal)?, generation, options)))
+    }
+
+    /// Whether the directory has table files, even if the database does not list them.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn has_table_files(&self) -> Result<bool> {
+        inspect::has_data(&self.path).map_err(|error| Error::Engine {
+            operation: "read",
+            path: self.path.clone(),
+            detail: error.to_string(),
+        })
     }
 
     fn new(db: DB, generation: Generation, options: Options) -> Self {
@@ -77,6 +108,9 @@ impl DiskBackend {
             return Err(Error::Engine { operation: "replace", path, detail });
         }
         let incoming = self.generation.next(dir, at)?;
+        if !has_database(&incoming.dir())? {
+            return Err(Error::Corrupt { path: dir.to_owned(), detail: "it has no database".to_owned() });
+        }
         // Open the database first, to check that it is complete.
         let db = database(&incoming.dir(), self.options)?;
         at(Step::Opened);
@@ -255,6 +289,17 @@ impl Backend for DiskBackend {
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>> {
         Ok(Arc::new(self.install_stepwise(dir, &mut |_| ())?))
     }
+}
+
+fn has_database(dir: &Path) -> Result<bool> {
+    inspect::has_database(dir, &Table::ALL.map(Table::name)).map_err(refusal)
+}
+
+fn refusal(Fault { path, reason, is_damage, .. }: Fault) -> Error {
+    if is_damage {
+        return Error::Corrupt { path, detail: reason };
+    }
+    Error::Engine { operation: "open", path, detail: reason }
 }
 
 fn database(dir: &Path, options: Options) -> Result<DB> {

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use prost::Message;
 
-pub use crate::log_store::recovery::fuzzing::wal;
+pub use crate::log_store::recovery::fuzzing::{synced, wal};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
 use crate::record::{self, Identity};
 

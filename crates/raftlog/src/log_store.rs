@@ -38,12 +38,14 @@ use crate::sole_voter::SoleVoter;
 use crate::state_machine::ApplyQueue;
 use crate::types::{self, LogEntry, RaftLogId, TypeConfig, Vote};
 
+pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod durable;
 mod log;
 mod queue;
 mod reclaimer;
 pub(crate) mod recovery;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod wal_size;

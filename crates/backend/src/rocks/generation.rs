@@ -57,9 +57,14 @@ impl Generation {
     /// The current generation in a directory, which is created if it does not exist.
     pub(super) fn current(root: &Path) -> Result<Self> {
         create_durable_dir(root).map_err(|error| failure("create", root, &error))?;
+        Self::find(root)
+    }
+
+    /// The generation that the pointer file names. This changes no file.
+    pub(super) fn find(root: &Path) -> Result<Self> {
         let pointer = root.join(POINTER);
-        let number = match fs::read_to_string(&pointer) {
-            Ok(text) => text
+        let number = match fs::read(&pointer) {
+            Ok(text) => String::from_utf8_lossy(&text)
                 .trim()
                 .parse()
                 .map_err(|_| Error::Corrupt { path: pointer, detail: "the file has no number".to_owned() })?,
@@ -67,6 +72,25 @@ impl Generation {
             Err(error) => return Err(failure("read", &pointer, &error)),
         };
         Ok(Self::new(root, number))
+    }
+
+    /// Checks that this generation, which has no database, is that of a new directory. Every later
+    /// generation has a database before it becomes current, and generation 0 loses its own only after that.
+    pub(super) fn check_new(&self) -> Result<()> {
+        if self.number > 0 {
+            let detail = format!("the database that {POINTER} names is missing");
+            return Err(Error::Corrupt { path: self.dir(), detail });
+        }
+        let entries = match fs::read_dir(&self.root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries.and_then(Iterator::collect::<io::Result<Vec<_>>>),
+        };
+        let entries = entries.map_err(|error| failure("read", &self.root, &error))?;
+        let Some(number) = entries.iter().filter_map(|entry| numbered(&entry.path())).min() else {
+            return Ok(());
+        };
+        let detail = format!("the file is missing or wrong; the data is in {PREFIX}{number}");
+        Err(Error::Corrupt { path: self.root.join(POINTER), detail })
     }
 
     fn new(root: &Path, number: u64) -> Self {

@@ -11,12 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use rocksdb::inspect;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind,
-    IteratorMode, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
+    IteratorMode, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions, properties,
 };
 
-use super::recovery::{self, Survey};
+use super::recovery::{self, Flushed};
+use super::synced::Synced;
 use super::wal_size::WalSize;
 use crate::error::{Error, Result};
 use crate::record;
@@ -84,85 +86,134 @@ pub(crate) struct RocksDisk {
     wal_size: WalSize,
 }
 
-/// Refuses a log in which an acknowledged batch is damaged or missing. Opening it for writing would remove
-/// that batch and all later ones.
-fn check_damage(path: &Path) -> Result<()> {
-    let Survey { last_change, suspicion: Some(suspicion) } = recovery::survey(path)? else { return Ok(()) };
-    match DB::open_cf_descriptors_read_only(&db_options(), path, families(), false) {
-        Ok(db) if db.latest_sequence_number() >= last_change => Ok(()),
-        Ok(_) | Err(_) => Err(suspicion),
+/// Opens the log in `dir/log` for reading; `None` if there is no log yet. Refuses a log in which an
+/// acknowledged batch is damaged or missing. Opening it for writing would remove that batch and all later
+/// ones.
+fn inspect(dir: &Path) -> Result<Option<DB>> {
+    let path = dir.join("log");
+    let damaged = |reason| Error::Damaged { path: path.clone(), reason };
+    let refusal = |inspect::Fault { path: file, reason, is_damage, .. }| match is_damage {
+        true if file == path => damaged(reason),
+        true => damaged(format!("{}: {reason}", file.display())),
+        false => Error::Io { operation: "opening", path: file, message: reason },
+    };
+    let has_log = inspect::has_database(&path, &["log", "meta"]).map_err(refusal)?;
+    let synced = Synced::read(&path).map_err(failed("reading", dir))?;
+    if !has_log {
+        return if synced == 0 { Ok(None) } else { Err(damaged("its files are missing".to_owned())) };
+    }
+    // The parent directory has no write-ahead logs, so this shows the table files alone.
+    let mut options = db_options();
+    options.set_wal_dir(dir);
+    let tables = inspect::open_read_only(&options, &path, families()).map_err(refusal)?;
+    let first_file = tables.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP);
+    let first_file = first_file.map_err(|error| convert("opening", &path, &error))?.unwrap_or(0);
+    let flushed = Flushed { change: tables.latest_sequence_number(), first_file };
+    let last = recovery::survey(&path, flushed, synced)?;
+    let db = inspect::open_read_only(&db_options(), &path, families()).map_err(refusal)?;
+    match db.latest_sequence_number() {
+        found if found < last => Err(damaged(format!("only {found} of {last} changes can be recovered"))),
+        _ => Ok(Some(db)),
     }
 }
 
 fn families() -> impl Iterator<Item = ColumnFamilyDescriptor> {
-    [("default", Options::default()), ("log", log_options()), ("meta", meta_options())]
+    [("default", meta_options()), ("log", log_options()), ("meta", meta_options())]
         .into_iter()
         .map(|(name, options)| ColumnFamilyDescriptor::new(name, options))
 }
 
-/// Reads the format of the directory. A new directory gets the newest format.
-fn format(lock: &mut File) -> io::Result<u64> {
-    let mut text = String::new();
-    lock.read_to_string(&mut text)?;
-    if text.is_empty() {
-        lock.write_all(format!("{FORMAT}\n").as_bytes())?;
-        lock.sync_all()?;
-        return Ok(FORMAT);
-    }
-    text.trim().parse().map_err(io::Error::other)
+/// Converts an error of an operation on the log in `dir`.
+fn failed(operation: &'static str, dir: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = dir.join("log");
+    move |error| Error::Io { operation, path, message: error.to_string() }
 }
+
+/// Locks the log in `dir` by its open lock file, and refuses a newer format. Returns whether the file has a
+/// format.
+fn lock(dir: &Path, file: &mut File) -> Result<bool> {
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(Error::Locked { path: dir.to_owned() }),
+        Err(TryLockError::Error(error)) => return Err(failed("locking", dir)(error)),
+    }
+    let mut text = Vec::new();
+    file.read_to_end(&mut text).map_err(failed("reading the format", dir))?;
+    match String::from_utf8_lossy(&text).trim().parse() {
+        Ok(found) if found > FORMAT => Err(Error::Format { path: dir.join("log"), found, supported: FORMAT }),
+        Ok(_) => Ok(true),
+        Err(_) if text.is_empty() => Ok(false),
+        Err(_) => Err(Error::Corrupt {
+            path: dir.join(LOCK),
+            offset: 0,
+            reason: "the file has no number".to_owned(),
+        }),
+    }
+}
+
+/// The lock file, beside the directory of the log.
+const LOCK: &str = "log.lock";
 
 /// How many table files stay open.
 const OPEN_FILES: i32 = 32;
 
 struct OpenDisk {
     db: DB,
+    /// `None` if the log is only read.
+    synced: Option<Synced>,
     /// Held while the files are open. RocksDB has a lock of its own, but this crate reads the files before
     /// RocksDB takes it.
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl RocksDisk {
     /// Opens the log in `dir/log`, after checking for damage.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let path = dir.join("log");
-        let io = |operation, error: io::Error| Error::Io {
-            operation,
-            path: path.clone(),
-            message: error.to_string(),
-        };
-        fs::create_dir_all(&path).map_err(|error| io("creating the directory", error))?;
+        fs::create_dir_all(&path).map_err(failed("creating the directory", dir))?;
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
+        let mut file = file.map_err(failed("creating the lock file", dir))?;
+        let has_format = lock(dir, &mut file)?;
+        drop(inspect(dir)?);
+        if !has_format {
+            let written = file.write_all(format!("{FORMAT}\n").as_bytes()).and_then(|()| file.sync_all());
+            written.map_err(failed("writing the format", dir))?;
+        }
         // If the entry of `log` in its parent directory is lost, so is everything synced in it.
-        let sync_names = || File::open(dir)?.sync_all();
-        let lock = dir.join("log.lock");
-        let mut lock = (File::options().read(true).write(true).create(true).truncate(false).open(lock))
-            .map_err(|error| io("creating the lock file", error))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(Error::Locked { path: dir.to_owned() }),
-            Err(TryLockError::Error(error)) => return Err(io("locking", error)),
-        }
-        let found = format(&mut lock).map_err(|error| io("reading the format", error))?;
-        if found > FORMAT {
-            return Err(Error::Format { path, found, supported: FORMAT });
-        }
-        sync_names().map_err(|error| io("syncing the names above", error))?;
-        check_damage(&path)?;
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("syncing the names above", dir))?;
+        // RocksDB syncs the name of this file with its own.
+        let synced = Synced::open(&path).map_err(failed("opening", dir))?;
         let db = DB::open_cf_descriptors(&db_options(), &path, families())
             .map_err(|error| convert("opening", &path, &error))?;
-        let open = RwLock::new(Some(OpenDisk { db, _lock: lock }));
-        Ok(Self { path, open, wal_size: WalSize::default() })
+        // The recovery has moved all changes to table files.
+        synced.record(db.latest_sequence_number()).map_err(failed("opening", dir))?;
+        Ok(Self::new(dir, OpenDisk { db, synced: Some(synced), _lock: Some(file) }))
     }
 
-    fn with<T>(&self, operation: &'static str, f: impl FnOnce(&DB) -> Result<T, Fault>) -> Result<T> {
+    /// Like [`open`](Self::open), but changes no file. The result is `None` if there is no log yet.
+    pub(crate) fn open_read_only(dir: &Path) -> Result<Option<Self>> {
+        let mut file = match File::open(dir.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            file => Some(file.map_err(failed("opening the lock file", dir))?),
+        };
+        file.as_mut().map(|file| lock(dir, file)).transpose()?;
+        Ok(inspect(dir)?.map(|db| Self::new(dir, OpenDisk { db, synced: None, _lock: file })))
+    }
+
+    fn new(dir: &Path, open: OpenDisk) -> Self {
+        Self { path: dir.join("log"), open: RwLock::new(Some(open)), wal_size: WalSize::default() }
+    }
+
+    fn with<T>(&self, operation: &'static str, f: impl FnOnce(&OpenDisk) -> Result<T, Fault>) -> Result<T> {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(OpenDisk { db, .. }) = &*open else {
+        let Some(open) = &*open else {
             let message = "the log is closed".to_owned();
             return Err(Error::Io { operation, path: self.path.clone(), message });
         };
-        f(db).map_err(|fault| match fault {
+        f(open).map_err(|fault| match fault {
             Fault::RocksDb(error) => convert(operation, &self.path, &error),
             Fault::Record(reason) => self.damaged(reason),
+            Fault::Io(error) => Error::Io { operation, path: self.path.clone(), message: error.to_string() },
         })
     }
 
@@ -174,6 +225,7 @@ impl RocksDisk {
 enum Fault {
     RocksDb(rocksdb::Error),
     Record(String),
+    Io(io::Error),
 }
 
 impl From<rocksdb::Error> for Fault {
@@ -184,7 +236,7 @@ impl From<rocksdb::Error> for Fault {
 
 impl Disk for RocksDisk {
     fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
-        self.with("writing", |db| {
+        self.with("writing", |OpenDisk { db, synced, .. }| {
             let (log, meta) = (family(db, "log"), family(db, "meta"));
             let capacity = capacity(changes);
             let (mut batch, mut record) =
@@ -205,13 +257,16 @@ impl Disk for RocksDisk {
             }
             let bytes = batch.size_in_bytes() as u64;
             db.write_opt(batch, &write_options())?;
+            if let Some(synced) = synced {
+                synced.record(db.latest_sequence_number()).map_err(Fault::Io)?;
+            }
             self.wal_size.written(&self.path, bytes);
             Ok(bytes)
         })
     }
 
     fn read(&self, from: u64, to: u64, take: &mut dyn FnMut(LogEntry) -> bool) -> Result<()> {
-        self.with("reading", |db| {
+        self.with("reading", |OpenDisk { db, .. }| {
             let mut options = ReadOptions::default();
             options.set_iterate_upper_bound(to.to_be_bytes().to_vec());
             options.fill_cache(false);
@@ -232,18 +287,23 @@ impl Disk for RocksDisk {
     }
 
     fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>> {
-        self.with("reading", |db| Ok(db.get_cf(family(db, "meta"), meta.key())?))
+        self.with("reading", |OpenDisk { db, .. }| Ok(db.get_cf(family(db, "meta"), meta.key())?))
     }
 
     fn reclaim(&self, before: u64) -> Result<()> {
         // RocksDB includes the end of the range, so pass the last index to delete.
         let Some(last) = before.checked_sub(1) else { return Ok(()) };
         let range = (0u64.to_be_bytes(), last.to_be_bytes());
-        self.with("purging", |db| Ok(db.delete_file_in_range_cf(family(db, "log"), range.0, range.1)?))
+        self.with("purging", |OpenDisk { db, .. }| {
+            Ok(db.delete_file_in_range_cf(family(db, "log"), range.0, range.1)?)
+        })
     }
 
     fn close(&self) {
-        *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
+        let open = self.open.write().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(Err(error)) = open.as_ref().and_then(|open| open.synced.as_ref()).map(Synced::sync) {
+            tracing::warn!(%error, "cannot sync the number of the last change of the log");
+        }
     }
 
     fn path(&self) -> &Path {
@@ -284,13 +344,15 @@ fn db_options() -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // A crash may leave an incomplete batch at the end, which this mode removes. After damage further up it
-    // would silently remove more; `check_damage` has verified that there is none.
+    // would silently remove more; `inspect` has verified that there is none.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_paranoid_checks(true);
     // When an old file is overwritten, a sync need not update its size.
     options.set_recycle_log_file_num(3);
-    // Otherwise the few keys of `meta` would keep all old files, which are read when the log is opened.
-    options.set_max_total_wal_size(96 << 20);
+    // Both families are flushed together. So the table files have all changes up to one number, which lets
+    // `inspect` notice a missing write-ahead log, and the few keys of `meta` keep no old write-ahead log.
+    options.set_atomic_flush(true);
+    options.set_manifest_preallocation_size(256 << 10);
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_background_jobs(2);
     // Large entries fill hundreds of files, which are read again only for a member that lags.
@@ -304,22 +366,23 @@ fn db_options() -> Options {
 }
 
 fn log_options() -> Options {
-    let mut options = Options::default();
-    options.set_compression_type(DBCompressionType::None);
+    let mut options = meta_options();
     options.set_write_buffer_size(4 << 20);
-    options.set_max_write_buffer_number(16);
     options.set_num_levels(2);
     options.set_level_zero_file_num_compaction_trigger(2);
-    // Files only move down, so they do not accumulate. A stall here would cost the member its leadership.
-    options.set_level_zero_slowdown_writes_trigger(64);
-    options.set_level_zero_stop_writes_trigger(128);
     options
 }
 
+/// RocksDB allocates a write-ahead log of the size of the largest write buffer, so the unused default family
+/// has these options, too.
 fn meta_options() -> Options {
     let mut options = Options::default();
     options.set_compression_type(DBCompressionType::None);
     options.set_write_buffer_size(1 << 20);
+    // Files do not accumulate for long. A stall here would cost the member its leadership.
+    options.set_max_write_buffer_number(16);
+    options.set_level_zero_slowdown_writes_trigger(64);
+    options.set_level_zero_stop_writes_trigger(128);
     options
 }
 
@@ -353,7 +416,7 @@ mod tests {
         let disk = RocksDisk::open(dir.path()).unwrap();
         write(&disk, 0..10);
         // RocksDB only drops files in the last level.
-        let moved = disk.with("moving", |db| {
+        let moved = disk.with("moving", |OpenDisk { db, .. }| {
             let log = family(db, "log");
             db.flush_cf(log)?;
             db.compact_range_cf(log, None::<&[u8]>, None::<&[u8]>);

@@ -10,9 +10,9 @@
 //! ```
 //!
 //! RocksDB's own recovery stops at the first damaged batch in both cases and does not distinguish them, so
-//! this module reads the files first. Only RocksDB knows which files it still needs; others wait to be
-//! recycled and may be incomplete. So an apparent damage only counts if RocksDB would lose changes because of
-//! it.
+//! this module reads the files first. All changes have consecutive numbers, so a lost batch or file leaves a
+//! gap between the table files and the intact batches, or among these. A lost end leaves no gap; the file
+//! [`SYNCED`](super::synced) shows it.
 //!
 //! The files consist of blocks of 32 KiB, and these of fragments. Each fragment has a header of 11 bytes: the
 //! checksum of what follows, the length, the type, and the number of the file, which distinguishes it from
@@ -23,7 +23,6 @@
 pub(crate) mod fuzzing;
 
 use std::fs;
-use std::mem;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -32,25 +31,41 @@ use crate::error::{Error, Result};
 const BLOCK: usize = 32 * 1024;
 const HEADER: usize = 11;
 
-/// The result of reading the write-ahead logs.
-#[derive(Debug, Default)]
-pub(super) struct Survey {
-    /// The number of the last change in an intact batch.
-    pub(super) last_change: u64,
-    /// The first place where an acknowledged batch seems to be missing. It is missing if RocksDB does not
-    /// recover all changes up to `last_change`; otherwise the file is no longer needed.
-    pub(super) suspicion: Option<Error>,
+/// What RocksDB has moved from write-ahead logs to table files.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Flushed {
+    /// The number of the last change in a table file.
+    pub(super) change: u64,
+    /// Write-ahead logs with lower numbers only wait to be recycled, and may be incomplete.
+    pub(super) first_file: u64,
 }
 
-/// Reads all write-ahead logs in a directory.
-pub(super) fn survey(dir: &Path) -> Result<Survey> {
-    let mut survey = Survey::default();
-    let mut end = None;
-    for (number, path) in wal_files(dir)? {
-        let bytes = fs::read(&path).map_err(|error| io(&path, &error))?;
-        survey.file(&path, number, &bytes, &mut end);
+/// Reads the write-ahead logs in a directory, and returns the number of the last change.
+///
+/// # Errors
+///
+/// Fails if a change is missing before the last one, or before the change `synced`.
+pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64) -> Result<u64> {
+    let mut files = wal_files(dir)?;
+    files.retain(|(number, _)| *number >= flushed.first_file);
+    // RocksDB creates the next file before it gives up the previous one.
+    let Some((_, first)) = files.first() else {
+        let reason = "the write-ahead log (NUMBER.log) is missing".to_owned();
+        return Err(Error::Damaged { path: dir.to_owned(), reason });
+    };
+    let mut survey = Survey::new(first, flushed.change);
+    for (number, path) in &files {
+        let bytes = fs::read(path).map_err(|error| io(path, &error))?;
+        survey.file(path, *number, &bytes)?;
     }
-    Ok(survey)
+    let (last, needed) = (survey.last_change(), synced.max(flushed.change));
+    if last < needed {
+        return Err(survey.corrupt(format!(
+            "the log ends with change {last}, but change {needed} was synced; this file is damaged or cut, \
+             or a later one is missing"
+        )));
+    }
+    Ok(last)
 }
 
 /// The write-ahead logs in a directory, oldest first.
@@ -73,82 +88,78 @@ fn io(path: &Path, error: &std::io::Error) -> Error {
     Error::Io { operation: "reading", path: path.to_owned(), message: error.to_string() }
 }
 
-/// The end of the last intact batch, and the number of the change that must follow.
-struct End {
+/// Follows the intact batches.
+struct Survey {
+    /// The number of the last change in a table file.
+    flushed: u64,
+    /// The number of the last change in an intact batch.
+    last: Option<u64>,
+    /// The file and the offset at which the last intact batch ends.
     path: PathBuf,
     offset: u64,
-    /// `None` if there is no intact batch yet, but an incomplete one.
-    next_change: Option<u64>,
 }
 
 impl Survey {
-    /// Reads one file. `end` is the end of the previous files.
-    fn file(&mut self, path: &Path, number: u64, bytes: &[u8], end: &mut Option<End>) {
-        let mut batch = Batch::default();
-        // The first offset that is not part of an intact batch.
-        let mut gap: Option<u64> = None;
+    fn new(first_file: &Path, flushed: u64) -> Self {
+        Self { flushed, last: None, path: first_file.to_owned(), offset: 0 }
+    }
+
+    fn last_change(&self) -> u64 {
+        self.last.unwrap_or(self.flushed)
+    }
+
+    /// Reads the next file.
+    fn file(&mut self, path: &Path, number: u64, bytes: &[u8]) -> Result<()> {
+        let mut batch: Option<Batch> = None;
         for fragment in Fragments::new(bytes, number) {
-            let begins = matches!(fragment, Fragment::Intact { first: true, .. });
-            if begins && let Some(offset) = gap.take().or(batch.begun) {
-                self.suspect(path, offset, "a synced batch is damaged, but followed by intact ones");
-                batch = Batch::default();
+            let Fragment::Intact { first, last, payload } = fragment else {
+                batch = None;
+                continue;
+            };
+            if first {
+                batch = Some(Batch::default());
             }
-            match fragment {
-                Fragment::Damaged { offset } => gap = gap.or(batch.begun.take()).or(Some(offset)),
-                Fragment::Intact { first, last, offset, payload } if first || batch.begun.is_some() => {
-                    batch.begun.get_or_insert(offset);
-                    batch.end = payload.end as u64;
-                    batch.take(&bytes[payload]);
-                    if last {
-                        self.batch(path, &mem::take(&mut batch), end);
-                    }
-                }
-                // The rest of a batch whose beginning is damaged.
-                Fragment::Intact { .. } => {}
+            // Otherwise this is the rest of a batch whose beginning is damaged.
+            if let Some(batch) = &mut batch {
+                batch.take(&bytes[payload.clone()]);
+            }
+            if let Some(batch) = batch.take_if(|_| last) {
+                self.batch(path, &batch, payload.end as u64)?;
             }
         }
-        if end.is_none()
-            && let Some(offset) = gap.or(batch.begun)
-        {
-            *end = Some(End { path: path.to_owned(), offset, next_change: None });
-        }
+        Ok(())
     }
 
-    /// Checks that no change is missing between the previous batch and this one.
-    fn batch(&mut self, path: &Path, batch: &Batch, end: &mut Option<End>) {
-        let first_change = batch.first_change();
-        if let Some(end) = end
-            && end.next_change != Some(first_change)
-        {
-            let missing = end.next_change.map_or("a change".to_owned(), |change| format!("change {change}"));
-            let reason =
-                format!("{missing} is missing; the next one, in {}, is {first_change}", path.display());
-            self.suspect(&end.path, end.offset, &reason);
-        }
-        let Some(next_change) = first_change.checked_add(batch.changes()) else {
-            let reason = format!(
-                "change {first_change} and {} more exceed the range of change numbers",
-                batch.changes()
+    /// Checks that no change is missing between the previous batch and this one, which ends at `end`.
+    fn batch(&mut self, path: &Path, batch: &Batch, end: u64) -> Result<()> {
+        // RocksDB writes an empty batch after a recovery.
+        let Some(more) = batch.changes().checked_sub(1) else { return Ok(()) };
+        let (first, expected) = (batch.first_change(), self.last_change().saturating_add(1));
+        if first > expected {
+            let next = path.display();
+            return Err(
+                self.corrupt(format!("change {expected} is missing; the next one, in {next}, is {first}"))
             );
-            return self.suspect(path, batch.begun.unwrap_or(batch.end), &reason);
+        }
+        let Some(last) = first.checked_add(more) else {
+            return Err(
+                self.corrupt(format!("change {first} and {more} more exceed the range of change numbers"))
+            );
         };
-        self.last_change = self.last_change.max(next_change.saturating_sub(1));
-        *end = Some(End { path: path.to_owned(), offset: batch.end, next_change: Some(next_change) });
+        self.last = self.last.max(Some(last));
+        path.clone_into(&mut self.path);
+        self.offset = end;
+        Ok(())
     }
 
-    fn suspect(&mut self, path: &Path, offset: u64, reason: &str) {
-        let error = || Error::Corrupt { path: path.to_owned(), offset, reason: reason.to_owned() };
-        self.suspicion.get_or_insert_with(error);
+    fn corrupt(&self, reason: String) -> Error {
+        Error::Corrupt { path: self.path.clone(), offset: self.offset, reason }
     }
 }
 
 /// A batch that is assembled from its fragments; only its header is kept.
 #[derive(Default)]
 struct Batch {
-    /// The offset of its beginning.
-    begun: Option<u64>,
-    /// The offset up to which it was read.
-    end: u64,
     /// The first twelve bytes.
     header: Vec<u8>,
 }
@@ -174,13 +185,10 @@ enum Fragment {
     Intact {
         first: bool,
         last: bool,
-        offset: u64,
         payload: Range<usize>,
     },
-    /// There is no valid fragment here: the file ends, or it is damaged.
-    Damaged {
-        offset: u64,
-    },
+    /// Bytes that are no valid fragment: the data has ended, or is damaged.
+    Damaged,
 }
 
 /// The fragments of a file.
@@ -219,6 +227,23 @@ impl<'a> Fragments<'a> {
         let sum = crc32c::crc32c(&self.bytes[self.position + 6..payload.end]);
         (mask(sum) == stored).then_some((kind, payload))
     }
+
+    /// Moves to the next valid fragment in this block, or to the next block. The length in a damaged header
+    /// cannot be trusted, so every offset is tried.
+    fn skip_damage(&mut self) {
+        static ZEROS: [u8; BLOCK] = [0; BLOCK];
+        let end = (self.position + 1).next_multiple_of(BLOCK).min(self.bytes.len());
+        if ZEROS.starts_with(&self.bytes[self.position..end]) {
+            self.position = end;
+        }
+        while self.position < end {
+            self.position += 1;
+            let at = self.position + 7;
+            if at < end && self.bytes[at] == self.number[0] && self.read().is_some() {
+                return;
+            }
+        }
+    }
 }
 
 /// RocksDB masks checksums so that checksums of data that contains checksums work.
@@ -238,19 +263,16 @@ impl Iterator for Fragments<'_> {
             if self.position >= self.bytes.len() {
                 return None;
             }
-            let offset = self.position as u64;
             let Some((kind, payload)) = self.read() else {
-                // The rest of the block may be intact; then this is not an incomplete last batch.
-                let behind = self.payload().filter(|payload| !payload.is_empty()).map(|payload| payload.end);
-                self.position = behind.unwrap_or(self.position + BLOCK - self.position % BLOCK);
-                return Some(Fragment::Damaged { offset });
+                self.skip_damage();
+                return Some(Fragment::Damaged);
             };
             self.position = payload.end;
             match kind {
-                5 => return Some(Fragment::Intact { first: true, last: true, offset, payload }),
-                6 => return Some(Fragment::Intact { first: true, last: false, offset, payload }),
-                7 => return Some(Fragment::Intact { first: false, last: false, offset, payload }),
-                8 => return Some(Fragment::Intact { first: false, last: true, offset, payload }),
+                5 => return Some(Fragment::Intact { first: true, last: true, payload }),
+                6 => return Some(Fragment::Intact { first: true, last: false, payload }),
+                7 => return Some(Fragment::Intact { first: false, last: false, payload }),
+                8 => return Some(Fragment::Intact { first: false, last: true, payload }),
                 // Other types describe the file and do not belong to a batch.
                 _ => {}
             }

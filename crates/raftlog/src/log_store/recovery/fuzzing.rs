@@ -1,7 +1,8 @@
 //! Fuzz target for the detection of damage: arbitrary files, files with valid fragments of arbitrary content,
 //! and valid files with one changed byte.
 
-use super::{BLOCK, End, Fragment, Fragments, HEADER, Path, Survey, mask};
+use super::{BLOCK, HEADER, Path, Result, Survey, mask};
+use crate::log_store::synced;
 
 /// The number of the file.
 const NUMBER: u64 = 12;
@@ -18,11 +19,22 @@ pub fn wal(bytes: &[u8]) {
     }
 }
 
-fn survey(file: &[u8]) -> Survey {
-    let mut survey = Survey::default();
-    let mut end: Option<End> = None;
-    survey.file(Path::new("000012.log"), NUMBER, file, &mut end);
-    survey
+/// Decodes the file `SYNCED`.
+pub fn synced(bytes: &[u8]) {
+    if let Some(change) = synced::decode(bytes) {
+        assert!(bytes.starts_with(&synced::encode(change)));
+    }
+}
+
+/// The number of the last change in a file that follows the change `flushed`.
+fn survey_after(flushed: u64, file: &[u8]) -> Result<u64> {
+    let path = Path::new("000012.log");
+    let mut survey = Survey::new(path, flushed);
+    survey.file(path, NUMBER, file).map(|()| survey.last_change())
+}
+
+fn survey(file: &[u8]) -> Result<u64> {
+    survey_after(0, file)
 }
 
 /// A file of fragments with valid checksums. For each: a byte for the type, one for the length, and the
@@ -40,8 +52,7 @@ fn fragments(mut bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Checks a file with batches of the given lengths. All of them must be found. After changing one byte,
-/// damage must be reported, unless only the last batch is missing, or a changed length hides the following
-/// batches.
+/// damage must be reported, unless only the last batch is missing.
 fn one_byte_changed(bytes: &[u8]) {
     let Some((place, lengths)) = bytes.split_first_chunk::<4>() else { return };
     let (mut file, mut ends, mut change) = (Vec::new(), Vec::new(), 1_u64);
@@ -56,25 +67,17 @@ fn one_byte_changed(bytes: &[u8]) {
         change += u64::from(changes);
         ends.push((file.len(), change - 1));
     }
-    let whole = survey(&file);
-    assert!(whole.suspicion.is_none(), "{:?} in a valid file", whole.suspicion);
-    assert_eq!(whole.last_change, change - 1);
+    let whole = survey(&file).expect("the file is valid");
+    assert_eq!(whole, change - 1);
 
     let at = usize::from(u16::from_be_bytes([place[0], place[1]])) * 4 + usize::from(place[2] % 4);
-    let is_length = Fragments::new(&file, NUMBER).any(|fragment| match fragment {
-        Fragment::Intact { offset, .. } => (offset + 4..offset + 6).contains(&(at as u64)),
-        Fragment::Damaged { .. } => false,
-    });
     let Some(byte) = file.get_mut(at) else { return };
     *byte ^= place[3];
-    let changed = survey(&file);
-    let before = ends.iter().rfind(|(end, _)| *end <= at).map_or(0, |(_, change)| *change);
-    assert!(changed.last_change >= before, "batches before the changed byte are found");
-    assert!(changed.last_change <= whole.last_change, "no additional batch is found");
-    if changed.suspicion.is_none() && changed.last_change != whole.last_change {
-        let is_last = ends.len() < 2 || ends[ends.len() - 2].0 <= at;
-        assert_eq!(changed.last_change, before, "a missing batch in the middle is not reported");
-        assert!(is_last || is_length, "more than the last batch is missing without a report");
+    if let Ok(last) = survey(&file)
+        && last != whole
+    {
+        let (begin, before) = ends.iter().rev().nth(1).copied().unwrap_or_default();
+        assert!(begin <= at && last == before, "more than the last batch is missing without a report");
     }
 }
 
@@ -119,9 +122,13 @@ mod tests {
     #[test]
     fn a_batch_whose_change_numbers_overflow_is_reported() {
         let (mut file, changes) = (Vec::new(), 3_u32);
-        batch(&mut file, &[&(u64::MAX - 2).to_le_bytes()[..], &changes.to_le_bytes()].concat());
-        let survey = survey(&file);
-        assert!(matches!(survey.suspicion, Some(crate::Error::Corrupt { offset: 0, .. })), "{survey:?}");
-        assert_eq!(survey.last_change, 0);
+        batch(&mut file, &[&(u64::MAX - 1).to_le_bytes()[..], &changes.to_le_bytes()].concat());
+        let survey = survey_after(u64::MAX - 2, &file);
+        assert!(matches!(survey, Err(crate::Error::Corrupt { offset: 0, .. })), "{survey:?}");
+    }
+
+    #[test]
+    fn seeds_of_the_synced_file_break_no_invariant() {
+        smoke::run("raftlog_synced", synced);
     }
 }

@@ -1,5 +1,7 @@
 //! An incomplete last batch is removed; any other damage is refused.
 
+mod sweep;
+
 use super::*;
 
 /// A log with three batches of twenty entries. Also returns the offset of each batch in the newest file, and
@@ -16,6 +18,8 @@ async fn three_batches(dir: &Path, entry_bytes: usize) -> (PathBuf, Vec<usize>) 
     // Closing would shut down cleanly; copying the open files simulates a crash.
     let crashed = dir.join("crashed");
     copy(&dir.join("log"), &crashed.join("log"));
+    // As after a power failure before the kernel has written this file, the batches alone show any damage.
+    fs::remove_file(crashed.join("log").join(synced::NAME)).unwrap();
     (crashed.join("log").join(file.file_name().unwrap()), bounds)
 }
 
@@ -116,33 +120,7 @@ async fn files_that_are_no_longer_needed_may_be_damaged() {
     open(&crashed).unwrap().write([entry(1, 60)]).await;
     assert!(!file.exists());
     fs::write(&file, bytes).unwrap();
-    assert!(recovery::survey(&crashed.join("log")).unwrap().suspicion.is_some());
     assert_eq!(open(&crashed).unwrap().indexes().await.len(), 61);
-}
-
-#[tokio::test]
-async fn a_damaged_batch_at_the_end_of_a_file_is_refused_if_another_file_follows() {
-    let dir = TempDir::new().unwrap();
-    let mut opened = open(dir.path()).unwrap();
-    opened.write((0..20).map(|index| entry_of(1, index, 1 << 20))).await;
-    let first = files(dir.path(), "log").pop().unwrap();
-    opened.write((20..40).map(|index| entry_of(1, index, 1 << 20))).await;
-    opened.write([entry(1, 40)]).await;
-    assert!(files(dir.path(), "log").len() > 1);
-    // The first file is still needed if its entries are not in a sorted file yet.
-    let crashed = dir.path().join("crashed");
-    copy(&dir.path().join("log"), &crashed.join("log"));
-    let first = crashed.join("log").join(first.file_name().unwrap());
-    let end = intact_length(&first);
-    let mut bytes = fs::read(&first).unwrap();
-    bytes[end - 100] ^= 1;
-    fs::write(&first, bytes).unwrap();
-    match open(&crashed) {
-        Err(Error::Corrupt { path, .. }) => assert_eq!(path, first),
-        Err(other) => panic!("{other}"),
-        // RocksDB has already written a sorted file, so the damaged file is not needed any more.
-        Ok(mut opened) => assert_eq!(opened.indexes().await, (0..=40).collect::<Vec<_>>()),
-    }
 }
 
 #[tokio::test]

@@ -1,0 +1,56 @@
+//! The file `SYNCED`, which has the number of the last synced change.
+//!
+//! A write-ahead log whose end is lost looks like one that was never longer. This file tells the two apart.
+//! The writer overwrites it after each sync of the log, before it acknowledges the batch, and does not sync
+//! it. So the number is never too high. It is exact after the process has ended in any way; after a power
+//! failure it is the last number that the kernel had written back.
+//!
+//! A missing or damaged file says nothing about the log, and counts as 0. Versions that do not know the file
+//! leave a number that is too low, which is harmless.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+pub(super) const NAME: &str = "SYNCED";
+
+/// The open file.
+pub(super) struct Synced(File);
+
+impl Synced {
+    /// Opens the file in `dir`, or creates it.
+    pub(super) fn open(dir: &Path) -> io::Result<Self> {
+        File::options().write(true).create(true).truncate(false).open(dir.join(NAME)).map(Self)
+    }
+
+    /// The number in the file in `dir`.
+    pub(super) fn read(dir: &Path) -> io::Result<u64> {
+        match fs::read(dir.join(NAME)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            bytes => Ok(decode(&bytes?).unwrap_or(0)),
+        }
+    }
+
+    /// Records that all changes up to this one are durable.
+    pub(super) fn record(&self, change: u64) -> io::Result<()> {
+        self.0.write_all_at(&encode(change), 0)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+}
+
+/// The number and its CRC-32C, both little endian.
+pub(super) fn encode(change: u64) -> [u8; 12] {
+    let (number, mut bytes) = (change.to_le_bytes(), [0; 12]);
+    bytes[..8].copy_from_slice(&number);
+    bytes[8..].copy_from_slice(&crc32c::crc32c(&number).to_le_bytes());
+    bytes
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<u64> {
+    let change = u64::from_le_bytes(*bytes.first_chunk()?);
+    bytes.starts_with(&encode(change)).then_some(change)
+}

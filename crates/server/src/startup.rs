@@ -1,5 +1,6 @@
 //! A running member: start, supervision and shutdown.
 
+mod check_files;
 mod program;
 mod start;
 pub(crate) mod systemd;

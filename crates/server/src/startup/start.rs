@@ -13,7 +13,7 @@ use raftlog::{Dial, Node};
 use tokio::sync::{mpsc, watch};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Server, Threads};
+use super::{Server, Threads, check_files};
 use crate::apply::Applier;
 use crate::cluster::bootstrap::{self, DataDir, Origin};
 use crate::cluster::calls::PeerClient;
@@ -94,6 +94,7 @@ impl Ports {
 pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports) -> Result<Server> {
     let data_dir = DataDir::open(&config.data_dir)?;
     data_dir.check_log(config.wal_dir.as_deref())?;
+    Box::pin(check_files::check(&config, &data_dir)).await?;
     config.wal_dir.as_deref().map_or(Ok(()), bootstrap::private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
@@ -106,7 +107,7 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     let options =
         backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
     let backend = Arc::new(DiskBackend::open(&data_dir.state, options)?);
-    let parts = Parts::open(&config, backend, identity)?;
+    let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
     if *parts.shared.members.standing().borrow() == Standing::Removed {
         return Err(Error::Removed);
     }

@@ -1,0 +1,69 @@
+//! Checks the files of a member before the start changes any of them.
+//!
+//! A member has everything that it acknowledged, or it does not start. Opening a database for writing
+//! removes what RocksDB takes for the remains of a crash, so state and log are opened for reading first.
+
+use backend::DiskBackend;
+
+use crate::cluster::bootstrap::DataDir;
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::state::meta::AppliedMeta;
+
+/// # Errors
+/// Fails if a file is damaged or missing. The error names the way back.
+pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<()> {
+    let stored = data_dir.identity().and_then(|identity| data_dir.origin().map(|_| identity));
+    let identity = match stored {
+        Ok(Some(identity)) => identity,
+        // The first start stores the identity before it creates the state.
+        Ok(None) if !data_dir.state.exists() => return Ok(()),
+        Ok(None) => {
+            return Err(refusal(format!("{} is missing", data_dir.member.join("IDENTITY").display())));
+        }
+        Err(Error::DataDir(cause)) => return Err(refusal(cause)),
+        Err(other) => return Err(other),
+    };
+    let mut log = raftlog::Config::new(identity.member_id.get(), identity.cluster_id.get(), &data_dir.member);
+    log.log_dir.clone_from(&config.wal_dir);
+    check_databases(data_dir, &log).await.map_err(explain)
+}
+
+async fn check_databases(data_dir: &DataDir, log: &raftlog::Config) -> Result<()> {
+    let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
+    let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
+    let applied = meta.unwrap_or_default().applied();
+    let has_log = raftlog::check_log(log, &applied).await?;
+    // A restored state has no log that could show what it lacks.
+    if let Some(state) = state
+        && !has_log
+        && applied.last.is_none()
+        && state.has_table_files()?
+    {
+        return Err(refusal(format!("the MANIFEST in {} lacks table files", data_dir.state.display())));
+    }
+    Ok(())
+}
+
+/// Adds the way back to an error that reports damage. Other errors stay as they are.
+pub(super) fn explain(error: Error) -> Error {
+    use raftlog::Error::{Corrupt, Damaged, Identity, LogLost, StateLost};
+    match error {
+        Error::Backend(backend::Error::Corrupt { .. })
+        | Error::Mvcc(mvcc::Error::Corrupt { .. } | mvcc::Error::Backend(backend::Error::Corrupt { .. }))
+        | Error::Log(Corrupt { .. } | Damaged { .. } | Identity { .. } | LogLost { .. } | StateLost { .. }) => {
+            refusal(error.to_string())
+        }
+        other => other,
+    }
+}
+
+fn refusal(cause: String) -> Error {
+    Error::DataDir(
+        cause
+            + ". The member does not start, because it may lack writes that it acknowledged. If a file is only \
+               misplaced, put it back. Otherwise, in a cluster: move the data directory aside, remove the member \
+               and add it again. A sole member: save what is left with `etcd-rs-utl snapshot save DATA_DIR FILE` \
+               and restore that file, or restore a backup. See docs/recovery.md",
+    )
+}

@@ -36,8 +36,15 @@ pub(crate) fn write<W: Write>(view: &dyn ReadTx, mut writer: Writer<W>) -> Resul
     writer.bucket(CLUSTER)?;
     writer.bucket(KEY)?;
     let mut export = Export::new(view)?;
+    let mut reached = export.finished;
     while let Some((key, value)) = export.next_record()? {
+        reached = reached.max(key.first_chunk().map_or(0, |main| i64::from_be_bytes(*main)));
         writer.put(key, value)?;
+    }
+    // etcd takes its revision from the last record or the last finished compaction. So a raised revision needs
+    // the empty record that etcd's `--bump-revision` writes.
+    if export.scheduled > reached.max(1) {
+        writer.put(&Revision::new(export.scheduled, 0).etcd_key(), &[])?;
     }
     copied(&mut writer, LEASE, view, Table::Lease)?;
     sorted(&mut writer, MEMBERS, member_records(&members)?)?;

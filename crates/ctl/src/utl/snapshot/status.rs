@@ -92,7 +92,8 @@ fn read(reader: &Reader<File>) -> Result<SnapshotStatus> {
 /// Updates the set of live keys: a put adds a key and a delete, marked by a suffix of its revision, removes
 /// it. Keys are stored as 128-bit hashes; a collision is less likely than a disk error.
 fn count(live: &mut HashSet<u128>, revision: &[u8], value: &[u8]) {
-    let Ok(kv) = KeyValue::decode(value) else { return };
+    // An empty record only raises the revision.
+    let Some(kv) = KeyValue::decode(value).ok().filter(|_| !value.is_empty()) else { return };
     if revision.len() == 18 {
         live.remove(&xxh3_128(&kv.key));
     } else {

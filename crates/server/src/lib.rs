@@ -68,6 +68,6 @@ pub use config::{
 };
 pub use config::{flags, logging};
 pub use error::{Error, Result};
-pub use migrate::{LogLocation, Migrate, Migrated, Restore, Restored, StoppedMember, verify_snapshot};
+pub use migrate::{LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, verify_snapshot};
 pub use startup::{Server, main, notify_systemd};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};

@@ -36,7 +36,7 @@ mod verify;
 pub use self::from_etcd::{Migrate, Migrated};
 pub(crate) use export::{STORAGE_VERSION, write};
 pub use restore::{Restore, Restored};
-pub use stopped::{LogLocation, StoppedMember};
+pub use stopped::{LogOptions, StoppedMember};
 pub use verify::verify_snapshot;
 
 const ALARM: &[u8] = b"alarm";

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mvcc::KvHash;
-use server::{LogLocation, StoppedMember};
+use server::{LogOptions, StoppedMember};
 
 use super::database::{self, Access};
 use super::stopped::MemberCopy;
@@ -44,7 +44,7 @@ async fn run(invocation: Invocation) -> Outcome {
 
 async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
     if let Some(dir) = StoppedMember::find(path) {
-        let copy = MemberCopy::read(&dir, &LogLocation::Recorded, lock_timeout).await?;
+        let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
         return copy.member.reader().hash_kv(revision).map_err(words);
     }
     let file = if path.is_dir() { path.join("member/snap/db") } else { path.to_owned() };

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use server::{LogLocation, StoppedMember};
+use server::{LogOptions, StoppedMember};
 use tempfile::TempDir;
 
 use super::{database, log};
@@ -22,7 +22,7 @@ pub(crate) struct MemberCopy {
 
 impl MemberCopy {
     /// Reads a directory that [`StoppedMember::find`] returned. Waits while a member runs on it.
-    pub(crate) async fn read(dir: &Path, log: &LogLocation, lock_timeout: Option<Duration>) -> Outcome<Self> {
+    pub(crate) async fn read(dir: &Path, log: &LogOptions, lock_timeout: Option<Duration>) -> Outcome<Self> {
         let scratch =
             tempfile::Builder::new().prefix("etcd-rs-").permissions(Permissions::from_mode(0o700)).tempdir();
         let scratch =
@@ -32,6 +32,14 @@ impl MemberCopy {
         if member.has_diverged() {
             let fields = [("path", dir.display().to_string().as_str().into())];
             log::warn("utl", "this member has diverged; its data differs from that of the majority", &fields);
+        }
+        if let Some(loss) = member.loss() {
+            let revision = member.reader().revision();
+            log::warn(
+                "utl",
+                "writes after this revision may be lost",
+                &[("revision", revision.into()), ("error", loss.into())],
+            );
         }
         Ok(Self { member, scratch })
     }
@@ -55,7 +63,7 @@ impl SnapshotFile {
         let Some(dir) = StoppedMember::find(argument) else {
             return Ok(Self { path: argument.to_owned(), _scratch: None });
         };
-        let copy = MemberCopy::read(&dir, &LogLocation::Recorded, lock_timeout).await?;
+        let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
         let path = copy.scratch.path().join("snapshot.db");
         let file = File::create(&path)
             .map_err(|error| with_remedy(&format!("create {}: {error}", path.display())))?;

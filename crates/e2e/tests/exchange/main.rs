@@ -7,6 +7,7 @@ mod history;
 mod migrate;
 mod quotas;
 mod records;
+mod stopped;
 mod v2;
 
 use std::fs;
@@ -282,12 +283,13 @@ each_target! {
     }
 }
 
-/// An invalid file is rejected with a reason, and no files remain.
+/// An invalid file is rejected with a reason, and no files remain. `snapshot status` rejects it, too.
 #[test]
 fn invalid_snapshots_are_rejected() {
     run_alone(async {
         let member = Member::start(Target::Binary).await;
         write(&Session::anonymous(&member), &mut Source::new(6)).await;
+        member.put("last", "").await;
         let good = fs::read(save(Target::Binary, &member, "good")).unwrap();
         let bad = member.scratch().join("bad");
         let check = |bytes: Vec<u8>, flags: &[&str], expected: &str| {
@@ -298,6 +300,7 @@ fn invalid_snapshots_are_rejected() {
             assert!(error.contains(expected), "{expected}: {error}");
             let left = fs::read_dir(restored.data_dir()).map(Iterator::count).unwrap_or_default();
             assert_eq!(left, 0, "nothing is left");
+            failure(&ctl(Target::Binary, None, &["snapshot", "status", bad.to_str().unwrap()]));
         };
         let skip: &[&str] = &["--skip-hash-check"];
         check(Vec::new(), &[], "snapshot missing hash but --skip-hash-check=false");
@@ -312,11 +315,40 @@ fn invalid_snapshots_are_rejected() {
         };
         check(flipped(good.len() / 2), &[], "expected sha256 [");
         check(flipped(good.len() - 1), &[], "expected sha256 [");
+        check(good[..good.len() - 1].to_vec(), &[], "snapshot missing hash but --skip-hash-check=false");
+        // The pages of a database file are intact, but a key of its history is no revision.
+        let mut database = good[..good.len() - 32].to_vec();
+        let revision = [&member.revision().await.to_be_bytes()[..], b"_"].concat();
+        let at = database.windows(9).position(|window| window == revision).unwrap();
+        database[at + 8] = b'^';
+        check(database, skip, "the key is not a revision");
         // The page has the ID of another page.
         check(flipped(2 * 4096), skip, "page 2: its header has page id 3");
         fs::remove_file(&bad).unwrap();
         let (_, output) = Member::restored(Target::Binary, &bad, &[]);
         assert!(failure(&output).1.contains("no such file or directory"));
+    });
+}
+
+/// Regression: a role with a long name was accepted, and every later snapshot failed.
+#[test]
+fn every_accepted_name_of_a_user_or_role_fits_into_a_snapshot() {
+    run_alone(async {
+        let member = Member::start(Target::Binary).await;
+        let session = Session::anonymous(&member);
+        let (longest, name) = ("n".repeat(32_768), "n".repeat(32_769));
+        let role = session.auth().role_add(pb::AuthRoleAddRequest { name: name.clone() }).await.map(drop);
+        let user = session.auth().user_add(pb::AuthUserAddRequest { name, ..Default::default() }).await;
+        for refused in [role.unwrap_err(), user.unwrap_err()] {
+            assert!(refused.message().ends_with("may have 32768 bytes, not 32769"), "{refused}");
+        }
+        session.add_role(&longest).await;
+        session.add_user(&longest, "secret").await;
+        let snapshot = save(Target::Binary, &member, "snapshot");
+        for target in [Target::Binary, Target::Real] {
+            let restored = restore(target, &snapshot, &[]).await;
+            assert!(seen(&Session::anonymous(&restored)).await == seen(&session).await, "{target:?}");
+        }
     });
 }
 

@@ -42,7 +42,7 @@ fn entries(output: &Output) -> u64 {
 }
 
 /// All files below a directory with their sizes, times and hashes.
-fn state_of(dir: &Path) -> BTreeMap<PathBuf, String> {
+pub(crate) fn state_of(dir: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![dir.to_owned()];
     while let Some(path) = waiting.pop() {
@@ -173,6 +173,36 @@ fn a_lease_granted_without_a_token_is_migrated() {
         anonymous.enable("root").await;
         drop(anonymous.lease().lease_grant(pb::LeaseGrantRequest { ttl: 1000, id: 7 }).await);
         etcd.kill();
+        migrates(&mut etcd).await;
+    });
+}
+
+/// Regression: etcd 3.4 lets a transaction return a previous value that its user may not read. The migration
+/// refused the entry, and reported success without the write.
+#[test]
+fn an_entry_that_only_older_releases_accept_stops_the_migration() {
+    run_alone(async {
+        let mut etcd = etcd(LAG).await;
+        let anonymous = Session::anonymous(&etcd);
+        anonymous.add_user("app", "secret").await;
+        anonymous.add_role("app").await;
+        anonymous.grant_role("app", "app").await;
+        let perm_type = api::authpb::permission::Type::Write.into();
+        anonymous
+            .permit("app", api::authpb::Permission { perm_type, key: "k".into(), ..Default::default() })
+            .await;
+        anonymous.enable("root").await;
+        let success = vec![e2e::IntoOp::op(pb::PutRequest { prev_kv: true, ..put("k", "v") })];
+        let app = Session::login(&etcd, "app", "secret").await;
+        // Newer releases refuse the transaction, but have it in their log, too.
+        drop(app.kv().txn(pb::TxnRequest { success, ..Default::default() }).await);
+        etcd.kill();
+        let (_, error) = failure(&migrate(&etcd.data_dir(), &[]).1);
+        assert!(error.contains("put any key, stop it with SIGTERM, and migrate again"), "{error}");
+
+        etcd.launch().await;
+        admin(&etcd).await.kv().put(put("any", "")).await.unwrap();
+        etcd.stop("TERM").await;
         migrates(&mut etcd).await;
     });
 }

@@ -1,8 +1,35 @@
-//! Quotas by prefix in snapshots.
+//! Quotas by prefix, and the alarm of an exhausted quota, in snapshots.
 
-use e2e::{Member, Shell, Target, run_alone};
+use e2e::{Member, Settings, Shell, Target, eventually, put, run_alone};
 
-use crate::{e2e, restore, save};
+use crate::{e2e, restore, save, succeeded};
+
+/// Regression: the alarm of the old cluster never ended, however large the new quota was.
+#[test]
+fn a_full_store_takes_writes_after_it_has_moved_to_a_larger_quota() {
+    run_alone(async {
+        let takes_writes = async |member: &Member| {
+            eventually("the end of the alarm", async || member.kv().put(put("k", "v")).await.ok()).await;
+        };
+        for target in [Target::Binary, Target::Real] {
+            let settings = Settings { quota_backend_bytes: Some(1 << 20), ..Settings::default() };
+            let mut full = Member::start_with(target, settings).await;
+            let value = "x".repeat(200_000);
+            while full.kv().put(put("large", &value)).await.is_ok() {}
+            let is_raised =
+                async || Shell::ours(&full).says(&["alarm", "list"]).contains("NOSPACE").then_some(());
+            eventually("the alarm", is_raised).await;
+            takes_writes(&restore(Target::Binary, &save(Target::Binary, &full, "full"), &[]).await).await;
+            if target == Target::Real {
+                full.kill();
+                let (mut migrated, mut command) = Member::migrating(&full.data_dir(), &[]);
+                succeeded(&command.output().unwrap());
+                migrated.launch().await;
+                takes_writes(&migrated).await;
+            }
+        }
+    });
+}
 
 /// etcd ignores the quotas of a snapshot.
 #[test]

@@ -42,7 +42,7 @@ fn an_etcd_does_not_start_on_the_data_of_etcd_rs() {
         write(&server, "k", "v").await;
         server.stop().await;
         server.target = Target::Real;
-        server.refuses(&[&all], "member/snap: file exists").await;
+        server.refuses(&[&all], "not a directory").await;
         assert!(!server.data().join("member/wal").exists());
         server.target = Target::Binary;
         server.start(&[&all]);

@@ -1,5 +1,7 @@
 //! Reads the log of a stopped member into its application, without starting a node.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -43,6 +45,27 @@ impl Node {
         let replayed = replayed.await;
         supervisor::stop(Parts::new(log, writer, failure)).await;
         replayed
+    }
+
+    /// Cuts a log off where `damage`, an error of [`replay_stopped`](Self::replay_stopped), has found it
+    /// corrupt. The entries before that place can then be replayed. This destroys acknowledged entries, so the log
+    /// must be a copy. Does nothing for other errors.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files cannot be changed.
+    pub fn cut_damaged_log(damage: &Error) -> io::Result<()> {
+        let wal_number = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".log")?.parse::<u64>().ok();
+        let Error::Corrupt { path, offset, .. } = damage else { return Ok(()) };
+        let (Some(dir), Some(damaged)) = (path.parent(), wal_number(path)) else { return Ok(()) };
+        for entry in fs::read_dir(dir)? {
+            let file = entry?.path();
+            // `SYNCED` would show that the end is missing.
+            if file.ends_with("SYNCED") || wal_number(&file).is_some_and(|number| number > damaged) {
+                fs::remove_file(file)?;
+            }
+        }
+        File::options().write(true).open(path)?.set_len(*offset)
     }
 }
 

@@ -8,6 +8,7 @@
 //! The member may be healthy, killed, removed or diverged. The result has every write that it acknowledged, and
 //! the last entries of its log even if no majority has stored them.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,20 +28,17 @@ use crate::state::Identity;
 use crate::state::parts::Parts;
 
 /// The end of errors about the log.
-const WITHOUT_LOG: &str = ". `etcd-rs-utl snapshot save` takes another location of the log with --wal-dir. With \
-                           --without-log it saves the state alone, which lacks the most recent writes";
+const REMEDY: &str = ". `etcd-rs-utl snapshot save` takes another location of the log with --wal-dir. With \
+                      --allow-loss it saves what is left, without the most recent writes";
 
-/// Where the log of a stopped member is.
+/// How the log of a stopped member is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum LogLocation {
-    /// The log is where the member last used it.
-    #[default]
-    Recorded,
-    /// The log is in this directory, as with `--wal-dir`.
-    In(PathBuf),
-    /// The log is lost or damaged. The writes since the last flush of the state are missing.
-    Lost,
+pub struct LogOptions {
+    /// The directory of the log, as with `--wal-dir`. By default the log is where the member last used it.
+    pub wal_dir: Option<PathBuf>,
+    /// Whether a missing or damaged log is read as far as possible, instead of being an error.
+    pub allow_loss: bool,
 }
 
 /// The data of a stopped member, as of the last entry of its log.
@@ -49,6 +47,7 @@ pub struct StoppedMember {
     backend: Arc<DiskBackend>,
     reader: mvcc::Reader,
     has_diverged: bool,
+    loss: Option<String>,
 }
 
 impl StoppedMember {
@@ -70,31 +69,49 @@ impl StoppedMember {
     ///
     /// # Errors
     /// A file is missing or damaged, the directory is from a newer version, or `scratch` has too little space.
-    pub async fn read(member: &Path, log: &LogLocation, scratch: &Path) -> Result<Option<Self>> {
-        let log_parent = match log {
-            LogLocation::Recorded => DataDir::log_parent(member)?,
-            LogLocation::In(dir) => Some(dir.clone()),
-            LogLocation::Lost => None,
+    pub async fn read(member: &Path, options: &LogOptions, scratch: &Path) -> Result<Option<Self>> {
+        let expected = match &options.wal_dir {
+            Some(dir) => Some(dir.clone()),
+            None => DataDir::log_parent(member)?,
         };
         // RocksDB would create a new log in the copy.
-        let is_missing = |dir: &&PathBuf| matches!(dir.join("log/CURRENT").try_exists(), Ok(false));
-        if let Some(dir) = log_parent.as_ref().filter(is_missing) {
-            return Err(Error::DataDir(format!(
-                "the log of this member is not in {}{WITHOUT_LOG}",
-                dir.display()
-            )));
-        }
+        let found =
+            expected.as_deref().filter(|dir| !matches!(dir.join("log/CURRENT").try_exists(), Ok(false)));
         let to = scratch.join("member");
-        let Some(copy) = DataDir::copy_stopped(member, log_parent.as_deref(), &to)? else { return Ok(None) };
-        let (backend, reader) = replay(&copy, log, log_parent.is_some()).await.map_err(|error| {
-            // The operator knows the original files, not the copies.
-            let mut text = error.to_string();
-            for (name, dir) in [("log", log_parent.as_deref().unwrap_or(member)), ("", member)] {
-                text = text.replace(&*to.join(name).to_string_lossy(), &dir.join(name).to_string_lossy());
-            }
-            Error::DataDir(if matches!(error, Error::Log(_)) { text + WITHOUT_LOG } else { text })
-        })?;
-        Ok(Some(Self { backend, reader, has_diverged: DataDir::is_fenced(member) }))
+        let Some(copy) = DataDir::copy_stopped(member, found, &to)? else { return Ok(None) };
+        let log_parent = expected.as_deref().unwrap_or(member);
+        // The operator knows the original files, not the copies.
+        let describe = |error: &dyn Display| {
+            [("log", log_parent), ("", member)].iter().fold(error.to_string(), |text, (name, dir)| {
+                text.replace(&*to.join(name).to_string_lossy(), &dir.join(name).to_string_lossy())
+            })
+        };
+        let failed = |error: Error| Error::DataDir(describe(&error));
+        // The ids only protect against the log of another member, so the data is still read without them.
+        let identity = copy.identity().ok().flatten();
+        let (backend, reader, mut applier) = open_state(&copy.state, identity).map_err(failed)?;
+        let loss = if found.is_some() {
+            let damage = replay(&to, identity, &mut applier, options.allow_loss).await.map_err(failed)?;
+            damage.map(|damage| describe(&damage))
+        } else {
+            // Only a restored member that has never run has a state without a log.
+            let had_log = expected.is_some() || applier.applied().membership.is_some();
+            had_log.then(|| format!("the log of this member is not in {}", log_parent.display()))
+        };
+        if let Some(loss) = loss.as_ref().filter(|_| !options.allow_loss) {
+            return Err(Error::DataDir(format!("{loss}{REMEDY}")));
+        }
+        if applier.applied().last.is_none() {
+            let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
+            return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
+        }
+        Ok(Some(Self { backend, reader, has_diverged: DataDir::is_fenced(member), loss }))
+    }
+
+    /// The damage because of which recent writes may be missing, if [`LogOptions::allow_loss`] was needed.
+    #[must_use]
+    pub fn loss(&self) -> Option<&str> {
+        self.loss.as_deref()
     }
 
     /// The keys and their history.
@@ -122,31 +139,36 @@ impl StoppedMember {
     }
 }
 
-/// Opens the state of a copied directory, and applies the entries of its log.
-async fn replay(
-    copy: &DataDir,
-    log: &LogLocation,
-    has_log: bool,
-) -> Result<(Arc<DiskBackend>, mvcc::Reader)> {
-    // The ids only protect against the log of another member, so the data is still read without them.
-    let known = copy.identity().ok().flatten();
-    let identity = known.unwrap_or(Identity { member_id: MemberId::new(0), cluster_id: ClusterId::new(0) });
-    let backend = Arc::new(DiskBackend::open(&copy.state, backend::Options::default())?);
+/// Opens a copied state, so that entries can be applied to it.
+fn open_state(state: &Path, identity: Option<Identity>) -> Result<(Arc<DiskBackend>, mvcc::Reader, Applier)> {
+    let identity =
+        identity.unwrap_or(Identity { member_id: MemberId::new(0), cluster_id: ClusterId::new(0) });
+    let backend = Arc::new(DiskBackend::open(state, backend::Options::default())?);
     let config = Config { quota_backend_bytes: None, ..Config::default() };
     let parts = Parts::open(&config, Arc::clone(&backend) as Arc<dyn Backend>, identity)?;
-    let reader = parts.store.reader();
-    let mut applier = Applier::new(parts.store, parts.meta, parts.shared);
-    if has_log {
-        let owner = known.map(|known| (known.member_id.get(), known.cluster_id.get()));
-        Node::replay_stopped(&copy.member, owner, &mut applier).await?;
-    } else if *log != LogLocation::Lost && applier.applied().membership.is_some() {
-        // Only a restored member that has never run has a state without a log.
-        return Err(Error::DataDir(format!("the log of this member is missing{WITHOUT_LOG}")));
+    Ok((backend, parts.store.reader(), Applier::new(parts.store, parts.meta, parts.shared)))
+}
+
+/// Applies the entries of the copied log in `dir`. Returns the damage if the log has some. With `allow_loss`
+/// the entries before the damage are applied, as far as they can be read.
+async fn replay(
+    dir: &Path,
+    identity: Option<Identity>,
+    applier: &mut Applier,
+    allow_loss: bool,
+) -> Result<Option<raftlog::Error>> {
+    use raftlog::Error::{Corrupt, Damaged, LogLost};
+    let owner = identity.map(|identity| (identity.member_id.get(), identity.cluster_id.get()));
+    let mut attempt = async || match Node::replay_stopped(dir, owner, applier).await {
+        Err(damage @ (Corrupt { .. } | Damaged { .. } | LogLost { .. })) => Ok(Some(damage)),
+        other => other.map(|()| None),
+    };
+    let damage = attempt().await?;
+    if let Some(damage) = damage.as_ref().filter(|_| allow_loss) {
+        Node::cut_damaged_log(damage).map_err(Error::io("cut the copy of the log"))?;
+        attempt().await?;
     }
-    if applier.applied().last.is_none() {
-        return Err(Error::DataDir(format!("{} contains no data", copy.state.display())));
-    }
-    Ok((backend, reader))
+    Ok(damage)
 }
 
 /// Computes the hash of everything that is written.

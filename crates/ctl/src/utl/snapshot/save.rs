@@ -1,6 +1,6 @@
 //! `snapshot save` of `etcd-rs-utl`: saves a snapshot from the data directory of a stopped member.
 
-use server::{LogLocation, StoppedMember};
+use server::{LogOptions, StoppedMember};
 
 use crate::command::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -19,7 +19,10 @@ pub(crate) static COMMAND: Command = Command {
            For a running member, use `etcd-rs-ctl snapshot save`.",
     flags: &[
         Flag::string("wal-dir", "", "directory of the log, if it has moved since the member last ran"),
-        Flag::bool("without-log", "ignore a lost or damaged log; the most recent writes are then missing"),
+        Flag::bool(
+            "allow-loss",
+            "if the log is lost or damaged, save what is left; recent writes are then missing",
+        ),
     ],
     action: run!(run),
 };
@@ -30,12 +33,9 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let (data_dir, path) = (files::path(data_dir), files::path(file));
     let (_, parsed) = invocation.session()?;
-    let log = match (parsed.get("wal-dir").filter(|dir| !dir.is_empty()), parsed.on("without-log")) {
-        (Some(_), true) => return Err(Failure::bad_args("--wal-dir and --without-log exclude each other")),
-        (Some(dir), false) => LogLocation::In(dir.into()),
-        (None, true) => LogLocation::Lost,
-        (None, false) => LogLocation::Recorded,
-    };
+    let mut log = LogOptions::default();
+    log.wal_dir = parsed.get("wal-dir").filter(|dir| !dir.is_empty()).map(Into::into);
+    log.allow_loss = parsed.on("allow-loss");
     let Some(dir) = StoppedMember::find(&data_dir) else {
         if std::fs::read_dir(&data_dir).is_err() && !data_dir.is_file() {
             return Err(database::missing(&data_dir.join("member")));

@@ -1,5 +1,6 @@
 //! The data directory: its lock, its format, and the information stored at the first start.
 
+mod copied_over;
 mod stopped_copy;
 
 use std::collections::BTreeMap;
@@ -92,6 +93,8 @@ impl DataDir {
         let initialized = format.exists();
         if initialized {
             check_format(&format)?;
+            // An unreadable record of the log's location is reported when the log is checked.
+            copied_over::prefer_newer_files(&member, Self::log_parent(&member).ok().flatten().as_deref())?;
         } else {
             write_synced(&format, format!("{FORMAT}\n").as_bytes())?;
         }
@@ -121,7 +124,7 @@ impl DataDir {
         Err(Error::DataDir(format!(
             "the log of this member is not in {}; it was in {}. Mount its disk, or set --wal-dir to its directory. If \
              it is lost, remove this member from its cluster (`etcd-rs-ctl member remove`), move {} aside and add it \
-             again. A single member must be restored from a snapshot; `etcd-rs-utl snapshot save --without-log` makes one \
+             again. A single member must be restored from a snapshot; `etcd-rs-utl snapshot save --allow-loss` makes one \
              that lacks the most recent writes",
             log.display(),
             before.trim_end(),

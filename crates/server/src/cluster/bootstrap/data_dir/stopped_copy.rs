@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{DataDir, FENCE, LOG, check_format, lock, private_dir};
+use super::{DataDir, FENCE, LOG, check_format, copied_over, lock, private_dir};
 use crate::error::{Error, Result};
 
 /// The directory of the log has this name, and the files beside it begin with it.
@@ -60,6 +60,7 @@ impl DataDir {
         if let Some(log_parent) = log_parent {
             copy(log_parent, to, &is_log)?;
         }
+        copied_over::prefer_newer_files(to, Some(to))?;
         Ok(Some(Self { state: to.join("state"), member: to.to_owned(), initialized: true, lock: lock(to)? }))
     }
 }

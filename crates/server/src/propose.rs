@@ -164,6 +164,11 @@ impl Proposals {
         if let Some(traced) = &command.traced {
             traced.end();
         }
+        if let (Some(name), Err(status)) = (command.own, &answer)
+            && ![status::STOPPED, status::COMPACTED].contains(status)
+        {
+            tracing::warn!(command = name, error = status.text(), "a command of this member failed");
+        }
         answer
     }
 
@@ -175,12 +180,16 @@ impl Proposals {
         if waiting.stopped {
             return Err(status::STOPPED);
         }
-        self.admit_as(id, command)?;
-        // The backlog counts entries, so only a request that starts a new batch is rejected because of it.
-        if waiting.closed_bytes > WAITING_BYTES_MAX
-            || waiting.begins_batch(command) && self.log.get().is_some_and(|log| log.backlog() > BACKLOG_MAX)
-        {
-            return Err(status::REQUEST_TOO_MANY_REQUESTS);
+        // A member has few commands of its own in flight, and they end the leases and alarms of its clients.
+        if command.own.is_none() {
+            self.admit_as(id, command)?;
+            // The backlog counts entries, so only a request that starts a new batch is rejected because of it.
+            if waiting.closed_bytes > WAITING_BYTES_MAX
+                || waiting.begins_batch(command)
+                    && self.log.get().is_some_and(|log| log.backlog() > BACKLOG_MAX)
+            {
+                return Err(status::REQUEST_TOO_MANY_REQUESTS);
+            }
         }
         let until = command.until.map_or(deadline, |until| until.min(deadline));
         waiting.push(command, Waiter { sender, deadline, until, traced: command.traced.clone() });
@@ -329,6 +338,19 @@ mod tests {
         proposals.applied(vec![(first, Err(status::KEY_NOT_FOUND))], 1, Duration::ZERO);
         assert_eq!(waiting.remove(0).blocking_recv().unwrap().unwrap_err(), status::KEY_NOT_FOUND);
         assert_eq!(log.entries.load(Ordering::Relaxed), 3);
+    }
+
+    /// Regression: the expiry of a thousand leases exceeded a small `--max-request-bytes`, so they never ended.
+    #[test]
+    fn limits_for_clients_do_not_refuse_the_members_own_commands() {
+        let (log, proposals) = (Behind::default(), proposals());
+        proposals.connect_to(Box::new(log.clone()));
+        let large = Command::put(vec![0; 2000].into());
+        assert_eq!(proposals.enqueue(&large).unwrap_err(), status::REQUEST_TOO_LARGE);
+        log.backlog.store(BACKLOG_MAX + 1, Ordering::Relaxed);
+        let expiry = Command::lease_expire(&api::internal::LeaseExpire { ids: vec![i64::MAX; 1000] });
+        let _waiting = proposals.enqueue(&expiry).unwrap();
+        assert_eq!(log.entries.load(Ordering::Relaxed), 1);
     }
 
     #[test]

@@ -250,7 +250,7 @@ impl Checker {
         let alarm = i32::from(AlarmType::Corrupt);
         let request = AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm };
         // If this fails, the next comparison tries again.
-        drop(self.shared.proposals.propose(Command::alarm(&request)).await);
+        drop(self.shared.proposals.propose(Command::alarm(&request).own("alarm")).await);
     }
 }
 

@@ -122,7 +122,7 @@ async fn compact(shared: &Arc<MemberState>, schedule: &mut Schedule, retention: 
     let began = shared.clock.now();
     say!(info, retention, "starting", revision);
     let request = CompactionRequest { revision, physical: false };
-    match shared.proposals.propose(Command::compaction(&request)).await {
+    match shared.proposals.propose(Command::compaction(&request).own("compaction")).await {
         // Another compaction to the same revision or a newer one has the same effect.
         Ok(_) | Err(status::COMPACTED) => {
             let now = shared.clock.now();

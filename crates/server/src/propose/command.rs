@@ -28,6 +28,8 @@ pub(crate) struct Command {
     /// Whether the command changes permissions. It is then the only one in its entry, so that the Applier can
     /// commit the preceding entries first.
     alone: bool,
+    /// The name of the command if the member proposes it by itself, not for a client.
+    pub(super) own: Option<&'static str>,
     /// The client's deadline by the member's clock, if it has one.
     pub(crate) until: Option<Duration>,
     /// Times the proposal, if the call is sampled for tracing.
@@ -36,7 +38,7 @@ pub(crate) struct Command {
 
 impl Command {
     const fn new(field: u32, body: Bytes) -> Self {
-        Self { field, body, term: 0, identity: None, alone: false, until: None, traced: None }
+        Self { field, body, term: 0, identity: None, alone: false, own: None, until: None, traced: None }
     }
 
     fn encoded(field: u32, request: &impl prost::Message) -> Self {
@@ -46,6 +48,12 @@ impl Command {
     /// Restricts the command to a term. It has no effect if there has been a leader change.
     pub(crate) fn in_term(self, term: u64) -> Self {
         Self { term, ..self }
+    }
+
+    /// Marks a command as the member's own. The limits for clients do not apply to it, and its failure is logged
+    /// under this name.
+    pub(crate) fn own(self, name: &'static str) -> Self {
+        Self { own: Some(name), ..self }
     }
 
     /// Sets the user who sent the request.
@@ -130,12 +138,20 @@ impl Command {
     }
 }
 
-/// Defines a constructor for each kind of command: its name, its request, and its field in `etcdrs.Request`.
+/// Defines a constructor for each kind of command: its name, its request, and its field in `etcdrs.Request`. The
+/// kinds after `own` are always the member's [own](Command::own).
 macro_rules! commands {
-    ($($name:ident: $request:path = $field:literal,)*) => {
+    (
+        $($name:ident: $request:path = $field:literal,)*
+        => own
+        $($own_name:ident: $own_request:path = $own_field:literal,)*
+    ) => {
         impl Command {
             $(pub(crate) fn $name(request: &$request) -> Self {
                 Self::encoded($field, request)
+            })*
+            $(pub(crate) fn $own_name(request: &$own_request) -> Self {
+                Self::encoded($own_field, request).own(stringify!($own_name))
             })*
         }
     };
@@ -145,20 +161,21 @@ commands! {
     compaction: etcdserverpb::CompactionRequest = 13,
     lease_grant: etcdserverpb::LeaseGrantRequest = 14,
     lease_revoke: etcdserverpb::LeaseRevokeRequest = 15,
-    lease_expire: internal::LeaseExpire = 16,
-    lease_checkpoint: etcdserverpb::LeaseCheckpointRequest = 17,
     alarm: etcdserverpb::AlarmRequest = 18,
-    member_publish: internal::MemberPublish = 19,
-    cluster_version_set: internal::ClusterVersionSet = 20,
-    members_found: internal::MembersFound = 21,
     member_add: internal::MemberAdd = 22,
     member_remove: internal::MemberRemove = 23,
     member_update: internal::MemberUpdate = 24,
     member_promote: internal::MemberPromote = 25,
+    prefix_quota_set: internal::PrefixQuota = 42,
+    => own
+    lease_expire: internal::LeaseExpire = 16,
+    lease_checkpoint: etcdserverpb::LeaseCheckpointRequest = 17,
+    member_publish: internal::MemberPublish = 19,
+    cluster_version_set: internal::ClusterVersionSet = 20,
+    members_found: internal::MembersFound = 21,
     members_keep: internal::MembersKeep = 26,
     quota_alarm: internal::QuotaAlarm = 40,
     downgrade_set: internal::DowngradeSet = 41,
-    prefix_quota_set: internal::PrefixQuota = 42,
 }
 
 /// The requests in an encoded `Batch`, each with its id and its encoded bytes.

@@ -78,7 +78,7 @@ pub(crate) async fn expire_directories(rpc: Arc<GrpcServer>) {
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
-                tracing::debug!(%refusal, "cannot delete expired directories of the v2 API; trying again");
+                tracing::warn!(%refusal, "cannot delete expired directories of the v2 API; trying again");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

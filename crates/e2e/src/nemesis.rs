@@ -2,6 +2,7 @@
 //! while and then undone, and the cluster recovers before the next.
 
 mod disks;
+mod impatient;
 mod patient;
 mod stranded;
 
@@ -35,6 +36,10 @@ pub enum Fault {
     Silence(FaultTarget),
     /// Blocks connections to the peer port of a member. Its own connections to the others work.
     BlockPort(FaultTarget),
+    /// Makes the leader look dead to the other members, which replace it at once. It still serves its clients.
+    FeignDeath,
+    /// Lets many clients of a member give up and disconnect while their puts are in flight.
+    Disconnect(FaultTarget),
     /// Suspends all members but one, and lets writes to that one time out. None of them may take effect
     /// later.
     Strand(FaultTarget),
@@ -92,6 +97,8 @@ impl fmt::Display for Fault {
             Self::Deafen(target) => write!(f, "block traffic to {target}"),
             Self::Silence(target) => write!(f, "block traffic from {target}"),
             Self::BlockPort(target) => write!(f, "block the peer port of {target}"),
+            Self::FeignDeath => f.write_str("make the running leader look dead"),
+            Self::Disconnect(target) => write!(f, "disconnect clients of {target} in masses"),
             Self::Strand(target) => write!(f, "suspend all members but {target}"),
             Self::PartAll => f.write_str("partition all members"),
             Self::Flap(target) => write!(f, "flap the links of {target}"),
@@ -129,6 +136,7 @@ impl Fault {
                 Self::Deafen(target),
                 Self::Silence(target),
                 Self::BlockPort(target),
+                Self::Disconnect(target),
                 Self::Strand(target),
                 Self::Flap(target),
                 Self::StallDisk(target),
@@ -141,6 +149,7 @@ impl Fault {
         let others = [
             Self::KillAll,
             Self::RestartAll,
+            Self::FeignDeath,
             Self::PartAll,
             Self::Slow,
             Self::FillDisk,
@@ -196,6 +205,13 @@ impl Fault {
                 tokio::time::sleep(hold).await;
                 cluster.network().heal();
             }
+            Self::FeignDeath => {
+                let leader = cluster.leader().await;
+                cluster.network().feign_death(cluster.numbers().len(), leader);
+                tokio::time::sleep(hold).await;
+                cluster.network().heal();
+            }
+            Self::Disconnect(target) => impatient::disconnect(cluster, target, hold).await,
             Self::Strand(target) => stranded::strand(cluster, target).await,
             Self::Compact(target) => {
                 let member = find(cluster, target).await;

@@ -71,6 +71,8 @@ struct Shared {
     /// The process IDs of the members, by index.
     processes: Mutex<BTreeMap<usize, u32>>,
     links: Mutex<BTreeMap<Link, watch::Sender<State>>>,
+    /// The member whose proxy refuses connections although the member listens.
+    refusing: watch::Sender<Option<usize>>,
     luck: Mutex<Source>,
 }
 
@@ -87,6 +89,7 @@ impl Network {
         let shared = Shared {
             processes: Mutex::default(),
             links: Mutex::default(),
+            refusing: watch::Sender::default(),
             luck: Mutex::new(Source::new(seed)),
         };
         Self { shared: Arc::new(shared), proxies: JoinSet::new() }
@@ -98,7 +101,9 @@ impl Network {
         let shared = self.shared.clone();
         self.proxies.spawn(async move {
             let mut connections = JoinSet::new();
+            let mut refusing = shared.refusing.subscribe();
             loop {
+                drop(refusing.wait_for(|refusing| *refusing != Some(member)).await);
                 // Refuse connections while the member does.
                 while TcpStream::connect(("127.0.0.1", peer_port)).await.is_err() {
                     tokio::time::sleep(LISTEN_INTERVAL).await;
@@ -113,6 +118,7 @@ impl Network {
                                 connections.spawn(carry(shared.clone(), stream, member, peer_port));
                             }
                         }
+                        () = refusing.wait_for(|refusing| *refusing == Some(member)).map(drop) => break,
                         Some(ended) = connections.join_next() => {
                             if matches!(ended, Ok(Err(_))) {
                                 break;
@@ -180,8 +186,19 @@ impl Network {
         }
     }
 
+    /// Makes a running member look dead to the others, as if its proxy had ended: its connections are closed, its
+    /// port refuses new ones, and nothing that it sends arrives.
+    pub fn feign_death(&self, members: usize, member: usize) {
+        self.part(members, &[member]);
+        self.shared.refusing.send_replace(Some(member));
+        for other in (0..members).filter(|other| *other != member) {
+            self.cut(member, other);
+        }
+    }
+
     /// Removes all faults.
     pub fn heal(&self) {
+        self.shared.refusing.send_replace(None);
         let links = self.shared.links.lock().expect("no thread panics with the lock");
         for state in links.values() {
             state.send_modify(|state| state.weather = Weather::FINE);

@@ -210,3 +210,26 @@ faults! {
 fn far_apart() -> Shape {
     Shape { heartbeat: Duration::from_millis(100), election: Duration::from_millis(1000), ..Shape::default() }
 }
+
+faults! {
+    both;
+
+    /// A leader whose port refuses connections is replaced while it still serves its clients. They read nothing
+    /// stale, and their leases do not end early.
+    async fn a_running_leader_that_looks_dead_is_replaced_without_harm(cluster) {
+        under_load(cluster, async |cluster, load| {
+            Fault::FeignDeath.inject(cluster, load, Duration::from_secs(1)).await;
+        })
+        .await;
+    }
+
+    /// Regression: clients that left while their puts were in flight crashed the member.
+    async fn clients_that_give_up_in_masses_end_no_member(cluster) {
+        under_load(cluster, async |cluster, load| {
+            for target in [FaultTarget::Leader, FaultTarget::Follower] {
+                Fault::Disconnect(target).inject(cluster, load, Duration::from_secs(1)).await;
+            }
+        })
+        .await;
+    }
+}

@@ -61,6 +61,9 @@ pub(crate) struct MemberState {
     pub(crate) reader: mvcc::Reader,
     pub(crate) files: Files,
     pub(crate) lessor: Lessor,
+    /// Locked for writing while checkpoints of leases are in flight, and for reading by renewals. A renewal that
+    /// overtook a checkpoint would not hold under the next leader.
+    pub(crate) checkpointing: tokio::sync::RwLock<()>,
     pub(crate) alarms: Alarms,
     pub(crate) members: Members,
     pub(crate) users: Users,

@@ -1,10 +1,10 @@
-//! Leases that are renewed through a follower.
+//! Leases in a cluster: renewals through a follower, and at a leader that was replaced.
 
 use api::etcdserverpb as pb;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 
-use crate::e2e::Shape;
+use crate::e2e::{Shape, eventually};
 use crate::faults;
 
 /// h2 closes a connection with more than about 17,000 small unread messages.
@@ -34,5 +34,39 @@ faults! {
             assert_eq!((answer.id, answer.ttl), (id, if id > LEASES { 0 } else { 3600 }));
         }
         assert_eq!(answers.message().await.unwrap(), None);
+    }
+
+    /// Regression: for an election timeout, a replaced leader answered from its own state. It declared a new lease
+    /// ended, and renewed a revoked one.
+    async fn a_replaced_leader_answers_no_request_about_a_lease(cluster, Shape::calm()) {
+        let (revoked, live) = (1, 2);
+        let old = cluster.leader().await;
+        cluster[old].grant(revoked, 60).await;
+        cluster.network().feign_death(3, old);
+        let new = &cluster[cluster.leader_other_than(old).await];
+        new.grant(live, 60).await;
+        new.lease().lease_revoke(pb::LeaseRevokeRequest { id: revoked }).await.unwrap();
+
+        let renewed = async |id| {
+            let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
+            let mut answers = cluster[old].lease().lease_keep_alive(request).await.ok()?.into_inner();
+            Some(answers.message().await.ok()??.ttl > 0)
+        };
+        let has_time = async |id| {
+            let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+            Some(cluster[old].lease().lease_time_to_live(request).await.ok()?.into_inner().ttl > 0)
+        };
+        let heal = async {
+            eventually("the old leader's doubt", async || {
+                let status = cluster[old].maintenance().status(pb::StatusRequest {}).await.ok()?;
+                (status.into_inner().leader == 0).then_some(())
+            })
+            .await;
+            cluster.network().heal();
+        };
+        let answers = tokio::join!(renewed(live), has_time(live), renewed(revoked), has_time(revoked), heal);
+        // A request may fail, or get the answer of the new leader once the network is healed.
+        assert!(![answers.0, answers.1].contains(&Some(false)), "the live lease: {answers:?}");
+        assert!(![answers.2, answers.3].contains(&Some(true)), "the revoked lease: {answers:?}");
     }
 }

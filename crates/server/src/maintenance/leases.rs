@@ -3,6 +3,10 @@
 //! A lease ends only through a log entry that the leader proposes, never by a member's own decision. Leases
 //! that expire together are revoked together, as many as fit into an entry of reasonable size, so that a mass
 //! expiry is handled quickly.
+//!
+//! A leader may have been replaced without knowing it. So it answers a request about a lease only after a quorum has
+//! [`confirmed`] it, as for a linearizable read. The next leader is then elected after the request began,
+//! and starts the TTL of each lease again.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -80,9 +84,9 @@ impl LeaseExpirer {
 struct LeaderTerm {
     /// The newest known term.
     term: u64,
-    /// How much each lease is extended when this member becomes the leader: for the time without one, and for
-    /// renewals by a predecessor that was replaced before it knew. At least an election timeout, see
-    /// [`Node::leads`].
+    /// How much each lease is extended when this member becomes the leader, so that clients have time to find it. At
+    /// least an election timeout: a predecessor of an older version renews leases for that long after it was
+    /// replaced.
     extend: Duration,
 }
 
@@ -130,6 +134,7 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
             drop(shared.proposals.propose(Command::lease_expire(&LeaseExpire { ids }).in_term(term)).await);
             continue;
         }
+        let checkpointing = shared.checkpointing.write().await;
         let checkpoints = shared.lessor.checkpoints_due(now, CHECKPOINTS_MAX);
         if !checkpoints.is_empty() {
             let checkpoints = checkpoints
@@ -140,24 +145,20 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
             drop(shared.proposals.propose(Command::lease_checkpoint(&request).in_term(term)).await);
             continue;
         }
+        drop(checkpointing);
         let next =
             shared.lessor.next_expiry().map_or(now + EXPIRY_INTERVAL, |next| next.min(now + EXPIRY_INTERVAL));
         tokio::time::sleep_until(shared.clock.instant(next.max(now + Duration::from_millis(1)))).await;
     }
 }
 
-/// Renews a lease in this member's memory, and returns its TTL in seconds.
-///
-/// The renewal must also hold under the next leader. That one extends all leases when it is elected, so a
-/// renewal is valid if a quorum confirmed this member recently. This check fails in a process that was suspended
-/// and has been replaced as the leader.
-pub(crate) fn renew_now(shared: &MemberState, node: &Node, lease: LeaseId) -> Result<i64, lease::Error> {
-    let ttl = shared.lessor.renew(lease, shared.clock.now())?;
-    if !node.leads() {
-        return Err(lease::Error::NotPrimary);
-    }
+/// Renews a lease if that needs no waiting, and returns its TTL in seconds. Only the sole member of a cluster needs
+/// no confirmation.
+pub(crate) fn renew_at_once(shared: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
+    let _no_checkpoint = shared.checkpointing.try_read().ok()?;
+    let ttl = node.leads_alone().then(|| shared.lessor.renew(lease, shared.clock.now()))?.ok()?;
     shared.counters.leases_renewed.add(1);
-    Ok(ttl)
+    Some(ttl)
 }
 
 /// Renews a lease, if this member is the primary lessor. A TTL of 0 means that the lease does not exist.
@@ -171,68 +172,63 @@ pub(crate) async fn renew(
 ) -> Result<LeaseKeepAliveResponse, Failure> {
     let header = Some(shared.header_now());
     let mut applied = node.applied();
-    let late = shared.clock.instant(shared.clock.now() + timeout);
-    loop {
-        if let [Some(ttl)] = renew_many(shared, node, &[id]).await?[..] {
-            return Ok(LeaseKeepAliveResponse { header, id, ttl });
+    let renewed = async {
+        loop {
+            if let [Some(ttl)] = renew_many(shared, node, &[id]).await?[..] {
+                return Ok(LeaseKeepAliveResponse { header, id, ttl });
+            }
+            applied.changed().await.map_err(|_| status::STOPPED)?;
         }
-        let more = tokio::time::timeout_at(late, applied.changed()).await;
-        more.map_err(|_| status::TIMEOUT)?.map_err(|_| status::STOPPED)?;
-    }
+    };
+    tokio::time::timeout(timeout, renewed).await.map_err(|_| status::TIMEOUT)?
 }
 
 /// Renews leases, if this member is the primary lessor. Returns the TTL of each: 0 if the lease does not
 /// exist, `None` if it has expired but is not revoked yet.
-///
-/// An unknown lease may have been granted by an entry that is not applied yet. So this first waits until all
-/// currently committed entries are applied.
 pub(crate) async fn renew_many(
     shared: &Arc<MemberState>,
     node: &Node,
     ids: &[i64],
 ) -> Result<Vec<Option<i64>>, Failure> {
-    let renew = |id: i64| match renew_now(shared, node, LeaseId::new(id)) {
-        Err(lease::Error::NotPrimary) => Err(status::NOT_PRIMARY_LESSOR),
-        renewed => Ok(renewed),
+    let renew_all = || -> Result<Vec<_>, Status> {
+        let renew = |id: &i64| match shared.lessor.renew(LeaseId::new(*id), shared.clock.now()) {
+            Err(lease::Error::NotPrimary) => Err(status::NOT_PRIMARY_LESSOR),
+            renewed => Ok(renewed),
+        };
+        ids.iter().map(renew).collect()
     };
-    let (mut ttls, mut late) = (Vec::with_capacity(ids.len()), Vec::new());
-    for id in ids {
-        let ttl = renew(*id)?.ok();
-        if ttl.is_none() {
-            late.push(ttls.len());
-        }
-        ttls.push(ttl);
-    }
-    if late.is_empty() {
-        return Ok(ttls);
-    }
-    caught_up(node).await?;
+    // A lease must not expire while its renewal waits for the confirmation.
+    renew_all()?;
+    confirmed(node).await?;
+    let _no_checkpoint = shared.checkpointing.read().await;
+    let mut renewed = renew_all()?;
     // Clear the checkpoint first. Otherwise the next leader would use the old remaining TTL.
-    let mut clear = Vec::new();
-    for at in &late {
-        if let Err(lease::Error::Checkpointed(_)) = renew(ids[*at])? {
-            clear.push(LeaseCheckpoint { id: ids[*at], remaining_ttl: 0 });
-        }
-    }
+    let checkpointed =
+        ids.iter().zip(&renewed).filter(|(_, ttl)| matches!(ttl, Err(lease::Error::Checkpointed(_))));
+    let clear: Vec<_> = checkpointed.map(|(id, _)| LeaseCheckpoint { id: *id, remaining_ttl: 0 }).collect();
     for checkpoints in clear.chunks(CHECKPOINTS_MAX) {
         let request = LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
         shared.proposals.propose(Command::lease_checkpoint(&request)).await?;
     }
-    for at in late {
-        ttls[at] = match renew(ids[at])? {
-            Ok(ttl) => Some(ttl),
-            Err(lease::Error::Expired(_) | lease::Error::Checkpointed(_)) => None,
-            Err(_) => Some(0),
-        };
+    if !clear.is_empty() {
+        renewed = renew_all()?;
     }
-    Ok(ttls)
+    shared.counters.leases_renewed.add(renewed.iter().flatten().count() as u64);
+    let ttl = |renewed| match renewed {
+        Ok(ttl) => Some(ttl),
+        Err(lease::Error::Expired(_) | lease::Error::Checkpointed(_)) => None,
+        Err(_) => Some(0),
+    };
+    Ok(renewed.into_iter().map(ttl).collect())
 }
 
-/// Waits until this member has applied all currently committed entries, because other members may already
-/// have returned their results to clients.
-async fn caught_up(node: &Node) -> Result<(), Status> {
-    let Some(committed) = node.status().committed else { return Ok(()) };
-    let applied = tokio::time::timeout(ANSWER_TIMEOUT, node.wait_applied(committed.index)).await;
+/// Waits until a quorum has confirmed that this member still leads, and until it has applied all grants and
+/// revocations that any member acknowledged before the call.
+async fn confirmed(node: &Node) -> Result<(), Status> {
+    let index = node.read_index_as_leader().await.ok_or(status::NOT_PRIMARY_LESSOR)?;
+    // The read index of a sole member is its applied index. Committed grants are waited for there too, as in etcd.
+    let index = node.status().committed.map_or(index, |committed| committed.index.max(index));
+    let applied = tokio::time::timeout(ANSWER_TIMEOUT, node.wait_applied(index)).await;
     applied.map_err(|_| status::TIMEOUT_WAIT_APPLIED_INDEX)?.map_err(|_| status::STOPPED)
 }
 
@@ -245,7 +241,7 @@ pub(crate) async fn time_to_live(
     if !shared.lessor.is_primary() {
         return Err(status::NOT_PRIMARY_LESSOR.into());
     }
-    caught_up(node).await?;
+    confirmed(node).await?;
     let mut response = LeaseTimeToLiveResponse {
         header: Some(shared.header_now()),
         id: request.id,
@@ -261,8 +257,7 @@ pub(crate) async fn time_to_live(
         Err(lease::Error::NotPrimary) => return Err(status::NOT_PRIMARY_LESSOR.into()),
         Err(_) => {}
     }
-    // As in `renew_now`: if there is another leader, it may have renewed the lease.
-    if node.leads() { Ok(response) } else { Err(status::NOT_PRIMARY_LESSOR.into()) }
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -397,20 +392,49 @@ mod tests {
         server.shutdown().await.unwrap();
     }
 
+    /// Regression: a renewal overtook a checkpoint that was in flight. The next leader then ended the lease by that
+    /// checkpoint, before its time.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_renewal_waits_for_a_checkpoint_in_flight_and_clears_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
+        let (shared, node) = (server.membership.shared(), server.membership.node());
+        let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
+        server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
+        let in_flight = shared.checkpointing.write().await;
+        assert_eq!(renew_at_once(shared, node, LEASE), None);
+        let checkpoint = async {
+            let checkpoints = vec![LeaseCheckpoint { id: LEASE.get(), remaining_ttl: 5 }];
+            let checkpoint = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints });
+            server.proposals.propose(checkpoint).await.unwrap();
+            drop(in_flight);
+        };
+        let renewal = async {
+            let renewed = renew(shared, node, LEASE.get(), Duration::from_secs(60)).await.unwrap();
+            (renewed.ttl, left_to_the_next_leader(shared), shared.applied.index())
+        };
+        let before = shared.applied.index();
+        let ((ttl, left, applied), ()) = tokio::join!(biased; renewal, checkpoint);
+        assert_eq!((ttl, left), (1000, 1000));
+        assert!(applied >= before + 2, "the checkpoint and its removal come before the response");
+        server.shutdown().await.unwrap();
+    }
+
+    fn left_to_the_next_leader(shared: &MemberState) -> i64 {
+        let next = Lessor::open(&*shared.files.get(), lease::Options::default()).unwrap();
+        next.promote(at(0), at(0));
+        next.time_to_live(LEASE, at(0), false).unwrap().remaining_ttl
+    }
+
     /// Checkpoints are due every five minutes, and at once if the last one has less time left than the leader
     /// has promised.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_leader_proposes_the_checkpoints_that_are_due() {
         let (_dir, server) = with_stale_checkpoint().await;
         let shared = server.membership.shared();
-        let left_to_the_next_leader = || {
-            let next = Lessor::open(&*shared.files.get(), lease::Options::default()).unwrap();
-            next.promote(at(0), at(0));
-            next.time_to_live(LEASE, at(0), false).unwrap().remaining_ttl
-        };
         let mut applied = server.membership.node().applied();
         let corrected = async {
-            while left_to_the_next_leader() <= 5 {
+            while left_to_the_next_leader(shared) <= 5 {
                 applied.changed().await.unwrap();
             }
         };
@@ -445,13 +469,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (go_on, told) = std::sync::mpsc::channel();
         let node = Node::open(raftlog::Config::single(1, 2, dir.path()), Behind(told)).await.unwrap();
+        node.leadership().wait_for(|leadership| leadership.is_leader).await.unwrap();
         node.submit("a grant".into(), drop).unwrap();
         let refused = async {
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
             loop {
                 ticks.tick().await;
                 // This returns at once until the entry is committed.
-                if let Err(refused) = caught_up(&node).await {
+                if let Err(refused) = confirmed(&node).await {
                     return refused;
                 }
             }

@@ -113,9 +113,9 @@ async fn within_budget(rpc: &GrpcServer, response: &impl Message) -> Bytes {
 
 /// A LeaseKeepAlive stream. It sends a response for each request, in order.
 ///
-/// The leader renews leases in its memory, and does so as soon as it reads a request. Another member collects
-/// requests while it waits for the leader, and then forwards them together. It never stops reading, because
-/// h2 closes a connection with too many unread small messages.
+/// The sole member of a cluster renews a lease as soon as it reads the request. Any other member collects requests
+/// while it waits for the leader or for a quorum, and then renews them together. It never stops reading, because h2
+/// closes a connection with too many unread small messages.
 struct KeepAlive {
     rpc: Arc<GrpcServer>,
     caller: Caller,
@@ -193,7 +193,8 @@ impl KeepAlive {
                 None => {
                     let Some(id) = self.requested.front().copied() else { return Poll::Ready(None) };
                     if !self.rpc.shared.users.enabled()
-                        && let Ok(ttl) = leases::renew_now(&self.rpc.shared, &self.rpc.node, LeaseId::new(id))
+                        && let Some(ttl) =
+                            leases::renew_at_once(&self.rpc.shared, &self.rpc.node, LeaseId::new(id))
                     {
                         self.requested.pop_front();
                         return Poll::Ready(Some(Ok((id, ttl))));

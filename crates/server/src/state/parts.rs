@@ -67,6 +67,7 @@ impl Parts {
             cluster_id: identity.cluster_id,
             clock,
             lessor,
+            checkpointing: tokio::sync::RwLock::default(),
             alarms: Alarms::open(&*backend)?,
             members: Members::open(&*backend, identity.member_id)?,
             users: Users::open(&*backend, config, clock)?,

@@ -43,6 +43,9 @@ pub struct Config {
     /// Whether a restarted voter may start an election as soon as it finds no leader. Otherwise it first
     /// waits for one to two election timeouts, which gives a distant leader time to respond.
     pub early_election: bool,
+    /// Whether a leader is replaced at once when a majority of the voters finds its port closed. Otherwise its
+    /// followers wait for an election timeout.
+    pub immediate_failover: bool,
     /// The number of applied entries after which the application is flushed and the log is purged.
     pub snapshot_entries: u64,
     /// The number of applied bytes after which the same happens. This limits the time to read the log at
@@ -100,6 +103,7 @@ impl Config {
             election_timeout: Duration::from_millis(1000),
             pre_vote: true,
             early_election: true,
+            immediate_failover: true,
             snapshot_entries: 100_000,
             snapshot_bytes: 256 << 20,
             keep_entries: 5000,

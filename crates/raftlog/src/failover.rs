@@ -18,8 +18,8 @@
 //!
 //! Members do not vote against a leader that they have heard recently, unless it asked for its replacement by
 //! a [transfer](crate::transfer). So the follower starts the election as if the leader had chosen it. No
-//! guarantee depends on this: a quorum confirms the leader for each linearizable read, and
-//! [`Node::leads`](crate::Node::leads) describes what holds for leases.
+//! guarantee depends on the old leader being dead: a quorum [confirms](crate::confirmations) the leader for each
+//! read. So a proxy in front of a live leader that refuses connections for a moment only costs an election.
 //!
 //! If several followers started an election at the same time, the votes would be split. So of two followers
 //! that have lost the leader, the one with the longer log requests votes, or the one with the greater id.
@@ -31,7 +31,6 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::leadership::Leadership;
@@ -54,6 +53,8 @@ pub(crate) struct Failover {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) membership: watch::Receiver<Membership>,
     pub(crate) election_timeout: Duration,
+    /// If not, this member neither starts such an election nor supports that of another member.
+    pub(crate) is_enabled: bool,
     /// Notified when the leader may have died.
     pub(crate) suspicion: Notify,
 }
@@ -78,10 +79,10 @@ impl Failover {
         }
     }
 
-    /// The vote by which another member leads.
+    /// The vote of the leader that may be replaced at once.
     fn leader(&self) -> Option<Vote> {
         let vote = self.raft.server_metrics().borrow_watched().vote;
-        (vote.committed && vote.leader_id.voted_for != self.id).then_some(vote)
+        (self.is_enabled && vote.committed && vote.leader_id.voted_for != self.id).then_some(vote)
     }
 
     fn last(&self) -> Option<LogIdRecord> {
@@ -112,21 +113,21 @@ impl Failover {
     /// Whether a member refuses connections at all its URLs. Calls it repeatedly, because a process that ends
     /// may close its port after its connections.
     async fn is_gone(&self, member: u64) -> bool {
-        let deadline = Instant::now() + self.election_timeout / 2;
-        let mut pause = RETRY_INTERVAL;
-        loop {
-            let ping = self.links.unary(member, Purpose::Control, wire::PING, PingMessage {});
-            let answer: Result<PingMessage, Status> = match timeout_at(deadline, ping).await {
-                Ok(answer) => answer,
-                Err(_) => return false,
-            };
-            match answer {
-                Ok(_) => return false,
-                Err(status) if links::is_refused(&status) => return true,
-                Err(_) => tokio::time::sleep(pause).await,
+        let is_refused = async {
+            let mut pause = RETRY_INTERVAL;
+            loop {
+                let answer: Result<PingMessage, Status> =
+                    self.links.unary(member, Purpose::Control, wire::PING, PingMessage {}).await;
+                match answer {
+                    Ok(_) => return false,
+                    Err(status) if links::is_refused(&status) => return true,
+                    Err(_) => tokio::time::sleep(pause).await,
+                }
+                pause *= 2;
             }
-            pause *= 2;
-        }
+        };
+        // The timeout covers the pauses, too: the call of a removed member fails without ever waiting.
+        tokio::time::timeout(self.election_timeout / 2, is_refused).await.unwrap_or(false)
     }
 
     /// Asks a voter whether it has lost the leader, too. A member of an older version does not know the call.

@@ -1,6 +1,8 @@
+use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::tests::members::{Attempts, Cuts, ELECTION, Members};
+use crate::Change;
+use crate::node::tests::members::{Attempts, Cuts, ELECTION, Members, until};
 
 /// The vote may still be split if an entry arrives at one member while it responds to the other.
 #[tokio::test(start_paused = true)]
@@ -70,4 +72,38 @@ async fn a_leader_that_refuses_only_a_minority_leads_on() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_no_member_accepts_does_not_disturb_the_leader() {
     leads_on(|leader| Cuts::kill(leader % 3 + 1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_immediate_failover_a_leader_that_refuses_connections_for_a_moment_leads_on() {
+    let members = Members::open(|config| config.immediate_failover = false).await;
+    let (leader, term) = members.settled().await;
+    members.pipes.cut(Cuts::kill(leader));
+    tokio::time::sleep(ELECTION / 2).await;
+    members.pipes.cut(Cuts::default());
+    tokio::time::sleep(3 * ELECTION).await;
+    assert_eq!(members.settled().await, (leader, term));
+    members.close().await;
+}
+
+/// Regression: the followers of a removed leader kept calling it, with ever longer pauses, and so never noticed the
+/// death of a later leader.
+#[tokio::test(start_paused = true)]
+async fn the_successor_of_a_removed_leader_is_replaced_at_once() {
+    let mut members = Members::open_of(4, |_| {}).await;
+    let (removed, _) = members.settled().await;
+    members.nodes[&removed].change_membership(Change::Remove { id: removed }, Bytes::new()).await.unwrap();
+    let forgets = |node: &crate::Node| !node.metrics().peers.contains_key(&removed);
+    until("the removal", || members.nodes.values().all(forgets).then_some(())).await;
+    // The streams of entries end while the others still follow the removed leader.
+    members.pipes.cut(Cuts::kill(removed));
+    members.stop(removed).await;
+    members.leader_but(removed).await;
+    tokio::time::sleep(ELECTION).await;
+    let (next, _) = members.settled().await;
+    members.pipes.cut(Cuts::kill(next));
+    let died = Instant::now();
+    members.leader_but(next).await;
+    assert!(died.elapsed() <= ELECTION / 10, "{:?}", died.elapsed());
+    members.close().await;
 }

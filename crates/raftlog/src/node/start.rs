@@ -268,6 +268,7 @@ impl Shared {
             leadership: leadership.clone(),
             membership: membership.clone(),
             election_timeout: config.election_timeout,
+            is_enabled: config.immediate_failover,
             suspicion: Notify::new(),
         });
         tokio::spawn(Arc::clone(&failover).run());

@@ -1,4 +1,4 @@
-//! Three members in one process, with simulated time.
+//! Members in one process, with simulated time.
 //!
 //! They are for tests with `start_paused = true`. There tokio advances the time only while all tasks are
 //! idle, however busy the machine is. But tokio does not see the threads that write the logs. So every few
@@ -35,7 +35,11 @@ const WRITE: Duration = Duration::from_millis(5);
 
 /// The initial members, all voters. The URL of each is its id.
 pub(crate) fn founders() -> BTreeMap<u64, Member> {
-    (1..=3).map(|id| (id, Member { peer_urls: vec![id.to_string()] })).collect()
+    founders_of(3)
+}
+
+fn founders_of(count: u64) -> BTreeMap<u64, Member> {
+    (1..=count).map(|id| (id, Member { peer_urls: vec![id.to_string()] })).collect()
 }
 
 /// The members whose connections are cut.
@@ -260,16 +264,20 @@ pub(crate) struct Members {
     pub(crate) pipes: Pipes,
     disks: BTreeMap<u64, Arc<Memory>>,
     /// The logs whose writes the time waits for. Locked while waiting, so that no log is closed meanwhile.
-    logs: Arc<Mutex<Vec<LogStore>>>,
+    logs: Arc<Mutex<BTreeMap<u64, LogStore>>>,
 }
 
 impl Members {
     pub(crate) async fn open(edit: impl Fn(&mut Config)) -> Self {
+        Self::open_of(3, edit).await
+    }
+
+    pub(crate) async fn open_of(count: u64, edit: impl Fn(&mut Config)) -> Self {
         let (pipes, mut nodes, mut disks) = (Pipes::default(), BTreeMap::new(), BTreeMap::new());
-        for id in 1..=3 {
+        for id in 1..=count {
             // The log is in memory. With so few entries no snapshot is created.
             let mut config = Config::new(id, 7, "unused");
-            config.bootstrap = founders();
+            config.bootstrap = founders_of(count);
             config.election_timeout = ELECTION;
             config.dial = pipes.end(id);
             edit(&mut config);
@@ -278,7 +286,7 @@ impl Members {
             pipes.serve(id, node.peer_service());
             nodes.insert(id, node);
         }
-        let logs = nodes.values().map(|node| node.inner.log.clone()).collect();
+        let logs = nodes.iter().map(|(id, node)| (*id, node.inner.log.clone())).collect();
         let logs = Arc::new(Mutex::new(logs));
         tokio::spawn(wait_for_writes(Arc::clone(&logs)));
         Self { nodes, pipes, disks, logs }
@@ -317,6 +325,12 @@ impl Members {
         until("an election", leader).await
     }
 
+    /// Stops a member for good.
+    pub(crate) async fn stop(&mut self, id: u64) {
+        self.logs.lock().unwrap().remove(&id);
+        self.nodes.remove(&id).unwrap().shutdown().await.unwrap();
+    }
+
     pub(crate) async fn close(self) {
         self.logs.lock().unwrap().clear();
         for node in self.nodes.values() {
@@ -336,13 +350,13 @@ pub(crate) async fn until<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
     panic!("{what} has not happened")
 }
 
-async fn wait_for_writes(logs: Arc<Mutex<Vec<LogStore>>>) {
+async fn wait_for_writes(logs: Arc<Mutex<BTreeMap<u64, LogStore>>>) {
     loop {
         tokio::time::sleep(WRITE).await;
         let (logs, runtime) = (Arc::clone(&logs), Handle::current());
         // The time does not advance while a blocking task runs.
         let written = tokio::task::spawn_blocking(move || {
-            for log in &*logs.lock().unwrap() {
+            for log in logs.lock().unwrap().values() {
                 runtime.block_on(log.synced()).unwrap();
             }
         });

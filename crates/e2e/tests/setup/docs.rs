@@ -217,5 +217,6 @@ pages! {
     migration_commands_work: "docs/migration.md"
     operations_commands_work: "docs/operations.md"
     recipes_commands_work: "docs/recipes.md"
+    recovery_commands_work: "docs/recovery.md"
     security_commands_work: "docs/security.md"
 }

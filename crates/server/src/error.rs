@@ -54,7 +54,7 @@ pub enum Error {
     /// A read found corrupt data. The text says where.
     #[error(
         "the data of this member is corrupt: {0}. Remove the member from its cluster (`etcd-rs-ctl member remove`), \
-         delete its data directory and add it again. If it is the only member, restore a snapshot"
+         move its data directory aside and add it again. If it is the only member, restore a snapshot"
     )]
     Damaged(String),
     /// The raft log failed.

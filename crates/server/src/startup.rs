@@ -231,10 +231,10 @@ impl Server {
     }
 }
 
-/// Logs with etcd's messages that this member was removed from its cluster.
+/// Logs that this member was removed from its cluster. The first message is etcd's.
 fn removed() -> ExitCode {
     tracing::warn!(error = Error::Removed.to_string(), "server error");
-    tracing::warn!("data-dir used by this member must be removed");
+    tracing::warn!("data-dir used by this member must be moved aside before a member is added on this host");
     ExitCode::SUCCESS
 }
 

@@ -419,7 +419,7 @@ impl Links {
                 peer_id = %format!("{to:x}"),
                 error = status.message(),
                 "request sent was ignored by remote peer due to ID mismatch: either the peer URLs lead to another member, and must be \
-                 corrected, or the data directory is of another cluster, and must be removed and this member added again"
+                 corrected, or the data directory is of another cluster, and must be moved aside and this member added again"
             ),
             Some(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),

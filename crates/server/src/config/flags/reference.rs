@@ -18,6 +18,9 @@ from the table of flags.
 | environment | `ETCD_DATA_DIR=/var/lib/etcd-rs` | a flag and its variable together are an error |
 | file | `--config-file etcd.yml` or `ETCD_CONFIG_FILE` | all other flags and variables are ignored |
 
+White space and quotes around a value are ignored, so an environment file may have CRLF. A password loses only its
+line ending.
+
 In the file, flags of TLS and discovery are grouped as in etcd:
 
 <!-- test: contrib/make-certs certs -->

@@ -131,6 +131,16 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// The engine failed.
     fn compact(&self, table: Table) -> Result<()>;
 
+    /// Pauses or resumes the background work that frees the space of deleted records. This work needs
+    /// [free space](Size::workspace_bytes), and fails on a full disk. [`compact`](Self::compact) works in any
+    /// case. The default does nothing.
+    ///
+    /// # Errors
+    /// The engine failed.
+    fn pause_compactions(&self, _paused: bool) -> Result<()> {
+        Ok(())
+    }
+
     /// Writes a copy of all commits so far to `dir`, which must not exist. Files are hard-linked instead of
     /// copied where the file system allows it.
     ///
@@ -201,3 +211,15 @@ pub struct Size {
     /// The size of committed data that is only in memory.
     pub unflushed_bytes: u64,
 }
+
+impl Size {
+    /// The free disk space that one step of a compaction may need. A step writes its new files before it
+    /// deletes the old ones.
+    #[must_use]
+    pub fn workspace_bytes(&self) -> u64 {
+        self.total_bytes.min(WORKSPACE_BYTES_MAX)
+    }
+}
+
+/// The size of the files that one step of a compaction reads at most.
+const WORKSPACE_BYTES_MAX: u64 = 512 << 20;

@@ -47,6 +47,8 @@ pub struct DiskBackend {
     write: WriteOptions,
     /// Set by the first failed write; what is on disk is unknown from then on.
     failed: AtomicBool,
+    /// Whether background compactions are paused.
+    paused: AtomicBool,
 }
 
 impl DiskBackend {
@@ -55,14 +57,26 @@ impl DiskBackend {
     /// # Errors
     /// The directory is in use, is corrupt, or cannot be read or written.
     pub fn open(path: impl AsRef<Path>, options: Options) -> Result<Self> {
-        let generation = Generation::current(path.as_ref())?;
+        Self::open_with(path.as_ref(), options, false)
+    }
+
+    /// Like [`open`](Self::open), with [paused](Backend::pause_compactions) compactions.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_paused(path: impl AsRef<Path>, options: Options) -> Result<Self> {
+        Self::open_with(path.as_ref(), options, true)
+    }
+
+    fn open_with(path: &Path, options: Options, paused: bool) -> Result<Self> {
+        let generation = Generation::current(path)?;
         if !has_database(&generation.dir())? {
             generation.check_new()?;
         }
-        let db = database(&generation.dir(), options)?;
+        let db = database(&generation.dir(), options, paused)?;
         // The database is locked by this process, so no other process uses another generation.
         generation.clear_others()?;
-        Ok(Self::new(db, generation, options))
+        Ok(Self { paused: paused.into(), ..Self::new(db, generation, options) })
     }
 
     /// Opens a directory for reading, without changing or locking a file. The result is `None` if the
@@ -75,8 +89,11 @@ impl DiskBackend {
         if !has_database(&generation.dir())? {
             return generation.check_new().map(|()| None);
         }
-        let db =
-            inspect::open_read_only(&options.database(open_files_max()), &generation.dir(), options.tables());
+        let db = inspect::open_read_only(
+            &options.database(open_files_max()),
+            &generation.dir(),
+            options.tables(false),
+        );
         Ok(Some(Self::new(db.map_err(refusal)?, generation, options)))
     }
 
@@ -98,7 +115,7 @@ impl DiskBackend {
         // In the table with the most writes, the keys of a batch ascend.
         write.set_memtable_insert_hint_per_batch(true);
         let path = generation.dir();
-        Self { db, generation, path, options, write, failed: AtomicBool::new(false) }
+        Self { db, generation, path, options, write, failed: false.into(), paused: false.into() }
     }
 
     fn install_stepwise(&self, dir: &Path, at: &mut dyn FnMut(Step)) -> Result<Self> {
@@ -112,7 +129,7 @@ impl DiskBackend {
             return Err(Error::Corrupt { path: dir.to_owned(), detail: "it has no database".to_owned() });
         }
         // Open the database first, to check that it is complete.
-        let db = database(&incoming.dir(), self.options)?;
+        let db = database(&incoming.dir(), self.options, false)?;
         at(Step::Opened);
         let generation = incoming.switch(at).inspect_err(|_| self.failed.store(true, Ordering::Release))?;
         self.generation.retire();
@@ -279,6 +296,18 @@ impl Backend for DiskBackend {
         Ok(())
     }
 
+    fn pause_compactions(&self, paused: bool) -> Result<()> {
+        if self.paused.swap(paused, Ordering::Relaxed) == paused {
+            return Ok(());
+        }
+        let option = [("disable_auto_compactions", if paused { "true" } else { "false" })];
+        let set = |table| self.db.set_options_cf(self.family(table), &option);
+        options::LARGE_TABLES
+            .into_iter()
+            .try_for_each(set)
+            .map_err(|error| failure(error, "configure", &self.path))
+    }
+
     fn checkpoint(&self, dir: &Path) -> Result<()> {
         self.flush()?;
         Checkpoint::new(&self.db)
@@ -302,9 +331,9 @@ fn refusal(Fault { path, reason, is_damage, .. }: Fault) -> Error {
     Error::Engine { operation: "open", path, detail: reason }
 }
 
-fn database(dir: &Path, options: Options) -> Result<DB> {
+fn database(dir: &Path, options: Options, paused: bool) -> Result<DB> {
     let database = options.database(open_files_max());
-    DB::open_cf_descriptors(&database, dir, options.tables()).map_err(|error| opening(error, dir))
+    DB::open_cf_descriptors(&database, dir, options.tables(paused)).map_err(|error| opening(error, dir))
 }
 
 impl fmt::Debug for DiskBackend {

@@ -184,6 +184,23 @@ impl LogStore {
         self.shared.save(Meta::Identity, identity).await
     }
 
+    /// The size of the files that purging can free.
+    pub(crate) fn table_bytes(&self) -> Result<u64> {
+        self.shared.disk.table_bytes()
+    }
+
+    /// Deletes all files of purged entries, and returns when their space is free.
+    pub(crate) async fn free_purged(&self) -> Result<()> {
+        let disk = Arc::clone(&self.shared.disk);
+        if position(&*disk, Meta::Purged)? != self.positions().purged {
+            self.synced().await?;
+        }
+        // Only the position on disk counts: after a crash the log must not lack its beginning.
+        let Some(purged) = position(&*disk, Meta::Purged)? else { return Ok(()) };
+        let freed = tokio::task::spawn_blocking(move || disk.shrink(purged.index + 1)).await;
+        freed.map_err(|error| Error::Core(format!("cannot shrink the log: {error}")))?
+    }
+
     pub(crate) fn path(&self) -> &Path {
         self.shared.disk.path()
     }

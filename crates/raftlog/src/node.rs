@@ -37,6 +37,7 @@ use crate::supervisor::{self, Parts};
 use crate::transfer::{Progress, Transfer, TransferError};
 use crate::types;
 
+mod shrink;
 mod start;
 
 /// A handle to a member of the cluster. Clones are handles to the same member.

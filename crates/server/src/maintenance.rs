@@ -3,4 +3,5 @@
 pub(crate) mod auto_compaction;
 pub(crate) mod flush;
 pub(crate) mod leases;
+pub(crate) mod rewrite;
 pub(crate) mod space;

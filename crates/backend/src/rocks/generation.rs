@@ -89,7 +89,9 @@ impl Generation {
         let Some(number) = entries.iter().filter_map(|entry| numbered(&entry.path())).min() else {
             return Ok(());
         };
-        let detail = format!("the file is missing or wrong; the data is in {PREFIX}{number}");
+        let detail = format!(
+            "the file is missing or wrong; the data is in {PREFIX}{number}, so it should say {number}"
+        );
         Err(Error::Corrupt { path: self.root.join(POINTER), detail })
     }
 

@@ -10,6 +10,9 @@ use crate::Table;
 /// RocksDB requires this column family; it stays empty.
 pub(super) const DEFAULT_FAMILY: &str = "default";
 
+/// The tables whose compactions need much disk space.
+pub(super) const LARGE_TABLES: [Table; 2] = [Table::Rev, Table::Index];
+
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 /// The maximum size of files in the first level. It keeps each compaction step short.
@@ -49,7 +52,9 @@ impl Default for Options {
 
 impl Options {
     pub(super) fn database(&self, open_files: u32) -> rocksdb::Options {
-        let mut options = rocksdb::Options::default();
+        // Otherwise RocksDB takes up to 70 MB of the disk for a file before it knows the file's size.
+        let options = rocksdb::Options::default().get_options_from_string("allow_fallocate=false");
+        let mut options = options.expect("RocksDB knows this option");
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_paranoid_checks(true);
@@ -72,11 +77,12 @@ impl Options {
         options
     }
 
-    pub(super) fn tables(&self) -> Vec<ColumnFamilyDescriptor> {
+    /// `paused` is whether the background compactions of the [large tables](LARGE_TABLES) are off.
+    pub(super) fn tables(&self, paused: bool) -> Vec<ColumnFamilyDescriptor> {
         let cache = Cache::new_hyper_clock_cache(self.cache_bytes, 0);
         let default = ColumnFamilyDescriptor::new(DEFAULT_FAMILY, self.small(&cache));
         let tables = Table::ALL.into_iter().map(|table| {
-            let options = match table {
+            let mut options = match table {
                 Table::Rev => self.rev(&cache),
                 Table::Index => self.index(&cache),
                 Table::Lease
@@ -89,6 +95,7 @@ impl Options {
                 | Table::Alarm
                 | Table::Meta => self.small(&cache),
             };
+            options.set_disable_auto_compactions(paused && LARGE_TABLES.contains(&table));
             ColumnFamilyDescriptor::new(table.name(), options)
         });
         std::iter::once(default).chain(tables).collect()
@@ -131,6 +138,8 @@ impl Options {
         options.set_max_write_buffer_number(4);
         options.set_target_file_size_base(FILE_BYTES);
         options.set_max_bytes_for_level_base(4 * FILE_BYTES);
+        // With the size of the first level, this keeps a step within the workspace.
+        options.set_max_compaction_bytes(crate::WORKSPACE_BYTES_MAX / 2);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_level_zero_file_num_compaction_trigger(4);
         options

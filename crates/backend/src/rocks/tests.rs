@@ -162,6 +162,23 @@ fn compaction_frees_disk_space() {
 }
 
 #[test]
+fn paused_compactions_leave_the_files_until_they_are_resumed() {
+    let dir = tempfile::tempdir().unwrap();
+    let backend = DiskBackend::open_paused(dir.path(), Options::default()).unwrap();
+    let files = || {
+        backend.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        backend.db.live_files().unwrap().iter().filter(|file| file.column_family_name == "rev").count()
+    };
+    for _ in 0..6 {
+        put(&backend, b"1", b"one");
+        backend.flush().unwrap();
+    }
+    assert_eq!(files(), 6);
+    backend.pause_compactions(false).unwrap();
+    assert_eq!(files(), 1);
+}
+
+#[test]
 fn writes_are_rejected_after_a_failed_flush() {
     let dir = tempfile::tempdir().unwrap();
     let (here, elsewhere) = (dir.path().join("here"), dir.path().join("elsewhere"));
@@ -347,7 +364,8 @@ fn table_files_beyond_the_limit_are_closed() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::default();
     let generation = Generation::current(dir.path()).unwrap();
-    let db = DB::open_cf_descriptors(&options.database(LIMIT), generation.dir(), options.tables()).unwrap();
+    let db =
+        DB::open_cf_descriptors(&options.database(LIMIT), generation.dir(), options.tables(false)).unwrap();
     let backend = DiskBackend::new(db, generation, options);
     let is_table =
         |path: &Path| path.starts_with(dir.path()) && path.extension().is_some_and(|kind| kind == "sst");

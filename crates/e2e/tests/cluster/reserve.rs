@@ -1,8 +1,9 @@
 //! Members with a full disk or an exceeded quota.
 
 use api::etcdserverpb as pb;
+use futures_util::future::join_all;
 
-use crate::e2e::{Cluster, Member, Shape, delete, eventually, put};
+use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, put};
 use crate::faults;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -41,6 +42,75 @@ faults! {
         cluster.launch(1).await;
         eventually("a put", async || cluster[2].kv().put(put("k", "v")).await.ok()).await;
     }
+}
+
+faults! {
+    ours;
+
+    /// Regression: deleting and compacting freed nothing, because the log and the table files kept the data.
+    /// Many large puts at once used up the reserve between two checks.
+    async fn a_member_that_filled_its_disk_restarts_and_frees_it(cluster, smallest()) {
+        fill(&cluster[0], 1_400_000, 64).await;
+        cluster[0].kill();
+        cluster.launch(0).await;
+        let deleted = cluster[0].kv().delete_range(delete("\0", "\0")).await.expect("deletes work").into_inner();
+        cluster[0].compact(deleted.header.expect("a header").revision).await;
+        eventually("a put", async || cluster[0].kv().put(put("k", "v")).await.ok()).await;
+        fill(&cluster[0], 1_400_000, 64).await;
+    }
+
+    /// Regression: the defragmentation ran out of space, and the next delete stopped the member.
+    async fn defragmenting_a_full_disk_frees_the_space_of_every_second_key(cluster, smallest()) {
+        let member = &cluster[0];
+        let keys = fill(member, 100_000, 4).await;
+        delete_every_second(member, &keys).await;
+        member.maintenance().defragment(pb::DefragmentRequest {}).await.expect("there is room to defragment");
+        member.delete("none").await;
+        eventually("a put", async || member.kv().put(put("k", "v")).await.ok()).await;
+        assert_eq!(member.get(&keys[1]).await.expect("the other keys stay").value.len(), 100_000);
+    }
+
+    /// Another program has taken the space that the member kept free to rewrite its files.
+    async fn a_defragmentation_that_does_not_fit_is_refused(cluster, smallest()) {
+        let member = &cluster[0];
+        let keys = fill(member, 1_000_000, 4).await;
+        cluster.small_disk().fill_but(LEFT);
+        delete_every_second(member, &keys).await;
+        let refusal = member.maintenance().defragment(pb::DefragmentRequest {}).await.expect_err("no room");
+        assert_eq!(refusal.message(), NO_SPACE);
+        member.delete("none").await;
+        cluster.small_disk().make_room();
+        eventually("a put", async || member.kv().put(put("k", "v")).await.ok()).await;
+    }
+}
+
+/// The smallest disk that the documentation promises to work.
+fn smallest() -> Shape {
+    Shape { small_disk: Some((0, 200 << 20)), ..alone() }
+}
+
+/// Lets this number of clients put values of this size until the member refuses them. Returns the keys.
+async fn fill(member: &Member, bytes: usize, clients: usize) -> Vec<String> {
+    let value = "v".repeat(bytes);
+    let client = async |client: usize| {
+        let mut keys = Vec::new();
+        loop {
+            let key = format!("k{client}/{}", keys.len());
+            match member.kv().put(put(&key, &value)).await {
+                Ok(_) => keys.push(key),
+                Err(refusal) if refusal.message() == NO_SPACE => return keys,
+                Err(other) => assert_eq!(other.message(), "etcdserver: request timed out"),
+            }
+        }
+    };
+    let keys = join_all((0..clients).map(client)).await.concat();
+    assert!(keys.len() * bytes > 35 << 20, "only {} values fit", keys.len());
+    keys
+}
+
+async fn delete_every_second(member: &Member, keys: &[String]) {
+    join_all(keys.iter().step_by(2).map(|key| member.delete(key))).await;
+    member.compact(member.range(get("none")).await.header.expect("a header").revision).await;
 }
 
 fn three() -> Shape {

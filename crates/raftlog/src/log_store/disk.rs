@@ -72,6 +72,16 @@ pub(crate) trait Disk: Send + Sync {
     /// Frees the space of entries below `before`, where that is cheap.
     fn reclaim(&self, before: u64) -> Result<()>;
 
+    /// Like [`reclaim`](Self::reclaim), but takes the time to free the newest files, too.
+    fn shrink(&self, before: u64) -> Result<()> {
+        self.reclaim(before)
+    }
+
+    /// The size of the files that purging can free.
+    fn table_bytes(&self) -> Result<u64> {
+        Ok(0)
+    }
+
     /// Closes the files. Later operations fail.
     fn close(&self);
 
@@ -296,6 +306,22 @@ impl Disk for RocksDisk {
         let range = (0u64.to_be_bytes(), last.to_be_bytes());
         self.with("purging", |OpenDisk { db, .. }| {
             Ok(db.delete_file_in_range_cf(family(db, "log"), range.0, range.1)?)
+        })
+    }
+
+    fn shrink(&self, before: u64) -> Result<()> {
+        let Some(last) = before.checked_sub(1) else { return Ok(()) };
+        // RocksDB only drops files in the last level.
+        self.with("purging", |OpenDisk { db, .. }| {
+            db.compact_range_cf(family(db, "log"), None::<&[u8]>, Some(last.to_be_bytes()));
+            Ok(())
+        })?;
+        self.reclaim(before)
+    }
+
+    fn table_bytes(&self) -> Result<u64> {
+        self.with("reading", |OpenDisk { db, .. }| {
+            Ok(db.property_int_value_cf(family(db, "log"), properties::LIVE_SST_FILES_SIZE)?.unwrap_or(0))
         })
     }
 

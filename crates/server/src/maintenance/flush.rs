@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use backend::Size;
 
+use super::rewrite::Rewriter;
 use crate::state::MemberState;
 
 /// How often the buffer is checked.
@@ -19,13 +20,14 @@ const FLUSH_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Each flush adds files. So the database may be at most this many times larger than what is flushed.
 const DATABASE_PER_FLUSH: u64 = 32;
 
-/// Runs until the sender of `running` is dropped.
+/// Runs until the sender of `running` is dropped. The [`Rewriter`] shares this thread.
 ///
 /// # Errors
 /// Fails if the backend does; the member must then stop.
 pub(crate) fn run(shared: &MemberState, running: &Receiver<()>) -> backend::Result<()> {
-    let mut before = 0;
+    let (mut before, mut rewriter) = (0, Rewriter::default());
     while running.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        rewriter.step(shared)?;
         let backend = shared.files.get();
         let size = backend.size()?;
         if is_due(size, before) && !shared.disk.is_scarce() {

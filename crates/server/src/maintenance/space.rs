@@ -8,7 +8,8 @@
 //! the alarms of removed members.
 //!
 //! A member with a full disk stops, and the others continue without it. So the alarm is only raised for a
-//! full disk if they would have no quorum.
+//! full disk if they would have no quorum. Before that, the member gives up the entries that its log keeps for
+//! other members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,16 @@ use raftlog::Node;
 use crate::cluster::calls::PeerClient;
 use crate::propose::command::Command;
 use crate::state::MemberState;
+use crate::state::disk::Room;
 
 /// How often the quota and the disk are checked.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the disk is checked if less than [`NEAR_BYTES`] are spare. Writes through other members do not
+/// wait for a check of this one.
+const NEAR_INTERVAL: Duration = Duration::from_millis(50);
+const NEAR_BYTES: u64 = 1 << 30;
+/// The shortest time between two checks for waiting requests.
+const WANTED_INTERVAL: Duration = Duration::from_millis(2);
 /// Log a warning when this percentage of the quota is used, and again only after usage was below the second
 /// one.
 const WARN_PERCENT: (u64, u64) = (80, 70);
@@ -40,37 +48,63 @@ impl Space {
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(self, disarms: bool) {
         let mut warning = Warning::default();
+        let mut due = self.shared.clock.now() + INTERVAL;
         loop {
+            let room = self.check_disk().await;
+            if self.shared.clock.now() >= due {
+                self.check_quota(&mut warning);
+                if disarms {
+                    self.disarm().await;
+                }
+                due = self.shared.clock.now() + INTERVAL;
+            }
+            let is_near = room.spare < Some(NEAR_BYTES) && !self.shared.disk.is_scarce();
             tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
+                () = self.shared.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
                 () = self.shared.quota.passed.notified() => {
                     // There may be space again, for example after replaying old entries.
                     if self.shared.quota.exceeded() {
                         raise_no_space(&self.shared).await;
                     }
-                    continue;
                 }
-            }
-            self.check_disk().await;
-            self.check_quota(&mut warning);
-            if disarms {
-                self.disarm().await;
             }
         }
     }
 
-    async fn check_disk(&self) {
-        let shared = Arc::clone(&self.shared);
-        // This fails only if the runtime is shutting down.
-        drop(tokio::task::spawn_blocking(move || shared.disk.check()).await);
-        if self.shared.disk.is_scarce()
-            && !self.shared.alarms.is_raised(AlarmType::Nospace)
-            && self.is_indispensable().await
-        {
+    /// Measures the disk, raises the alarm if necessary, and admits the requests that fit.
+    async fn check_disk(&self) -> Room {
+        let disk = &self.shared.disk;
+        let mut room = self.measure().await;
+        if room.shrinks_log {
+            if let Err(error) = self.node.shrink_log().await {
+                tracing::warn!(%error, "cannot free the disk space of the log");
+            }
+            room = self.measure().await;
+        }
+        disk.record(room);
+        if disk.is_scarce() && !self.shared.alarms.is_raised(AlarmType::Nospace) {
+            if !self.is_indispensable().await {
+                disk.admit_all();
+                return room;
+            }
             tracing::warn!("less than a majority of the members has enough disk space; raising alarm");
             let request = QuotaAlarm { member_id: self.shared.member_id.get(), raised: true };
             // If this fails, the next check tries again.
             drop(self.shared.proposals.propose(Command::quota_alarm(&request)).await);
+        }
+        disk.admit(room);
+        room
+    }
+
+    async fn measure(&self) -> Room {
+        let shared = Arc::clone(&self.shared);
+        // If the backend fails, the flusher stops the member.
+        let measure = move || shared.disk.measure(|| shared.files.get().size().unwrap_or_default());
+        match tokio::task::spawn_blocking(measure).await {
+            Ok(room) => room,
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
         }
     }
 

@@ -340,8 +340,16 @@ pub(super) async fn admit(rpc: &GrpcServer, cost: u64) -> Result<(), Status> {
 /// entry itself would use up the rest. So in that case it is refused here.
 pub(super) async fn propose(rpc: &GrpcServer, cost: u64, command: Command) -> propose::Answer {
     let shared = &rpc.shared;
-    if cost > 0 && shared.disk.is_scarce() && shared.alarms.is_raised(AlarmType::Nospace) {
-        return Err(status::NO_SPACE);
+    let ticket = (cost > 0).then(|| shared.disk.ticket(cost));
+    if let Some(ticket) = &ticket {
+        let is_full = || shared.disk.is_scarce() && shared.alarms.is_raised(AlarmType::Nospace);
+        if !ticket.is_admitted() {
+            let admitted = tokio::time::timeout(rpc.limits.request_timeout, ticket.wait(is_full));
+            Box::pin(admitted).await.map_err(|_| status::TIMEOUT)?;
+        }
+        if is_full() {
+            return Err(status::NO_SPACE);
+        }
     }
     let answer = rpc.shared.proposals.propose(command).await;
     if answer.as_ref().is_err_and(|refusal| *refusal == status::NO_SPACE) {

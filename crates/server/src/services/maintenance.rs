@@ -18,6 +18,7 @@ use crate::cluster::calls;
 use crate::cluster::downgrade;
 use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking, frame};
+use crate::maintenance::rewrite;
 use crate::propose::Output;
 use crate::propose::command::Command;
 use crate::state::MemberState;
@@ -97,27 +98,19 @@ pub(super) async fn alarm(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -
 pub(super) async fn defragment(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<DefragmentRequest>(raw)?;
     tracing::info!("starting defragment");
-    let backend = rpc.shared.files.get();
+    let shared = Arc::clone(&rpc.shared);
     let work =
-        rpc.shared.clock.time(&rpc.shared.counters.times.defrags, blocking(move || rewrite(&*backend)));
+        rpc.shared.clock.time(&rpc.shared.counters.times.defrags, blocking(move || rewrite::tables(&shared)));
     let done =
         if rpc.stop_on_defrag { health::while_not_serving(&rpc.health, work).await } else { work.await };
-    done??;
+    if !done?? {
+        tracing::warn!(
+            "the disk lacks the space to defragment; delete more keys and compact, or free disk space"
+        );
+        return Err(status::NO_SPACE.into());
+    }
     tracing::info!("finished defragment");
     Ok(frame::message(&DefragmentResponse { header: None }))
-}
-
-fn rewrite(backend: &dyn Backend) -> backend::Result<()> {
-    let before = backend.size()?.total_bytes;
-    tracing::info!(current_db_size_bytes = before, "defragmenting");
-    Table::ALL.iter().try_for_each(|table| backend.compact(*table))?;
-    let after = backend.size()?.total_bytes;
-    tracing::info!(
-        current_db_size_bytes_diff = after.cast_signed().wrapping_sub(before.cast_signed()),
-        current_db_size_bytes = after,
-        "finished defragmenting directory"
-    );
-    Ok(())
 }
 
 /// Returns the CRC-32C of all records in all tables except the one with the applied position.

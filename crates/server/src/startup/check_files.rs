@@ -3,21 +3,23 @@
 //! A member has everything that it acknowledged, or it does not start. Opening a database for writing
 //! removes what RocksDB takes for the remains of a crash, so state and log are opened for reading first.
 
-use backend::DiskBackend;
+use backend::{Backend as _, DiskBackend, Size};
 
 use crate::cluster::bootstrap::DataDir;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::state::meta::AppliedMeta;
 
+/// Returns the size of the state.
+///
 /// # Errors
 /// Fails if a file is damaged or missing. The error names the way back.
-pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<()> {
+pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
     let stored = data_dir.identity().and_then(|identity| data_dir.origin().map(|_| identity));
     let identity = match stored {
         Ok(Some(identity)) => identity,
         // The first start stores the identity before it creates the state.
-        Ok(None) if !data_dir.state.exists() => return Ok(()),
+        Ok(None) if !data_dir.state.exists() => return Ok(Size::default()),
         Ok(None) => {
             return Err(refusal(format!("{} is missing", data_dir.member.join("IDENTITY").display())));
         }
@@ -29,20 +31,20 @@ pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<()> {
     check_databases(data_dir, &log).await.map_err(explain)
 }
 
-async fn check_databases(data_dir: &DataDir, log: &raftlog::Config) -> Result<()> {
+async fn check_databases(data_dir: &DataDir, log: &raftlog::Config) -> Result<Size> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
     let applied = meta.unwrap_or_default().applied();
     let has_log = raftlog::check_log(log, &applied).await?;
     // A restored state has no log that could show what it lacks.
-    if let Some(state) = state
+    if let Some(state) = &state
         && !has_log
         && applied.last.is_none()
         && state.has_table_files()?
     {
         return Err(refusal(format!("the MANIFEST in {} lacks table files", data_dir.state.display())));
     }
-    Ok(())
+    Ok(state.map(|state| state.size()).transpose()?.unwrap_or_default())
 }
 
 /// Adds the way back to an error that reports damage. Other errors stay as they are.

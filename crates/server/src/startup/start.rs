@@ -44,6 +44,7 @@ use crate::spans::Tracer;
 use crate::state::MemberState;
 use crate::state::Standing;
 use crate::state::compactor::Worker;
+use crate::state::disk::Disk;
 use crate::state::parts::Parts;
 use crate::watch_hub::Watches;
 
@@ -94,7 +95,7 @@ impl Ports {
 pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports) -> Result<Server> {
     let data_dir = DataDir::open(&config.data_dir)?;
     data_dir.check_log(config.wal_dir.as_deref())?;
-    Box::pin(check_files::check(&config, &data_dir)).await?;
+    let state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
     config.wal_dir.as_deref().map_or(Ok(()), bootstrap::private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
@@ -106,7 +107,9 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     };
     let options =
         backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
-    let backend = Arc::new(DiskBackend::open(&data_dir.state, options)?);
+    let is_full = Disk::of(&config).pauses_compactions(state_size);
+    let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
+    let backend = Arc::new(open(&data_dir.state, options)?);
     let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
     if *parts.shared.members.standing().borrow() == Standing::Removed {
         return Err(Error::Removed);

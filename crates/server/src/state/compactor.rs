@@ -100,6 +100,11 @@ impl Compactions {
         self.until(|progress| progress.finished >= revision).await;
     }
 
+    /// The revision of the last compaction that has finished since the start; 0 if there is none.
+    pub(crate) fn last_finished(&self) -> i64 {
+        self.progress.borrow().finished
+    }
+
     /// Waits until no compaction is running.
     pub(crate) async fn idle(&self) {
         self.until(|progress| progress.finished >= progress.started).await;

@@ -1,0 +1,57 @@
+//! Rewrites the tables of the state without their deleted records, which gives that space back to the disk.
+//!
+//! RocksDB does this by itself only as new data arrives, and a member with a full disk takes no new data. So
+//! such a member rewrites its tables after each compaction. `defrag` does the same on request.
+
+use std::sync::PoisonError;
+
+use backend::Table;
+
+use crate::state::MemberState;
+
+/// Rewrites all tables. Returns `false` if the disk lacks the space for that; a failed attempt would stop the
+/// member.
+///
+/// # Errors
+/// Fails if the backend does.
+pub(crate) fn tables(shared: &MemberState) -> backend::Result<bool> {
+    let _rewriting = shared.disk.rewriting.lock().unwrap_or_else(PoisonError::into_inner);
+    let backend = shared.files.get();
+    let (size, live) = (backend.size()?, shared.reader.live_bytes());
+    // Small records take more space in a file than they count.
+    if !shared.disk.can_rewrite(size, live + live / 2) {
+        return Ok(false);
+    }
+    let before = size.total_bytes;
+    tracing::info!(current_db_size_bytes = before, "defragmenting");
+    Table::ALL.iter().try_for_each(|table| backend.compact(*table))?;
+    let after = backend.size()?.total_bytes;
+    tracing::info!(
+        current_db_size_bytes_diff = after.cast_signed().wrapping_sub(before.cast_signed()),
+        current_db_size_bytes = after,
+        "finished defragmenting directory"
+    );
+    Ok(true)
+}
+
+/// Decides when the files of the state are rewritten without a request.
+#[derive(Debug, Default)]
+pub(super) struct Rewriter {
+    /// The last compaction before the last rewrite; `None` if there was no rewrite since the start.
+    rewritten: Option<i64>,
+}
+
+impl Rewriter {
+    /// Pauses or resumes RocksDB's own compactions, and rewrites the tables if that is due.
+    pub(super) fn step(&mut self, shared: &MemberState) -> backend::Result<()> {
+        let backend = shared.files.get();
+        let (size, live) = (backend.size()?, shared.reader.live_bytes());
+        backend.pause_compactions(shared.disk.pauses_compactions(size))?;
+        let compacted = Some(shared.compactions.last_finished());
+        let is_due = compacted != self.rewritten && size.total_bytes > live + live / 100;
+        if shared.disk.is_scarce() && is_due && tables(shared)? {
+            self.rewritten = compacted;
+        }
+        Ok(())
+    }
+}

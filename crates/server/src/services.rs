@@ -56,6 +56,7 @@ use methods::{Handler, Method};
 pub(crate) use self::v2::{V2Client, expire_directories};
 
 use crate::cluster::calls::PeerClient;
+use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
@@ -99,8 +100,8 @@ pub(crate) struct GrpcServer {
     pub(crate) budget: Arc<Budget>,
     /// Becomes true when the member begins to stop.
     pub(crate) stopping: tokio::sync::watch::Receiver<bool>,
-    /// Changes when the streams that require a leader must end, because there has been none for too long.
-    pub(crate) leaderless: tokio::sync::watch::Receiver<()>,
+    /// Decides about calls that require a leader.
+    pub(crate) leaderless: Leaderless,
     /// Whether gRPC's health service reports this member as serving.
     pub(crate) health: tokio::sync::watch::Sender<bool>,
     /// Whether the health service reports "not serving" during a defragmentation.
@@ -225,7 +226,10 @@ impl GrpcServer {
     ) -> Result<Answer, Failure> {
         let wants_leader = head.headers.get(&header::HAS_LEADER).is_some_and(|value| value == "true");
         let method = methods::find(path).filter(|_| self.reflection || !reflection::is_path(path));
-        self.admit(method, &head.headers, wants_leader)?;
+        self.admit(method, &head.headers)?;
+        if wants_leader && !self.leaderless.finds_leader().await {
+            return Err(texts::NO_LEADER.into());
+        }
         let Some(method) = method else { return Err(self.unknown(path)) };
         let caller = Caller::of(head, &self.shared.clock);
         self.authorize_method(method.needs, &caller).await?;
@@ -259,14 +263,12 @@ impl GrpcServer {
         timeout: Option<Duration>,
     ) -> Box<dyn Frames> {
         let last_words = if path == health::WATCH { texts::HEALTH_STREAM_ENDED } else { texts::STOPPED };
-        let (mut stopping, mut leaderless) = (self.stopping.clone(), self.leaderless.clone());
-        // A loss of the leader before the stream began does not end it.
-        leaderless.mark_unchanged();
+        let (mut stopping, leaderless) = (self.stopping.clone(), self.leaderless.clone());
         let stopped = async move {
             tokio::select! {
                 // An error means that the sender was dropped, because the member has stopped.
                 _ = stopping.wait_for(|stop| *stop) => last_words,
-                Ok(()) = leaderless.changed(), if wants_leader => texts::NO_LEADER,
+                () = leaderless.is_too_long(), if wants_leader => texts::NO_LEADER,
                 () = deadline::passed(timeout) => texts::CONTEXT_DEADLINE_EXCEEDED,
             }
         };
@@ -277,16 +279,13 @@ impl GrpcServer {
     }
 
     /// Checks that apply to all calls, before the request is read.
-    fn admit(&self, method: Option<&Method>, headers: &HeaderMap, wants_leader: bool) -> Result<(), Failure> {
+    fn admit(&self, method: Option<&Method>, headers: &HeaderMap) -> Result<(), Failure> {
         // A range may be serializable, so its handler checks whether a learner can serve it.
         if self.shared.members.is_learner() && !method.is_some_and(|method| method.on_learner) {
             return Err(texts::NOT_SUPPORTED_FOR_LEARNER.into());
         }
         if let Some(version) = headers.get(&header::CLIENT_API_VERSION) {
             std::str::from_utf8(version.as_bytes()).map_err(|_| texts::INVALID_CLIENT_API_VERSION)?;
-        }
-        if wants_leader && self.node.leadership().borrow().leader.is_none() {
-            return Err(texts::NO_LEADER.into());
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use crate::cluster::calls::PeerClient;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
-use crate::cluster::leaderless;
+use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::{self, PeerPort};
 use crate::cluster::publish;
@@ -425,8 +425,8 @@ impl Joined {
         alive: mpsc::Sender<()>,
     ) -> Arc<GrpcServer> {
         let Self { config, shared, node, membership, calls } = self;
-        let (leaderless, without_leader) = watch::channel(());
-        server.background.spawn(leaderless::watch(node.clone(), config.election_timeout, leaderless));
+        let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
+        server.background.spawn(counting);
         let budget = Budget::new(config.answer_bytes_max);
         let (tally, activity) = (Arc::new(GrpcMetrics::new(shared.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&tally), Arc::clone(shared));
@@ -451,7 +451,7 @@ impl Joined {
             access: Access::new(&config.cors, &config.host_whitelist),
             budget,
             stopping,
-            leaderless: without_leader,
+            leaderless,
             health: watch::Sender::new(true),
             stop_on_defrag: config.stop_grpc_service_on_defrag,
             reflection: config.enable_grpc_reflection,

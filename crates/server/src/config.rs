@@ -121,6 +121,9 @@ pub struct Config {
     /// Whether a restarted voter starts an election as soon as it finds no leader, instead of after an
     /// election timeout.
     pub initial_election_tick_advance: bool,
+    /// Whether a leader is replaced at once when a majority of the members finds its peer port closed, instead of
+    /// after an election timeout.
+    pub immediate_failover: bool,
     /// How many entries remain in the log after truncation, so that a slow follower needs no snapshot.
     pub snapshot_catchup_entries: u64,
     /// The quota for live bytes, above which writes are refused; `None` for no limit.
@@ -246,6 +249,7 @@ impl Default for Config {
             snapshot_count: 10_000,
             pre_vote: true,
             initial_election_tick_advance: true,
+            immediate_failover: true,
             snapshot_catchup_entries: 5000,
             quota_backend_bytes: Some(QUOTA_BYTES_DEFAULT),
             quota_auto_disarm: true,

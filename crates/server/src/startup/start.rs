@@ -230,6 +230,7 @@ fn log_config(config: &Config, data_dir: &DataDir, shared: &MemberState) -> raft
     log.snapshot_entries = config.snapshot_count;
     log.pre_vote = config.pre_vote;
     log.early_election = config.initial_election_tick_advance;
+    log.immediate_failover = config.immediate_failover;
     log.keep_entries = config.snapshot_catchup_entries;
     log.cache_bytes = LOG_CACHE_BYTES;
     if config.force_new_cluster {

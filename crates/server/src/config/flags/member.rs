@@ -22,6 +22,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Time without a heartbeat after which a follower starts an election; at least five heartbeat intervals.";
     "initial-election-tick-advance", Kind::Switch, "true", [initial_election_tick_advance: boolean],
         "Let a restarted member start an election as soon as it finds no leader.";
+    "immediate-failover", Kind::Switch, "true", [immediate_failover: boolean],
+        "Replace a leader at once when its peer port refuses connections, not after an election timeout (only in etcd-rs).";
     "snapshot-count", Kind::Number("ENTRIES"), "10000", [snapshot_count: |v| unless_zero(number(v), 10_000)],
         "Number of committed log entries after which the state is saved and the log is truncated.";
     "snapshot-catchup-entries", Kind::Number("ENTRIES"), "5000",

@@ -205,6 +205,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if answer.higher_vote.is_none() {
             self.confirmations.record(self.target, request.vote, sent);
         }
+        // A heartbeat names the last entry that the member has acknowledged.
+        if let Some(lost) = answer.conflict {
+            tracing::warn!(
+                peer_id = %format!("{:x}", self.target), entry = %lost.into_log_id(),
+                "peer has lost entries that it had acknowledged; its data directory may be an older copy; sending them again"
+            );
+        }
         self.reach.told(self.target, answer.cut_off);
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
         Ok(match answer.into_raft() {

@@ -124,6 +124,15 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// The engine failed.
     fn size(&self) -> Result<Size>;
 
+    /// The disk space of the files that flushes and compactions are writing at the moment.
+    /// [`size`](Self::size) does not count them yet. This reads the directory.
+    ///
+    /// # Errors
+    /// The engine failed.
+    fn unfinished_bytes(&self) -> Result<u64> {
+        Ok(0)
+    }
+
     /// Frees the space of this table's deleted records. It works in steps and does not block reads and
     /// writes.
     ///

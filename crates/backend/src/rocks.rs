@@ -10,10 +10,10 @@ mod generation;
 mod options;
 
 use std::ffi::CStr;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, fs, io};
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
@@ -102,11 +102,7 @@ impl DiskBackend {
     /// # Errors
     /// The directory cannot be read.
     pub fn has_table_files(&self) -> Result<bool> {
-        inspect::has_data(&self.path).map_err(|error| Error::Engine {
-            operation: "read",
-            path: self.path.clone(),
-            detail: error.to_string(),
-        })
+        inspect::has_data(&self.path).map_err(|error| self.listing(&error))
     }
 
     fn new(db: DB, generation: Generation, options: Options) -> Self {
@@ -149,6 +145,10 @@ impl DiskBackend {
 
     fn reading(&self, error: rocksdb::Error) -> Error {
         failure(error, "read", &self.path)
+    }
+
+    fn listing(&self, error: &io::Error) -> Error {
+        Error::Engine { operation: "read", path: self.path.clone(), detail: error.to_string() }
     }
 
     fn writing(&self, operation: &'static str, error: rocksdb::Error) -> Error {
@@ -271,6 +271,15 @@ impl Backend for DiskBackend {
                 self.property(table, properties::ESTIMATE_LIVE_DATA_SIZE.as_c_str())? + unflushed;
         }
         Ok(size)
+    }
+
+    fn unfinished_bytes(&self) -> Result<u64> {
+        let size = self.size()?;
+        let files = fs::read_dir(&self.path).map_err(|error| self.listing(&error))?.flatten();
+        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        // A file may be deleted meanwhile.
+        let bytes: u64 = tables.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
+        Ok(bytes.saturating_sub(size.total_bytes - size.unflushed_bytes))
     }
 
     /// Compacts the key range of one file at a time, so that each step is short and RocksDB's automatic

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
-use crate::network::dial::{Dial, RequestHandler, Tcp};
+use crate::network::dial::{Dial, NoHandler, RequestHandler, Tcp};
 
 /// The address of a member, as stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -121,6 +121,11 @@ impl Config {
     /// is empty.
     pub fn single(id: u64, cluster_id: u64, dir: impl Into<PathBuf>) -> Self {
         Self { bootstrap: BTreeMap::from([(id, Member::default())]), ..Self::new(id, cluster_id, dir) }
+    }
+
+    /// The application's handler, or one that refuses all requests.
+    pub(crate) fn handler(&self) -> Arc<dyn RequestHandler> {
+        self.answer.clone().unwrap_or_else(|| Arc::new(NoHandler))
     }
 
     /// Converts the configuration to openraft's.

@@ -52,6 +52,15 @@ pub enum Error {
         cluster: u64,
     },
 
+    /// The application has refused the [incarnation](crate::RequestHandler::incarnation) of the log.
+    #[error("the log in {} does not belong to the state: {reason}", path.display())]
+    ForeignLog {
+        /// The directory of the log.
+        path: PathBuf,
+        /// The application's reason.
+        reason: String,
+    },
+
     /// A file contains other bytes than were written.
     #[error("{} is corrupt at offset {offset}: {reason}", path.display())]
     Corrupt {

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, Stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use prost::Message;
 use tokio::sync::oneshot;
 
 use self::disk::{Disk, Meta};
@@ -33,7 +32,7 @@ use crate::application::LogId;
 use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::metrics::LogMetrics;
-use crate::record::{self, Identity};
+use crate::record;
 use crate::sole_voter::SoleVoter;
 use crate::state_machine::ApplyQueue;
 use crate::types::{self, LogEntry, RaftLogId, TypeConfig, Vote};
@@ -41,6 +40,7 @@ use crate::types::{self, LogEntry, RaftLogId, TypeConfig, Vote};
 pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod durable;
+mod identity;
 mod log;
 mod queue;
 mod reclaimer;
@@ -152,25 +152,6 @@ impl LogStore {
     /// Records durably that a snapshot is about to be installed, which may be ahead of the log.
     pub(crate) async fn save_installed(&self, log_id: LogId) -> Result<()> {
         self.shared.save(Meta::Installed, record::encode_log_id(log_id)).await
-    }
-
-    /// Checks that the log belongs to `identity`. A new log is assigned to it.
-    pub(crate) async fn identify(&self, identity: Identity) -> Result<()> {
-        let Some(bytes) = self.shared.disk.meta(Meta::Identity)? else {
-            return self.shared.save(Meta::Identity, identity.encode_to_vec()).await;
-        };
-        let found = Identity::decode(&*bytes)
-            .map_err(|error| damaged(&*self.shared.disk, format!("cannot decode the identity: {error}")))?;
-        if found == identity {
-            return Ok(());
-        }
-        Err(Error::Identity {
-            path: self.shared.disk.path().to_owned(),
-            found_id: found.member,
-            found_cluster: found.cluster,
-            id: identity.member,
-            cluster: identity.cluster,
-        })
     }
 
     /// The duration of the current write, if there is one.

@@ -92,6 +92,9 @@ pub(crate) struct Identity {
     pub(crate) cluster: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) member: u64,
+    /// Tells this log from other logs of the same member; 0 if it has none. Older versions ignore it.
+    #[prost(fixed64, tag = "3")]
+    pub(crate) incarnation: u64,
 }
 
 /// Appends an entry to `buffer`.

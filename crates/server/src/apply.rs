@@ -323,6 +323,7 @@ impl Applier {
         self.shared.lessor.reset(&*backend, attached(&self.store))?;
         self.shared.alarms.reload(&*backend)?;
         self.shared.prefix_quotas.reload(&*backend)?;
+        self.shared.life.reload(&*backend)?;
         self.shared.members.reload(&*backend)?;
         self.shared.files.replace(backend);
         if let Some(interrupted) = self.store.interrupted_compaction() {

@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod disk;
 pub(crate) mod hashes;
 pub(crate) mod heat;
+pub(crate) mod life;
 pub(crate) mod members;
 pub(crate) mod meta;
 pub(crate) mod parts;
@@ -36,6 +37,7 @@ use self::damage::Damage;
 use self::disk::Disk;
 use self::hashes::Hashes;
 use self::heat::Heat;
+use self::life::Life;
 pub(crate) use self::members::{Members, Standing};
 pub(crate) use self::meta::AppliedMeta;
 use self::prefix_quotas::PrefixQuotas;
@@ -66,6 +68,7 @@ pub(crate) struct MemberState {
     pub(crate) checkpointing: tokio::sync::RwLock<()>,
     pub(crate) alarms: Alarms,
     pub(crate) members: Members,
+    pub(crate) life: Life,
     pub(crate) users: Users,
     pub(crate) quota: Quota,
     pub(crate) prefix_quotas: PrefixQuotas,

@@ -86,10 +86,7 @@ pub mod request {
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthChange {
-    #[prost(
-        oneof = "auth_change::Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
-    )]
+    #[prost(oneof = "auth_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub change: ::core::option::Option<auth_change::Change>,
 }
 /// Nested message and enum types in `AuthChange`.
@@ -117,9 +114,7 @@ pub mod auth_change {
         #[prost(message, tag = "10")]
         RoleGrantPermission(super::super::etcdserverpb::AuthRoleGrantPermissionRequest),
         #[prost(message, tag = "11")]
-        RoleRevokePermission(
-            super::super::etcdserverpb::AuthRoleRevokePermissionRequest,
-        ),
+        RoleRevokePermission(super::super::etcdserverpb::AuthRoleRevokePermissionRequest),
         #[prost(message, tag = "12")]
         TokenAssign(super::AuthTokenAssign),
     }
@@ -153,6 +148,9 @@ pub struct MembersFound {
 pub struct MemberPublish {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
+    /// Tells this data directory from others with the same member id; 0 from older versions, which also ignore it.
+    #[prost(fixed64, tag = "2")]
+    pub incarnation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberAdd {
@@ -183,6 +181,9 @@ pub struct MemberPromote {
 pub struct MembersKeep {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
+    /// A random number that tells the members of the new cluster from those of the old one.
+    #[prost(fixed64, tag = "2")]
+    pub mark: u64,
 }
 /// Raises or disarms the NOSPACE alarm of a member's quota. Alarms raised by users are not affected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -162,6 +162,16 @@ fn compaction_frees_disk_space() {
 }
 
 #[test]
+fn a_table_file_is_unfinished_until_the_database_lists_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let backend = open(dir.path());
+    put(&backend, b"1", b"one");
+    backend.flush().unwrap();
+    fs::write(dir.path().join("999999.sst"), [0; 5000]).unwrap();
+    assert_eq!(backend.unfinished_bytes().unwrap(), 5000);
+}
+
+#[test]
 fn paused_compactions_leave_the_files_until_they_are_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let backend = DiskBackend::open_paused(dir.path(), Options::default()).unwrap();

@@ -11,6 +11,7 @@ mod leases;
 mod membership;
 mod network;
 mod processes;
+mod recovery;
 mod reserve;
 mod sizes;
 

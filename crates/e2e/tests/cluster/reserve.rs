@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
 
-use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, put};
+use crate::e2e::{Cluster, Member, Shape, delete, eventually, put};
 use crate::faults;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -55,6 +55,8 @@ faults! {
         cluster.launch(0).await;
         let deleted = cluster[0].kv().delete_range(delete("\0", "\0")).await.expect("deletes work").into_inner();
         cluster[0].compact(deleted.header.expect("a header").revision).await;
+        let files = async || cluster[0].maintenance().status(pb::StatusRequest {}).await.ok();
+        eventually("small files", async || files().await.filter(|status| status.get_ref().db_size < 8 << 20)).await;
         eventually("a put", async || cluster[0].kv().put(put("k", "v")).await.ok()).await;
         fill(&cluster[0], 1_400_000, 64).await;
     }
@@ -110,7 +112,7 @@ async fn fill(member: &Member, bytes: usize, clients: usize) -> Vec<String> {
 
 async fn delete_every_second(member: &Member, keys: &[String]) {
     join_all(keys.iter().step_by(2).map(|key| member.delete(key))).await;
-    member.compact(member.range(get("none")).await.header.expect("a header").revision).await;
+    member.compact(member.revision().await).await;
 }
 
 fn three() -> Shape {

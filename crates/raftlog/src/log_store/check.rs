@@ -8,7 +8,6 @@ use crate::application::Applied;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::failure::Failure;
-use crate::record::Identity;
 use crate::replay;
 use crate::sole_voter::SoleVoter;
 
@@ -46,7 +45,7 @@ async fn check_open(log: &LogStore, config: &Config, state: &Applied) -> Result<
     let (disk, last) = (&*log.shared.disk, log.positions().last);
     // A member writes its identity before any entry, and a vote before the entries of that term.
     if disk.meta(Meta::Identity)?.is_some() {
-        log.identify(Identity { cluster: config.cluster_id, member: config.id }).await?;
+        log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     } else if last.is_some() {
         return Err(damaged(disk, "it has entries, but no identity; a file is missing".to_owned()));
     }

@@ -326,9 +326,9 @@ async fn a_newer_format_is_refused() {
 async fn a_log_belongs_to_one_member_of_one_cluster() {
     let dir = TempDir::new().unwrap();
     let opened = open(dir.path()).unwrap();
-    opened.log.identify(Identity { cluster: 1, member: 2 }).await.unwrap();
-    opened.log.identify(Identity { cluster: 1, member: 2 }).await.unwrap();
-    let refused = opened.log.identify(Identity { cluster: 1, member: 3 }).await.unwrap_err();
+    opened.log.identify(1, 2, &crate::network::dial::NoHandler).await.unwrap();
+    opened.log.identify(1, 2, &crate::network::dial::NoHandler).await.unwrap();
+    let refused = opened.log.identify(1, 3, &crate::network::dial::NoHandler).await.unwrap_err();
     assert!(matches!(refused, Error::Identity { found_id: 2, id: 3, .. }), "{refused}");
 }
 

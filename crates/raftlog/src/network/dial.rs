@@ -54,6 +54,33 @@ pub trait RequestHandler: Send + Sync + 'static {
         false
     }
 
+    /// Returns the incarnation of this member: a number that the log stores, and that tells it from other logs with
+    /// the same ids. Called once, before the log is replayed. `stored` is `None` for a new log, and 0 for one that
+    /// has no incarnation.
+    ///
+    /// # Errors
+    ///
+    /// Refuses the log, with the reason. The node then does not open.
+    fn incarnation(&self, stored: Option<u64>) -> Result<u64, String> {
+        Ok(stored.unwrap_or(0))
+    }
+
+    /// What other members need to [`admit`](Self::admit) this one. It is sent with each call, so it must be small.
+    fn introduction(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    /// Checks the [`introduction`](Self::introduction) of member `from` before each of its calls. It is empty if
+    /// that member runs an older version.
+    ///
+    /// # Errors
+    ///
+    /// Refuses the call, with the reason. The caller logs it.
+    fn admit(&self, from: u64, introduction: &[u8]) -> Result<(), String> {
+        let _ = (from, introduction);
+        Ok(())
+    }
+
     /// A short description of this member's state for the leader. It is sent with each response to a
     /// heartbeat, so this must be fast.
     fn beacon(&self) -> Bytes {
@@ -80,6 +107,12 @@ pub trait RequestHandler: Send + Sync + 'static {
     fn offered(&self, from: u64, offer: Bytes) -> Result<(), String> {
         let _ = (from, offer);
         Ok(())
+    }
+}
+
+impl fmt::Debug for dyn RequestHandler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RequestHandler")
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -36,13 +37,13 @@ use prost::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::client::Grpc;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::counted::Counted;
-use super::dial::Dial;
+use super::dial::{Dial, NoHandler, RequestHandler};
 use super::urls::{self, Urls};
 use super::wire::{self, MESSAGE_BYTES, PingMessage};
 use crate::config::Member;
@@ -57,6 +58,8 @@ const CONNECTION_WINDOW: u32 = 16 << 20;
 const CLUSTER: &str = "raftlog-cluster";
 const FROM: &str = "raftlog-from";
 const TO: &str = "raftlog-to";
+/// The header with the caller's [`RequestHandler::introduction`].
+const INTRODUCTION: &str = "raftlog-introduction-bin";
 /// The error message for a member that was removed.
 const REMOVED: &str = "removed member";
 /// The error message of a member that received a call for another member or cluster.
@@ -98,6 +101,13 @@ impl Parties {
         };
         Some(Self { cluster: id(CLUSTER)?, from: id(FROM)?, to: id(TO)? })
     }
+}
+
+/// The introduction in the headers of a call; empty if there is none, and `None` if it is malformed.
+pub(crate) fn introduction(headers: &HeaderMap) -> Option<Bytes> {
+    let Some(value) = headers.get(INTRODUCTION) else { return Some(Bytes::new()) };
+    let only = HeaderMap::from_iter([(HeaderName::from_static(INTRODUCTION), value.clone())]);
+    MetadataMap::from_headers(only).get_bin(INTRODUCTION)?.to_bytes().ok()
 }
 
 /// The error for a caller that was removed from the cluster.
@@ -203,6 +213,8 @@ struct Known {
     known: watch::Sender<()>,
     /// Whether the last message was delivered; `None` before the first.
     is_active: Option<bool>,
+    /// Whether the last message was refused as one for another member or cluster.
+    is_mismatched: bool,
     counts: Counts,
     traffic: Arc<Traffic>,
 }
@@ -236,6 +248,7 @@ pub(crate) struct Links {
     cluster: u64,
     member: u64,
     dial: Arc<dyn Dial>,
+    handler: Arc<dyn RequestHandler>,
     /// The timeout for opening a connection, and the interval of keepalive pings.
     connect_timeout: Duration,
     failure: Failure,
@@ -261,6 +274,7 @@ impl Links {
             cluster,
             member,
             dial,
+            handler: Arc::new(NoHandler),
             connect_timeout,
             failure,
             says: urls::say(advertised),
@@ -269,6 +283,11 @@ impl Links {
             snapshots_received: Snapshots::default(),
             late_heartbeats: AtomicU64::new(0),
         }
+    }
+
+    /// Sends the introduction of `handler` with each call.
+    pub(crate) fn introduced_by(self, handler: Arc<dyn RequestHandler>) -> Self {
+        Self { handler, ..self }
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
@@ -299,6 +318,7 @@ impl Links {
 
     /// The connection to a member. It may not be open yet.
     pub(crate) fn link(&self, to: u64, purpose: Purpose) -> Result<Link, Status> {
+        let introduction = self.handler.introduction();
         let mut known = self.known();
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
@@ -306,7 +326,12 @@ impl Links {
         let Way { channel, next, .. } = &mut entry.ways[purpose as usize];
         let headers = entry.headers.get_or_insert_with(|| self.headers(to));
         let channel = channel.get_or_insert_with(|| self.channel(to, urls, next, traffic, headers)).clone();
-        Ok(Link { channel, known: still_known, headers: headers.clone() })
+        let mut headers = headers.clone();
+        drop(known);
+        if !introduction.is_empty() {
+            headers.insert_bin(INTRODUCTION, MetadataValue::from_bytes(&introduction));
+        }
+        Ok(Link { channel, known: still_known, headers })
     }
 
     fn headers(&self, to: u64) -> MetadataMap {
@@ -409,7 +434,9 @@ impl Links {
         if failure.is_none() {
             entry.traffic.round_trips.add(took);
         }
-        if was_active == Some(is_active) {
+        let is_mismatched = failure.is_some_and(is_mismatch);
+        let was_mismatched = std::mem::replace(&mut entry.is_mismatched, is_mismatched);
+        if was_active == Some(is_active) && (was_mismatched || !is_mismatched) {
             return;
         }
         drop(known);
@@ -419,7 +446,7 @@ impl Links {
                 peer_id = %format!("{to:x}"),
                 error = status.message(),
                 "request sent was ignored by remote peer due to ID mismatch: either the peer URLs lead to another member, and must be \
-                 corrected, or the data directory is of another cluster, and must be moved aside and this member added again"
+                 corrected, or one of the two data directories is of another cluster; move that one aside and add its member again"
             ),
             Some(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),

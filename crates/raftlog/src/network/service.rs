@@ -189,14 +189,24 @@ impl PeerService {
         }
     }
 
-    /// Refuses calls from another cluster, for another member, or from a removed member.
+    /// Refuses calls from another cluster, for another member, from a removed member, or that the application does
+    /// not admit.
     fn admit<B>(&self, request: &HttpRequest<B>) -> Result<Parties, Status> {
         let refuse = |text: String| Err(Status::failed_precondition(text));
         let Some(parties) = Parties::read(request.headers()) else {
             return refuse("the request lacks the headers of a member".to_owned());
         };
         let Parties { cluster, from, to } = parties;
-        if self.inner.handler.is_removed(from) {
+        if (cluster, to) == (self.inner.cluster, self.inner.member) {
+            // This comes first: a member with the id of a removed one may belong to a restored cluster, and must
+            // not be told to stop.
+            let introduction =
+                links::introduction(request.headers()).ok_or_else(|| wire::malformed("introduction"))?;
+            if let Err(reason) = self.inner.handler.admit(from, &introduction) {
+                return refuse(format!("cluster {MISMATCH}{reason}"));
+            }
+        }
+        if to == self.inner.member && self.inner.handler.is_removed(from) {
             return Err(links::removed());
         }
         if cluster != self.inner.cluster {

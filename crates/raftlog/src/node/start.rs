@@ -29,7 +29,7 @@ use crate::log_store::LogStore;
 use crate::membership::Membership;
 use crate::metrics::ApplyMetrics;
 use crate::network::Network;
-use crate::network::dial::{NoHandler, RequestHandler};
+use crate::network::dial::RequestHandler;
 use crate::network::links::Links;
 use crate::network::service::{self, PeerService};
 use crate::network::snapshot::Incoming;
@@ -37,7 +37,6 @@ use crate::proposal::Pending;
 use crate::raft::Raft;
 use crate::reach::{Probe, Reach};
 use crate::read_index::ReadIndex;
-use crate::record::Identity;
 use crate::replay;
 use crate::sole_voter::SoleVoter;
 use crate::state_machine::worker::{FlushPolicy, Worker};
@@ -142,11 +141,12 @@ pub(super) async fn start(
 /// Brings the log into a state that can be replayed. Returns whether this created a cluster from an existing
 /// state.
 async fn prepare_log(log: &LogStore, state: &Applied, config: &Config) -> Result<bool> {
-    log.identify(Identity { cluster: config.cluster_id, member: config.id }).await?;
+    log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     let is_founded = founding::begin(&mut log.clone(), state, config).await?;
     replay::check(log, state.last).await?;
     if let Some(data) = config.force_new_cluster.clone() {
-        let member = config.bootstrap.get(&config.id).cloned().unwrap_or_default();
+        let advertised = || Member { peer_urls: config.advertised_urls.clone() };
+        let member = config.bootstrap.get(&config.id).cloned().unwrap_or_else(advertised);
         force_new_cluster::force(&mut log.clone(), state, config.id, member, data).await?;
     }
     Ok(is_founded)
@@ -199,11 +199,12 @@ impl Shared {
             config.election_timeout,
             failure.clone(),
             &config.advertised_urls,
-        );
+        )
+        .introduced_by(config.handler());
         links.learn(config.bootstrap.iter().map(|(&id, member)| (id, member)));
         Ok(Self {
             links: Arc::new(links),
-            handler: config.answer.clone().unwrap_or_else(|| Arc::new(NoHandler)),
+            handler: config.handler(),
             contact: Arc::default(),
             confirmations: Arc::default(),
             clock: Arc::new(LeaderClock::start()),

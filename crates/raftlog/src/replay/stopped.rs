@@ -10,8 +10,9 @@ use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::log_store::LogStore;
 use crate::log_store::disk::RocksDisk;
+use crate::network::dial::NoHandler;
 use crate::node::Node;
-use crate::record::{self, Identity};
+use crate::record;
 use crate::sole_voter::SoleVoter;
 use crate::supervisor::{self, Parts};
 use crate::types::LogEntry;
@@ -38,7 +39,7 @@ impl Node {
         let (log, writer) = LogStore::open(disk, 0, failure.clone(), sole_voter, Arc::default())?;
         let replayed = async {
             if let Some((member, cluster)) = owner {
-                log.identify(Identity { cluster, member }).await?;
+                log.identify(cluster, member, &NoHandler).await?;
             }
             apply_rest(&log, application).await
         };

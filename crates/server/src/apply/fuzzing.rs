@@ -4,6 +4,7 @@ use api::MemberId;
 use backend::{Backend as _, MemBackend, Table};
 use prost::Message as _;
 
+use crate::state::life::Life;
 use crate::state::meta::FEATURES;
 use crate::state::prefix_quotas::PrefixQuotas;
 use crate::state::{AppliedMeta, Members};
@@ -34,8 +35,8 @@ pub fn applied(bytes: &[u8]) {
     assert_eq!((again.compared(), again.features), (meta.compared(), meta.features));
 }
 
-/// Decodes cluster records: the id of a removed member, the cluster version, a quota, and a member. Encoding the
-/// member and reading it again must return the same.
+/// Decodes cluster records: the id of a removed member, the cluster version, a quota, a life and a member. Encoding
+/// the member and reading it again must return the same.
 pub fn members(bytes: &[u8]) {
     let open = |table, key: &[u8], value: &[u8]| {
         let backend = MemBackend::new();
@@ -55,6 +56,19 @@ pub fn members(bytes: &[u8]) {
     backend.commit(tx).expect("writes to memory succeed");
     if let Ok(quotas) = PrefixQuotas::open(&backend) {
         assert_eq!(quotas.read().iter().count(), 1);
+    }
+
+    let life = |record: &[u8]| {
+        let backend = MemBackend::new();
+        let mut tx = backend.begin();
+        tx.put(Table::Meta, b"life", record);
+        backend.commit(tx).expect("writes to memory succeed");
+        Life::open(&backend, MemberId::new(1))
+    };
+    let none = open(Table::Cluster, b"none", &[]).expect("there are no members");
+    if let Ok(life) = life(bytes) {
+        drop(life.admit(&none, 2, bytes));
+        assert_eq!(life.admit(&none, 1, &life.introduction(&none)), Ok(()), "no record contradicts itself");
     }
 
     let Ok(found) = open(Table::Member, b"1", bytes) else { return };

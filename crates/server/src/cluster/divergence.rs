@@ -319,7 +319,7 @@ pub(crate) async fn told(shared: &Arc<MemberState>, diverged: Diverged) -> Fence
     let why = format!(
         "member {id} has come to another state than most of its cluster: its rolling hash at entry {index} is \
          {hash:016x}, theirs is {majority:016x}; it stops serving clients. Run `etcd-rs-ctl member remove {id}` on \
-         another member, delete {}, and add this member again",
+         another member, move {} aside, and add this member again. If its data is the right one, see docs/recovery.md",
         data_dir.display()
     );
     let record = why.clone();

@@ -1,4 +1,4 @@
-//! Registers a member's name and client URLs in its cluster before it serves clients.
+//! Registers a member's name, client URLs and incarnation in its cluster before it serves clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,15 +54,31 @@ async fn register_member(
         client_ur_ls: config.advertise_client_urls.clone(),
         ..own.clone()
     };
-    if own != published {
-        let publish = Command::member_publish(&MemberPublish { member: Some(published) });
-        propose_with_retry(shared, &publish).await?;
+    if own != published || !shared.life.is_published() {
+        publish_record(shared, published).await?;
     }
     tracing::info!("published local member to cluster through raft");
     if shared.members.version().is_none() {
         versions::agree(shared, &[Some(versions::own())]).await;
     }
     Ok(())
+}
+
+async fn publish_record(shared: &Arc<MemberState>, own: Member) -> Result<()> {
+    let publish = MemberPublish { member: Some(own), incarnation: shared.life.own() };
+    propose_with_retry(shared, &Command::member_publish(&publish)).await
+}
+
+/// Publishes this member again whenever another one was upgraded, because its older version has ignored the
+/// incarnation. Runs until the member stops or is removed.
+pub(crate) async fn repeat_after_upgrades(shared: Arc<MemberState>) {
+    loop {
+        shared.life.upgraded.notified().await;
+        let Ok(own) = own_record(&shared).await else { return };
+        if publish_record(&shared, own).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Waits until there is a leader, and logs a warning after each `interval`.

@@ -1,7 +1,7 @@
 //! Rewrites the tables of the state without their deleted records, which gives that space back to the disk.
 //!
-//! RocksDB does this by itself only as new data arrives, and a member with a full disk takes no new data. So
-//! such a member rewrites its tables after each compaction. `defrag` does the same on request.
+//! RocksDB does this by itself only as new data arrives, and a member with a full disk takes no new data. So a
+//! member that is short of space rewrites its tables after each compaction. `defrag` does the same on request.
 
 use std::sync::PoisonError;
 
@@ -49,7 +49,7 @@ impl Rewriter {
         backend.pause_compactions(shared.disk.pauses_compactions(size))?;
         let compacted = Some(shared.compactions.last_finished());
         let is_due = compacted != self.rewritten && size.total_bytes > live + live / 100;
-        if shared.disk.is_scarce() && is_due && tables(shared)? {
+        if shared.disk.is_short() && is_due && tables(shared)? {
             self.rewritten = compacted;
         }
         Ok(())

@@ -58,7 +58,8 @@ impl Space {
                 }
                 due = self.shared.clock.now() + INTERVAL;
             }
-            let is_near = room.spare < Some(NEAR_BYTES) && !self.shared.disk.is_scarce();
+            let is_near =
+                room.is_some_and(|room| room.spare < Some(NEAR_BYTES)) && !self.shared.disk.is_scarce();
             tokio::select! {
                 () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
                 () = self.shared.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
@@ -73,20 +74,20 @@ impl Space {
     }
 
     /// Measures the disk, raises the alarm if necessary, and admits the requests that fit.
-    async fn check_disk(&self) -> Room {
+    async fn check_disk(&self) -> Option<Room> {
         let disk = &self.shared.disk;
-        let mut room = self.measure().await;
+        let mut room = self.measure().await?;
         if room.shrinks_log {
             if let Err(error) = self.node.shrink_log().await {
                 tracing::warn!(%error, "cannot free the disk space of the log");
             }
-            room = self.measure().await;
+            room = self.measure().await?;
         }
         disk.record(room);
         if disk.is_scarce() && !self.shared.alarms.is_raised(AlarmType::Nospace) {
             if !self.is_indispensable().await {
                 disk.admit_all();
-                return room;
+                return Some(room);
             }
             tracing::warn!("less than a majority of the members has enough disk space; raising alarm");
             let request = QuotaAlarm { member_id: self.shared.member_id.get(), raised: true };
@@ -94,18 +95,17 @@ impl Space {
             drop(self.shared.proposals.propose(Command::quota_alarm(&request)).await);
         }
         disk.admit(room);
-        room
+        Some(room)
     }
 
-    async fn measure(&self) -> Room {
+    /// The result is `None` if the backend fails or the runtime shuts down.
+    async fn measure(&self) -> Option<Room> {
         let shared = Arc::clone(&self.shared);
-        // If the backend fails, the flusher stops the member.
-        let measure = move || shared.disk.measure(|| shared.files.get().size().unwrap_or_default());
-        match tokio::task::spawn_blocking(measure).await {
-            Ok(room) => room,
-            // The runtime is shutting down.
-            Err(_) => std::future::pending().await,
-        }
+        let measured = tokio::task::spawn_blocking(move || shared.disk.measure(&*shared.files.get())).await;
+        measured
+            .ok()?
+            .inspect_err(|error| tracing::warn!(%error, "cannot determine the size of the state"))
+            .ok()
     }
 
     /// Whether the members with enough disk space are no majority without this one. A member that does not

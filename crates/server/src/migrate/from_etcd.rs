@@ -181,7 +181,7 @@ async fn replay(
     let mut tx = disk.begin();
     AppliedMeta::forget(&mut tx);
     disk.commit(tx)?;
-    precede(&disk, source.term, revision, keys)?;
+    precede(&disk, identity.member_id, source.term, revision, keys)?;
     Ok(revision)
 }
 

@@ -17,8 +17,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::ClusterId;
 use api::etcdserverpb::Member;
+use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Reader;
 use bytes::Bytes;
@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::state::AppliedMeta;
 use crate::state::Identity;
+use crate::state::life::Life;
 use crate::state::prefix_quotas::PrefixQuotas;
 
 /// Creates the data directory of a new cluster's member from a snapshot, with etcd's checks and error
@@ -139,7 +140,7 @@ impl Restore {
             };
             import::adopt_quota_alarms(&*backend, &ever_known(&reader)?)?;
             // As in etcd, terms begin at 0 again.
-            precede(&backend, 0, revision, keys)?;
+            precede(&backend, identity.member_id, 0, revision, keys)?;
             // The user who restores may not be the member's, and must give it both directories.
             self.wal_dir.as_deref().map_or(Ok(()), bootstrap::private_dir)?;
             Ok(Restored { revision, keys, v2_index: v2_store.map(|store| store.index()), v2_error })
@@ -210,18 +211,25 @@ pub(super) async fn place<T>(
 }
 
 /// Records that the state has applied entry 0 of this term. The new log begins after that entry, in the next
-/// term.
+/// term, and with it a new [life](Life) of the cluster.
 ///
 /// The entry does not exist and is never sent. It includes the revision and the number of keys, so that the
 /// rolling hashes of initial members with different states differ from the start, also from those of empty
 /// members.
-pub(super) fn precede(backend: &DiskBackend, term: u64, revision: i64, keys: u64) -> Result<()> {
+pub(super) fn precede(
+    backend: &DiskBackend,
+    member: MemberId,
+    term: u64,
+    revision: i64,
+    keys: u64,
+) -> Result<()> {
     let mut meta = AppliedMeta::default();
     meta.features = PrefixQuotas::open(backend)?.features();
     let entry = Entry { term, index: 0, data: Bytes::new(), membership: None };
     meta.advance(&entry, [revision.cast_unsigned(), keys, 0]);
     let mut tx = backend.begin();
     meta.record(&mut tx);
+    Life::begin(&mut tx, member, meta.hash());
     backend.commit(tx)?;
     backend.flush()?;
     Ok(())
@@ -240,7 +248,7 @@ mod tests {
         let hash = |revision, keys| {
             let dir = tempfile::tempdir().unwrap();
             let backend = DiskBackend::open(dir.path(), backend::Options::default()).unwrap();
-            precede(&backend, 0, revision, keys).unwrap();
+            precede(&backend, MemberId::new(1), 0, revision, keys).unwrap();
             AppliedMeta::open(&backend).unwrap().hash()
         };
         let mut empty = AppliedMeta::default();

@@ -1,6 +1,6 @@
 //! Handles requests from other members: membership changes, lease renewals, hashes and status.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
@@ -18,12 +18,16 @@ use crate::maintenance::leases;
 use crate::state::MemberState;
 use crate::state::meta::FEATURES;
 
+const NOT_RUNNING: &str = "the member is starting or stopping";
+
 /// Handles requests from other members between [`connect`](Self::connect) and [`stop`](Self::stop).
 #[derive(Debug, Default)]
 pub(crate) struct PeerHandler {
     /// The state for the responses; `None` after [`stop`](Self::stop). The lock is held only to copy or
     /// change it. The raft node owns this handler, so the state must be released for the node to be dropped.
     source: RwLock<Option<Source>>,
+    /// The state for the checks of each call, which go on after [`stop`](Self::stop) until the log has ended.
+    life_of: Weak<MemberState>,
 }
 
 #[derive(Clone, Debug)]
@@ -35,7 +39,8 @@ struct Source {
 impl PeerHandler {
     /// Creates a handler that already knows the removed members. It refuses requests until it is connected.
     pub(crate) fn new(shared: Arc<MemberState>) -> Arc<Self> {
-        Arc::new(Self { source: RwLock::new(Some(Source { shared, membership: None })) })
+        let life_of = Arc::downgrade(&shared);
+        Arc::new(Self { source: RwLock::new(Some(Source { shared, membership: None })), life_of })
     }
 
     /// Begins to handle requests.
@@ -60,7 +65,7 @@ impl raftlog::RequestHandler for PeerHandler {
         let source = self.source();
         async move {
             let Some(Source { shared, membership: Some(membership) }) = source else {
-                return Err("the member is starting or stopping".to_owned());
+                return Err(NOT_RUNNING.to_owned());
             };
             let request = PeerRequest::decode(request).map_err(|error| error.to_string())?;
             let request = request.request.ok_or("unknown request: this member may be older")?;
@@ -74,6 +79,20 @@ impl raftlog::RequestHandler for PeerHandler {
     fn is_removed(&self, member: u64) -> bool {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
         source.as_ref().is_some_and(|source| source.shared.members.is_removed(member))
+    }
+
+    fn incarnation(&self, stored: Option<u64>) -> Result<u64, String> {
+        let Source { shared, .. } = self.source().ok_or(NOT_RUNNING)?;
+        shared.life.match_log(stored, shared.applied.index())
+    }
+
+    fn introduction(&self) -> Bytes {
+        self.life_of.upgrade().map_or_else(Bytes::new, |shared| shared.life.introduction(&shared.members))
+    }
+
+    fn admit(&self, from: u64, introduction: &[u8]) -> Result<(), String> {
+        let shared = self.life_of.upgrade().ok_or(NOT_RUNNING)?;
+        shared.life.admit(&shared.members, from, introduction)
     }
 
     fn beacon(&self) -> Bytes {

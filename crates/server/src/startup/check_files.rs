@@ -3,11 +3,17 @@
 //! A member has everything that it acknowledged, or it does not start. Opening a database for writing
 //! removes what RocksDB takes for the remains of a crash, so state and log are opened for reading first.
 
+use std::sync::Arc;
+
+use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use crate::cluster::bootstrap::DataDir;
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::state::life::Life;
 use crate::state::meta::AppliedMeta;
 
 /// Returns the size of the state.
@@ -28,14 +34,18 @@ pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
     };
     let mut log = raftlog::Config::new(identity.member_id.get(), identity.cluster_id.get(), &data_dir.member);
     log.log_dir.clone_from(&config.wal_dir);
-    check_databases(data_dir, &log).await.map_err(explain)
+    check_databases(data_dir, identity.member_id, log).await.map_err(explain)
 }
 
-async fn check_databases(data_dir: &DataDir, log: &raftlog::Config) -> Result<Size> {
+async fn check_databases(data_dir: &DataDir, member: MemberId, mut log: raftlog::Config) -> Result<Size> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
     let applied = meta.unwrap_or_default().applied();
-    let has_log = raftlog::check_log(log, &applied).await?;
+    if let Some(state) = &state {
+        let (life, applied) = (Life::open(state, member)?, applied.last.map_or(0, |last| last.index));
+        log.answer = Some(Arc::new(SameLife { life, applied }));
+    }
+    let has_log = raftlog::check_log(&log, &applied).await?;
     // A restored state has no log that could show what it lacks.
     if let Some(state) = &state
         && !has_log
@@ -45,6 +55,22 @@ async fn check_databases(data_dir: &DataDir, log: &raftlog::Config) -> Result<Si
         return Err(refusal(format!("the MANIFEST in {} lacks table files", data_dir.state.display())));
     }
     Ok(state.map(|state| state.size()).transpose()?.unwrap_or_default())
+}
+
+/// Refuses a log from another life than the state, and stores no incarnation.
+struct SameLife {
+    life: Life,
+    applied: u64,
+}
+
+impl raftlog::RequestHandler for SameLife {
+    fn answer(&self, _from: u64, _request: Bytes) -> BoxFuture<'static, std::result::Result<Bytes, String>> {
+        Box::pin(async { Err("the member is starting".to_owned()) })
+    }
+
+    fn incarnation(&self, stored: Option<u64>) -> std::result::Result<u64, String> {
+        self.life.match_log(stored, self.applied).map(|_| stored.unwrap_or(0))
+    }
 }
 
 /// Adds the way back to an error that reports damage. Other errors stay as they are.

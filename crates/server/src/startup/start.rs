@@ -45,6 +45,7 @@ use crate::state::MemberState;
 use crate::state::Standing;
 use crate::state::compactor::Worker;
 use crate::state::disk::Disk;
+use crate::state::life;
 use crate::state::parts::Parts;
 use crate::watch_hub::Watches;
 
@@ -93,7 +94,8 @@ impl Ports {
 /// # Errors
 /// Fails if the data directory cannot be used, or the member does not belong to its cluster.
 pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports) -> Result<Server> {
-    let data_dir = DataDir::open(&config.data_dir)?;
+    let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
+    let data_dir = open_dir(&config.data_dir)?;
     data_dir.check_log(config.wal_dir.as_deref())?;
     let state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
     config.wal_dir.as_deref().map_or(Ok(()), bootstrap::private_dir)?;
@@ -111,7 +113,7 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     let backend = Arc::new(open(&data_dir.state, options)?);
     let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
-    if *parts.shared.members.standing().borrow() == Standing::Removed {
+    if *parts.shared.members.standing().borrow() == Standing::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
     let members = &parts.shared.members;
@@ -163,7 +165,12 @@ async fn open_log(
     log.answer = Some(Arc::clone(&answers) as Arc<dyn raftlog::RequestHandler>);
     let node = Node::open(log, applier).await?;
     // Record the log's location before the log is used.
-    if let Err(error) = data_dir.remember_log(config.wal_dir.as_deref()) {
+    let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());
+    if config.force_new_cluster {
+        // The forced membership is durable now.
+        recorded = recorded.and_then(|()| data_dir.unfence());
+    }
+    if let Err(error) = recorded {
         drop(node.shutdown().await);
         return Err(error);
     }
@@ -235,7 +242,8 @@ fn log_config(config: &Config, data_dir: &DataDir, shared: &MemberState) -> raft
     log.cache_bytes = LOG_CACHE_BYTES;
     if config.force_new_cluster {
         let own = shared.members.get(shared.member_id.get()).unwrap_or_else(|| own_record(config, shared));
-        log.force_new_cluster = Some(Command::members_keep(&MembersKeep { member: Some(own) }).entry());
+        let keep = MembersKeep { member: Some(own), mark: life::random() };
+        log.force_new_cluster = Some(Command::members_keep(&keep).entry());
     }
     log
 }
@@ -401,6 +409,7 @@ impl Joined {
         let tasks = &mut server.background;
         let users = Arc::clone(shared);
         tasks.spawn(async move { users.users.sweep().await });
+        tasks.spawn(publish::repeat_after_upgrades(Arc::clone(shared)));
         tasks.spawn(versions::watch(Arc::clone(shared), node.clone(), calls.clone()));
         if let Some(retention) = config.auto_compaction.retention()? {
             tasks.spawn(auto_compaction::run(Arc::clone(shared), node.clone(), retention));
@@ -538,6 +547,22 @@ mod tests {
         // The log may be moved.
         let moved = Config { wal_dir: Some(unmounted), ..config };
         Server::start(moved).await.unwrap().shutdown().await.unwrap();
+    }
+
+    /// Regression: a restored state has the ids of the old one, so the old log in `--wal-dir` was replayed onto it.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_log_is_refused_with_the_state_of_another_life() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = |state: &str, log: &str| Config {
+            wal_dir: Some(dir.path().join(log)),
+            ..Config::on_free_ports(&dir.path().join(state))
+        };
+        for (state, log) in [("old", "old-log"), ("new", "new-log")] {
+            Server::start(config(state, log)).await.unwrap().shutdown().await.unwrap();
+        }
+        let refused = Box::pin(Server::start(config("new", "old-log"))).await.unwrap_err().to_string();
+        assert!(refused.contains("different lives of the cluster"), "{refused}");
+        Server::start(config("new", "new-log")).await.unwrap().shutdown().await.unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use backend::Size;
+use backend::{Backend, Size};
 use rustix::fs::statvfs;
 use tokio::sync::Notify;
 
@@ -39,6 +39,8 @@ pub(crate) struct Disk {
     /// The space that must remain free; 0 disables the check.
     reserved: u64,
     scarce: AtomicBool,
+    /// Whether less than the size of the reserve was spare at the last check.
+    short: AtomicBool,
     /// The total cost of the requests that have arrived, and of those that have ended.
     arrived: AtomicU64,
     ended: AtomicU64,
@@ -83,6 +85,7 @@ impl Disk {
             wal_dir: config.wal_dir.clone(),
             reserved,
             scarce: AtomicBool::new(false),
+            short: AtomicBool::new(false),
             arrived: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             limit: AtomicU64::new(if reserved == 0 { UNLIMITED } else { 0 }),
@@ -97,18 +100,36 @@ impl Disk {
         self.scarce.load(Ordering::Relaxed)
     }
 
-    /// Measures the free space. `state` returns the size of the state. This calls the file system, so it may
-    /// block for a moment.
-    pub(crate) fn measure(&self, state: impl FnOnce() -> Size) -> Room {
-        let (ended, state) = (self.ended.load(Ordering::Acquire), state());
+    /// Whether disk space was scarce or nearly so at the last check.
+    pub(crate) fn is_short(&self) -> bool {
+        self.short.load(Ordering::Relaxed)
+    }
+
+    /// Measures the free space. This calls the file system, so it may block for a moment.
+    ///
+    /// # Errors
+    /// Fails if the backend does.
+    pub(crate) fn measure(&self, backend: &dyn Backend) -> backend::Result<Room> {
+        let (ended, state) = (self.ended.load(Ordering::Acquire), backend.size()?);
+        let room = self.room(ended, state, 0);
+        if room.spare >= Some(self.reserved) {
+            return Ok(room);
+        }
+        // Files that are being written use space that is set aside for them.
+        Ok(self.room(ended, state, backend.unfinished_bytes()?))
+    }
+
+    fn room(&self, ended: u64, state: Size, unfinished: u64) -> Room {
         if self.reserved == 0 {
             return Room { spare: Some(UNLIMITED), shrinks_log: false, ended };
         }
-        let after_flush = free(&self.data_dir).checked_sub(state.unflushed_bytes);
-        let beside_state = after_flush.and_then(|free| free.checked_sub(state.workspace_bytes()));
-        let beside_log = self.wal_dir.as_deref().map_or(UNLIMITED, free);
-        let spare = beside_state.and_then(|free| free.min(beside_log).checked_sub(self.reserved));
-        Room { spare, shrinks_log: spare < Some(self.reserved) && after_flush >= Some(MARGIN_BYTES), ended }
+        let needed = state.unflushed_bytes.saturating_add(state.workspace_bytes()).saturating_sub(unfinished);
+        let (beside_state, beside_log) =
+            (free(&self.data_dir), self.wal_dir.as_deref().map_or(UNLIMITED, free));
+        let spare =
+            beside_state.checked_sub(needed).and_then(|free| free.min(beside_log).checked_sub(self.reserved));
+        let can_flush = beside_state.saturating_sub(state.unflushed_bytes) >= MARGIN_BYTES;
+        Room { spare, shrinks_log: spare < Some(self.reserved) && can_flush, ended }
     }
 
     /// Records whether space is scarce. Once it is, it stays so until a quarter of the reserve is spare.
@@ -116,6 +137,7 @@ impl Disk {
         let (was, reserved) = (self.is_scarce(), self.reserved);
         let is = room.spare < Some(if was { reserved / 4 } else { 0 });
         self.scarce.store(is, Ordering::Relaxed);
+        self.short.store(room.spare < Some(reserved), Ordering::Relaxed);
         if is && !was {
             tracing::warn!(
                 free = free(&self.data_dir),
@@ -208,11 +230,19 @@ mod tests {
     #[test]
     fn space_is_scarce_if_the_reserve_and_the_write_buffer_do_not_fit() {
         let dir = tempfile::tempdir().unwrap();
-        let cases = [(0, u64::MAX, false), (1, 0, false), (u64::MAX, 0, true), (1, u64::MAX, true)];
-        for (reserved, unflushed_bytes, is_scarce) in cases {
+        let most = u64::MAX;
+        // The reserve, the write buffer, and how much of it a flush has written.
+        let cases = [
+            (0, most, 0, false),
+            (1, 0, 0, false),
+            (most, 0, 0, true),
+            (1, most, 0, true),
+            (1, most, most, false),
+        ];
+        for (reserved, unflushed_bytes, unfinished, is_scarce) in cases {
             let disk = disk(dir.path(), reserved);
-            disk.record(disk.measure(|| Size { unflushed_bytes, ..Size::default() }));
-            assert_eq!(disk.is_scarce(), is_scarce, "{reserved} and {unflushed_bytes} bytes");
+            disk.record(disk.room(0, Size { unflushed_bytes, ..Size::default() }, unfinished));
+            assert_eq!(disk.is_scarce(), is_scarce, "{reserved}, {unflushed_bytes} and {unfinished} bytes");
         }
     }
 
@@ -220,7 +250,7 @@ mod tests {
     fn requests_in_flight_count_against_the_spare_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk(dir.path(), 1);
-        let admit = |spare| disk.admit(Room { spare, ..disk.measure(Size::default) });
+        let admit = |spare| disk.admit(Room { spare, ..disk.measure(&backend::MemBackend::new()).unwrap() });
         let [first, second, third] = [(); 3].map(|()| disk.ticket(100));
         admit(Some(150 * COPIES));
         assert_eq!([&first, &second, &third].map(Ticket::is_admitted), [true, true, false]);

@@ -97,6 +97,11 @@ impl Members {
         self.read().members.get(&id).cloned()
     }
 
+    /// Whether the state has no members yet.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.read().members.is_empty()
+    }
+
     /// The ids of removed members.
     pub(crate) fn removed(&self) -> BTreeSet<u64> {
         self.read().removed.clone()
@@ -210,13 +215,19 @@ pub(crate) fn found(shared: &MemberState, txn: &mut WriteTxn<'_>, request: Membe
     done(txn)
 }
 
-/// Stores a member's name and client URLs.
+/// Stores a member's name, client URLs and incarnation.
 pub(crate) fn publish(shared: &MemberState, txn: &mut WriteTxn<'_>, request: MemberPublish) -> Answer {
     if let Some(Member { id, name, client_ur_ls, .. }) = request.member {
-        shared.members.change(txn, id, |member| {
+        let mut has_run = false;
+        let exists = shared.members.change(txn, id, |member| {
+            has_run = !member.client_ur_ls.is_empty();
             member.name = name;
             member.client_ur_ls = client_ur_ls;
         });
+        let is_new = exists && shared.life.publish(txn.tx(), id, request.incarnation);
+        if is_new && has_run && id != shared.member_id.get() {
+            shared.life.upgraded.notify_one();
+        }
     }
     done(txn)
 }
@@ -251,6 +262,7 @@ pub(crate) fn keep(shared: &MemberState, txn: &mut WriteTxn<'_>, request: Member
         for member in shared.members.list().iter().filter(|member| member.id != kept.id) {
             remove(shared, txn, &MemberRemove { id: member.id })?;
         }
+        shared.life.force(txn.tx(), kept.id, request.mark);
         let known = shared.members.get(kept.id).unwrap_or(kept);
         txn.tx().delete(Table::RemovedMember, &known.id.to_be_bytes());
         shared.members.write().removed.remove(&known.id);
@@ -398,7 +410,10 @@ mod tests {
         let publish = |id| {
             let client_ur_ls = vec!["c".to_owned()];
             let told = Member { client_ur_ls, is_learner: true, ..member(id, "m") };
-            Command::member_publish(&MemberPublish { member: Some(Member { peer_ur_ls: vec![], ..told }) })
+            Command::member_publish(&MemberPublish {
+                member: Some(Member { peer_ur_ls: vec![], ..told }),
+                incarnation: 0,
+            })
         };
         world.apply(&publish(2));
         assert_eq!(world.seen(), "1:@p1> 2:m@p2>c 3:@p3>", "only name and client URLs are published");
@@ -419,7 +434,7 @@ mod tests {
         assert!(standing.has_changed().unwrap());
         assert_eq!(*standing.borrow_and_update(), Standing::Removed);
         for command in [
-            Command::member_publish(&MemberPublish { member: Some(member(1, "m")) }),
+            Command::member_publish(&MemberPublish { member: Some(member(1, "m")), incarnation: 0 }),
             Command::member_add(&MemberAdd { member: Some(member(1, "")) }),
             Command::member_update(&MemberUpdate { id: 1, peer_urls: vec![] }),
             Command::member_promote(&MemberPromote { id: 1 }),
@@ -433,7 +448,7 @@ mod tests {
     #[test]
     fn force_new_cluster_keeps_only_the_record_of_this_member() {
         let mut world = World::founded();
-        let keep = |id| Command::members_keep(&MembersKeep { member: Some(member(id, "new")) });
+        let keep = |id| Command::members_keep(&MembersKeep { member: Some(member(id, "new")), mark: 0 });
         world.apply(&keep(1));
         assert_eq!(world.seen(), "1:@p1>");
         assert!(world.shared.members.is_removed(2) && world.shared.members.is_removed(3));
@@ -445,7 +460,7 @@ mod tests {
     /// After `--force-new-cluster` on a learner, it led the cluster but rejected all requests as a learner.
     #[test]
     fn force_new_cluster_makes_a_learner_or_removed_member_a_voter() {
-        let keep = Command::members_keep(&MembersKeep { member: Some(member(1, "new")) });
+        let keep = Command::members_keep(&MembersKeep { member: Some(member(1, "new")), mark: 0 });
         let mut world = World::new();
         let learner = Member { is_learner: true, ..member(1, "") };
         world.apply(&Command::member_add(&MemberAdd { member: Some(learner) }));

@@ -19,6 +19,7 @@ use crate::state::counters::Counters;
 use crate::state::damage::Damage;
 use crate::state::disk::Disk;
 use crate::state::heat::Heat;
+use crate::state::life::Life;
 use crate::state::prefix_quotas::PrefixQuotas;
 use crate::state::users::Users;
 use crate::state::{Alarms, AppliedMeta, Members, Quota, attached};
@@ -70,6 +71,7 @@ impl Parts {
             checkpointing: tokio::sync::RwLock::default(),
             alarms: Alarms::open(&*backend)?,
             members: Members::open(&*backend, identity.member_id)?,
+            life: Life::open(&*backend, identity.member_id)?,
             users: Users::open(&*backend, config, clock)?,
             quota: Quota::new(config.quota_backend_bytes, reader.clone()),
             prefix_quotas: PrefixQuotas::open(&*backend)?,

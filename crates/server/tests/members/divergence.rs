@@ -88,6 +88,27 @@ async fn a_diverged_follower_stops_and_the_others_continue() {
     cluster.end().await;
 }
 
+/// Regression: a member that was outvoted could not be started any more, although its data may be the right one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_diverged_member_can_force_a_new_cluster() {
+    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
+    put_some(&cluster, "a", 70).await;
+    let follower = cluster.follower().await;
+    assert_eq!(cluster.count(&follower, "69", false).await, Ok(1));
+    cluster.stop(&follower).await;
+    diverge(&cluster, &follower);
+    is_fenced(&cluster, &follower).await;
+    for other in ["a", "b", "c"].into_iter().filter(|other| *other != follower) {
+        cluster.stop(other).await;
+    }
+    let forced = Config { force_new_cluster: true, ..cluster.config(&follower, ClusterState::Existing) };
+    Box::pin(Server::start(forced)).await.unwrap().shutdown().await.unwrap();
+    cluster.join(&follower).await;
+    assert_eq!(cluster.count(&follower, "69", false).await, Ok(1));
+    cluster.put(&follower, "goes on").await.unwrap();
+    cluster.end().await;
+}
+
 /// Deletes a key from the index, as a faulty disk or a bug might. The log and its hashes are unchanged.
 fn delete_from_index(backend: &dyn backend::Backend, tx: &mut backend::WriteTx) {
     let mut entries = backend.scan(backend::Table::Index, &[], None).unwrap();

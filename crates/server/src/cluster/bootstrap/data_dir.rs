@@ -71,6 +71,16 @@ impl DataDir {
     /// # Errors
     /// Fails if the directory cannot be created or read, is in use, contains the data of etcd, or is fenced.
     pub(crate) fn open(data_dir: &Path) -> Result<Self> {
+        Self::open_unless_fenced(data_dir, true)
+    }
+
+    /// Like [`open`](Self::open), for a member that forces a new cluster: no majority is left from which its data
+    /// could differ.
+    pub(crate) fn open_to_force(data_dir: &Path) -> Result<Self> {
+        Self::open_unless_fenced(data_dir, false)
+    }
+
+    fn open_unless_fenced(data_dir: &Path, heeds_fence: bool) -> Result<Self> {
         let member = data_dir.join("member");
         check_unmixed(data_dir)?;
         if has_etcd(&member) {
@@ -85,7 +95,7 @@ impl DataDir {
         let lock = lock(&member)?;
         keep_etcd_out(&member);
         let fence = member.join(FENCE);
-        if fence.exists() {
+        if heeds_fence && fence.exists() {
             let why = fs::read_to_string(&fence).map_err(Error::io(format!("read {}", fence.display())))?;
             return Err(Error::Diverged(why.trim_end().to_owned()));
         }
@@ -99,6 +109,15 @@ impl DataDir {
             write_synced(&format, format!("{FORMAT}\n").as_bytes())?;
         }
         Ok(Self { state: member.join("state"), member, initialized, lock })
+    }
+
+    /// Lets a diverged member start again, after it has become the only member.
+    pub(crate) fn unfence(&self) -> Result<()> {
+        let fence = self.member.join(FENCE);
+        match fs::remove_file(&fence) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(Error::io(format!("remove {}", fence.display()))),
+        }
     }
 
     /// The directory of the log, which may be outside the data directory.

@@ -1,0 +1,36 @@
+//! The record of the member to which a log belongs.
+
+use prost::Message as _;
+
+use super::disk::Meta;
+use super::{LogStore, damaged};
+use crate::error::{Error, Result};
+use crate::network::dial::RequestHandler;
+use crate::record::Identity;
+
+impl LogStore {
+    /// Records the ids and the [incarnation](RequestHandler::incarnation) in a new log. Refuses the log of another
+    /// member, and one whose incarnation the application refuses.
+    pub(crate) async fn identify(
+        &self,
+        cluster: u64,
+        member: u64,
+        handler: &dyn RequestHandler,
+    ) -> Result<()> {
+        let (disk, path) = (&*self.shared.disk, self.path().to_owned());
+        let found = disk.meta(Meta::Identity)?.map(|bytes| Identity::decode(&*bytes)).transpose();
+        let found = found.map_err(|error| damaged(disk, format!("cannot decode the identity: {error}")))?;
+        if let Some(found) = found.as_ref().filter(|found| (found.cluster, found.member) != (cluster, member))
+        {
+            let (found_id, found_cluster) = (found.member, found.cluster);
+            return Err(Error::Identity { path, found_id, found_cluster, id: member, cluster });
+        }
+        let incarnation = handler.incarnation(found.as_ref().map(|found| found.incarnation));
+        let incarnation = incarnation.map_err(|reason| Error::ForeignLog { path, reason })?;
+        let identity = Identity { cluster, member, incarnation };
+        if found.as_ref() != Some(&identity) {
+            self.shared.save(Meta::Identity, identity.encode_to_vec()).await?;
+        }
+        Ok(())
+    }
+}

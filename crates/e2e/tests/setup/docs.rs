@@ -134,9 +134,22 @@ fn check_links(name: &str, page: &str) {
     }
 }
 
+/// Fails for advice to delete data, which may be the last copy of a cluster.
+fn check_advice(name: &str, page: &str) {
+    let text = page.to_lowercase();
+    let words: Vec<&str> = text.split_whitespace().map(|word| word.trim_matches(['`', ',', '.'])).collect();
+    for phrase in words.windows(4) {
+        let object = phrase[1..].join(" ");
+        let is_data = ["data directory", "data-dir", "/var/lib/"].iter().any(|data| object.contains(data));
+        let deletes = ["delete", "remove", "wipe", "rm"].contains(&phrase[0]);
+        assert!(!(deletes && is_data), "{name}: say \"move aside\" instead of {:?}", phrase.join(" "));
+    }
+}
+
 fn run_page(name: &str) {
     let page = fs::read_to_string(root().join(name)).unwrap();
     check_links(name, &page);
+    check_advice(name, &page);
     let steps = steps(&page);
     if steps.is_empty() {
         return;

@@ -23,7 +23,7 @@ use crate::sole_voter::SoleVoter;
 pub async fn check_log(config: &Config, state: &Applied) -> Result<bool> {
     let dir = config.log_dir.as_ref().unwrap_or(&config.dir);
     let Some(disk) = RocksDisk::open_read_only(dir)? else {
-        return match state.last.filter(|_| !precedes_log(state)) {
+        return match state.last.filter(|_| !precedes_log(config, state)) {
             Some(applied) => Err(Error::LogLost { path: dir.join("log"), last: None, applied }),
             None => Ok(false),
         };
@@ -37,8 +37,10 @@ pub async fn check_log(config: &Config, state: &Applied) -> Result<bool> {
 }
 
 /// Whether a cluster is [created](crate::founding) from this state.
-fn precedes_log(state: &Applied) -> bool {
-    state.membership.is_none() && state.last.is_some_and(|last| last.index == 0)
+fn precedes_log(config: &Config, state: &Applied) -> bool {
+    config.bootstrap.contains_key(&config.id)
+        && state.membership.is_none()
+        && state.last.is_some_and(|last| last.index == 0)
 }
 
 async fn check_open(log: &LogStore, config: &Config, state: &Applied) -> Result<()> {
@@ -56,7 +58,7 @@ async fn check_open(log: &LogStore, config: &Config, state: &Applied) -> Result<
             format!("it has entry {last}, but no vote of that term; a file is missing"),
         ));
     }
-    if last.is_none() && precedes_log(state) {
+    if last.is_none() && precedes_log(config, state) {
         return Ok(());
     }
     replay::check(log, state.last).await

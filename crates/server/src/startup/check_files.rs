@@ -21,18 +21,19 @@ use crate::state::meta::AppliedMeta;
 /// # Errors
 /// Fails if a file is damaged or missing. The error names the way back.
 pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
-    let stored = data_dir.identity().and_then(|identity| data_dir.origin().map(|_| identity));
-    let identity = match stored {
-        Ok(Some(identity)) => identity,
+    let stored = data_dir.identity().and_then(|identity| Ok((identity, data_dir.origin()?)));
+    let (identity, origin) = match stored {
+        Ok((Some(identity), origin)) => (identity, origin),
         // The first start stores the identity before it creates the state.
-        Ok(None) if !data_dir.state.exists() => return Ok(Size::default()),
-        Ok(None) => {
+        Ok((None, _)) if !data_dir.state.exists() => return Ok(Size::default()),
+        Ok((None, _)) => {
             return Err(refusal(format!("{} is missing", data_dir.member.join("IDENTITY").display())));
         }
         Err(Error::DataDir(cause)) => return Err(refusal(cause)),
         Err(other) => return Err(other),
     };
     let mut log = raftlog::Config::new(identity.member_id.get(), identity.cluster_id.get(), &data_dir.member);
+    log.bootstrap = origin.founders();
     log.log_dir.clone_from(&config.wal_dir);
     check_databases(data_dir, identity.member_id, log).await.map_err(explain)
 }

@@ -109,7 +109,7 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     };
     let options =
         backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
-    let is_full = Disk::of(&config).pauses_compactions(state_size);
+    let is_full = Disk::new(&config).pauses_compactions(state_size);
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     let backend = Arc::new(open(&data_dir.state, options)?);
     let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;

@@ -74,11 +74,7 @@ pub(crate) struct Ticket<'a> {
 }
 
 impl Disk {
-    pub(crate) fn new(dir: &Path, reserved: u64) -> Self {
-        Self::of(&Config { data_dir: dir.to_owned(), disk_reserve_bytes: reserved, ..Config::default() })
-    }
-
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let reserved = config.disk_reserve_bytes;
         Self {
             data_dir: config.data_dir.clone(),
@@ -224,7 +220,7 @@ mod tests {
     use super::*;
 
     fn disk(dir: &Path, reserved: u64) -> Disk {
-        Disk::of(&Config { data_dir: dir.to_owned(), disk_reserve_bytes: reserved, ..Config::default() })
+        Disk::new(&Config { data_dir: dir.to_owned(), disk_reserve_bytes: reserved, ..Config::default() })
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Parts {
             users: Users::open(&*backend, config, clock)?,
             quota: Quota::new(config.quota_backend_bytes, reader.clone()),
             prefix_quotas: PrefixQuotas::open(&*backend)?,
-            disk: Disk::new(&config.data_dir, config.disk_reserve_bytes),
+            disk: Disk::new(config),
             proposals,
             watches: Watches::new(),
             compactions,

@@ -307,7 +307,11 @@ fn check_format(path: &Path) -> Result<()> {
             "{} has format {format}, written by a newer etcd-rs; this version supports formats up to {FORMAT}: upgrade it",
             path.display()
         ))),
-        Err(_) => Err(Error::DataDir(format!("{} does not contain a format number", path.display()))),
+        Err(_) => Err(Error::DataDir(format!(
+            "{} does not contain a format number. If no newer etcd-rs has used this directory, move that file aside; \
+             the next start writes it again",
+            path.display()
+        ))),
     }
 }
 

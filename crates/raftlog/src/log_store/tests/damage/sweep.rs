@@ -113,7 +113,8 @@ async fn each_write_ahead_log_of_a_released_version_is_needed() {
     let families = ["log", "meta"].map(|name| ColumnFamilyDescriptor::new(name, Options::default()));
     let db = DB::open_cf_descriptors(&options, dir.path().join("log"), families).unwrap();
     let (log, meta) = (db.cf_handle("log").unwrap(), db.cf_handle("meta").unwrap());
-    db.put_cf(meta, "identity", Identity { cluster: 1, member: 1 }.encode_to_vec()).unwrap();
+    let identity = record::Identity { cluster: 1, member: 1, incarnation: 0 };
+    db.put_cf(meta, "identity", prost::Message::encode_to_vec(&identity)).unwrap();
     for index in 0..3_u64 {
         let (mut batch, mut record) = (WriteBatch::default(), Vec::new());
         record::encode_entry(&entry(index + 1, index), &mut record);

@@ -102,7 +102,7 @@ impl DiskBackend {
     /// # Errors
     /// The directory cannot be read.
     pub fn has_table_files(&self) -> Result<bool> {
-        inspect::has_data(&self.path).map_err(|error| self.listing(&error))
+        Ok(inspect::largest_file(&self.path, "sst").map_err(|error| self.listing(&error))?.is_some())
     }
 
     fn new(db: DB, generation: Generation, options: Options) -> Self {

@@ -52,20 +52,25 @@ impl Fault {
 /// The directory has data, but its list of files is missing or damaged.
 pub fn has_database(dir: &Path, families: &[&str]) -> Result<bool, Fault> {
     let current = dir.join("CURRENT");
-    let fault = if current.try_exists().map_err(|error| Fault::io(&current, &error))? {
-        let manifest = check_manifest(dir, &current)?;
-        let found = DB::list_cf(&Options::default(), dir).map_err(|error| Fault::engine(dir, error))?;
-        let Some(family) = families.iter().find(|name| !found.iter().any(|found| found == *name)) else {
-            return Ok(true);
-        };
-        Fault::damage(&manifest, format!("the column family {family} is missing"))
-    } else {
-        Fault::damage(&current, "the file is missing")
+    let largest = |extension| largest_file(dir, extension).map_err(|error| Fault::io(dir, &error));
+    if !current.try_exists().map_err(|error| Fault::io(&current, &error))? {
+        // RocksDB creates this file before any other that has data.
+        let is_new = largest("sst")?.is_none() && largest("log")?.is_none();
+        return if is_new { Ok(false) } else { Err(Fault::damage(&current, "the file is missing")) };
+    }
+    let manifest = check_manifest(dir, &current)?;
+    let found = DB::list_cf(&Options::default(), dir).map_err(|error| Fault::engine(dir, error))?;
+    let Some(family) = families.iter().find(|name| !found.iter().any(|found| found == *name)) else {
+        return Ok(true);
     };
-    if has_data(dir).map_err(|error| Fault::io(dir, &error))? { Err(fault) } else { Ok(false) }
+    if largest("sst")?.is_some() || largest("log")? > Some(0) {
+        return Err(Fault::damage(&manifest, format!("the column family {family} is missing")));
+    }
+    // RocksDB can complete the creation only if it can read what there is.
+    open_read_only(&Options::default(), dir, []).map(|_| false)
 }
 
-/// Opens a database that [exists](has_database) for reading, and checks that its table files are complete.
+/// Opens an existing database for reading, and checks that its table files are complete.
 ///
 /// # Errors
 /// A file is missing, damaged or unreadable.
@@ -87,23 +92,21 @@ pub fn open_read_only(
     Ok(db)
 }
 
-/// Whether a directory has a table file, or a write-ahead log that is not empty.
+/// The size of the largest file with this extension; `None` if there is no such file.
 ///
 /// # Errors
 /// The directory exists, but cannot be read.
-pub fn has_data(dir: &Path) -> io::Result<bool> {
-    if !dir.try_exists()? {
-        return Ok(false);
-    }
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        match entry.path().extension().and_then(|extension| extension.to_str()) {
-            Some("sst") => return Ok(true),
-            Some("log") if entry.metadata()?.len() > 0 => return Ok(true),
-            _ => {}
+pub fn largest_file(dir: &Path, extension: &str) -> io::Result<Option<u64>> {
+    let mut largest = None;
+    if dir.try_exists()? {
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            if entry.path().extension().is_some_and(|found| found == extension) {
+                largest = largest.max(Some(entry.metadata()?.len()));
+            }
         }
     }
-    Ok(false)
+    Ok(largest)
 }
 
 /// Returns the path of the `MANIFEST` that `current` names, if RocksDB can be trusted to read it.

@@ -181,6 +181,7 @@ fn paused_compactions_leave_the_files_until_they_are_resumed() {
     };
     for _ in 0..6 {
         put(&backend, b"1", b"one");
+        put(&backend, b"2", b"two");
         backend.flush().unwrap();
     }
     assert_eq!(files(), 6);

@@ -17,6 +17,7 @@ pub(crate) mod prefix_quotas;
 pub(crate) mod quota;
 pub(crate) mod users;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -63,9 +64,8 @@ pub(crate) struct MemberState {
     pub(crate) reader: mvcc::Reader,
     pub(crate) files: Files,
     pub(crate) lessor: Lessor,
-    /// Locked for writing while checkpoints of leases are in flight, and for reading by renewals. A renewal that
-    /// overtook a checkpoint would not hold under the next leader.
-    pub(crate) checkpointing: tokio::sync::RwLock<()>,
+    /// The leases whose checkpoints are in flight. Lock order: this before the lessor's lock.
+    pub(crate) checkpointing: watch::Sender<BTreeSet<LeaseId>>,
     pub(crate) alarms: Alarms,
     pub(crate) members: Members,
     pub(crate) life: Life,

@@ -8,6 +8,7 @@
 //! [`confirmed`] it, as for a linearizable read. The next leader is then elected after the request began,
 //! and starts the TTL of each lease again.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -134,36 +135,63 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
             drop(shared.proposals.propose(Command::lease_expire(&LeaseExpire { ids }).in_term(term)).await);
             continue;
         }
-        let checkpointing = shared.checkpointing.write().await;
-        let checkpoints = shared.lessor.checkpoints_due(now, CHECKPOINTS_MAX);
+        let mut checkpoints = Vec::new();
+        shared.checkpointing.send_if_modified(|in_flight| {
+            checkpoints = shared.lessor.checkpoints_due(now, CHECKPOINTS_MAX);
+            in_flight.extend(checkpoints.iter().map(|due| due.id));
+            false
+        });
         if !checkpoints.is_empty() {
-            let checkpoints = checkpoints
-                .iter()
-                .map(|due| LeaseCheckpoint { id: due.id.get(), remaining_ttl: due.remaining_ttl })
-                .collect();
-            let request = LeaseCheckpointRequest { checkpoints };
-            drop(shared.proposals.propose(Command::lease_checkpoint(&request).in_term(term)).await);
+            commit_checkpoints(&expirer, &checkpoints, term).await;
+            shared.checkpointing.send_modify(BTreeSet::clear);
             continue;
         }
-        drop(checkpointing);
         let next =
             shared.lessor.next_expiry().map_or(now + EXPIRY_INTERVAL, |next| next.min(now + EXPIRY_INTERVAL));
         tokio::time::sleep_until(shared.clock.instant(next.max(now + Duration::from_millis(1)))).await;
     }
 }
 
+/// Proposes checkpoints, and returns when they can no longer be applied later than a renewal.
+///
+/// A proposal that has timed out may still be committed. But it precedes the next attempt in the log, and the first
+/// entry of the next term.
+async fn commit_checkpoints(expirer: &LeaseExpirer, checkpoints: &[lease::Checkpoint], term: u64) {
+    const UNDECIDED: [Status; 3] =
+        [status::TIMEOUT, status::TIMEOUT_DUE_TO_LEADER_FAIL, status::TIMEOUT_DUE_TO_CONNECTION_LOST];
+    let checkpoints = checkpoints
+        .iter()
+        .map(|due| LeaseCheckpoint { id: due.id.get(), remaining_ttl: due.remaining_ttl })
+        .collect();
+    let command = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints }).in_term(term);
+    while expirer.node.leadership().borrow().term == term
+        && expirer.shared.proposals.propose(command.clone()).await.is_err_and(|end| UNDECIDED.contains(&end))
+    {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+    }
+    // In a new term, this ends the renewals of the old one.
+    expirer.step();
+}
+
+/// Renews a lease in the lessor. While its checkpoint is in flight, this fails with `Checkpointed`: the lease lives on,
+/// but the next leader would end it by that checkpoint.
+fn renew_in_lessor(shared: &MemberState, lease: LeaseId) -> lease::Result<i64> {
+    let in_flight = shared.checkpointing.borrow();
+    let ttl = shared.lessor.renew(lease, shared.clock.now())?;
+    if in_flight.contains(&lease) { Err(lease::Error::Checkpointed(lease)) } else { Ok(ttl) }
+}
+
 /// Renews a lease if that needs no waiting, and returns its TTL in seconds. Only the sole member of a cluster needs
 /// no confirmation.
 pub(crate) fn renew_at_once(shared: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
-    let _no_checkpoint = shared.checkpointing.try_read().ok()?;
-    let ttl = node.leads_alone().then(|| shared.lessor.renew(lease, shared.clock.now()))?.ok()?;
+    let ttl = node.leads_alone().then(|| renew_in_lessor(shared, lease))?.ok()?;
     shared.counters.leases_renewed.add(1);
     Some(ttl)
 }
 
 /// Renews a lease, if this member is the primary lessor. A TTL of 0 means that the lease does not exist.
 ///
-/// An expired lease is about to be revoked. This waits for that, for at most `timeout`.
+/// This waits for the revocation of an expired lease, and for a checkpoint in flight, for at most `timeout`.
 pub(crate) async fn renew(
     shared: &Arc<MemberState>,
     node: &Node,
@@ -171,27 +199,31 @@ pub(crate) async fn renew(
     timeout: Duration,
 ) -> Result<LeaseKeepAliveResponse, Failure> {
     let header = Some(shared.header_now());
-    let mut applied = node.applied();
+    let (mut applied, mut checkpointing) = (node.applied(), shared.checkpointing.subscribe());
     let renewed = async {
         loop {
             if let [Some(ttl)] = renew_many(shared, node, &[id]).await?[..] {
                 return Ok(LeaseKeepAliveResponse { header, id, ttl });
             }
-            applied.changed().await.map_err(|_| status::STOPPED)?;
+            let changed = tokio::select! {
+                changed = applied.changed() => changed,
+                changed = checkpointing.changed() => changed,
+            };
+            changed.map_err(|_| status::STOPPED)?;
         }
     };
     tokio::time::timeout(timeout, renewed).await.map_err(|_| status::TIMEOUT)?
 }
 
 /// Renews leases, if this member is the primary lessor. Returns the TTL of each: 0 if the lease does not
-/// exist, `None` if it has expired but is not revoked yet.
+/// exist, `None` if it has expired but is not revoked yet, or its checkpoint is in flight.
 pub(crate) async fn renew_many(
     shared: &Arc<MemberState>,
     node: &Node,
     ids: &[i64],
 ) -> Result<Vec<Option<i64>>, Failure> {
     let renew_all = || -> Result<Vec<_>, Status> {
-        let renew = |id: &i64| match shared.lessor.renew(LeaseId::new(*id), shared.clock.now()) {
+        let renew = |id: &i64| match renew_in_lessor(shared, LeaseId::new(*id)) {
             Err(lease::Error::NotPrimary) => Err(status::NOT_PRIMARY_LESSOR),
             renewed => Ok(renewed),
         };
@@ -200,12 +232,16 @@ pub(crate) async fn renew_many(
     // A lease must not expire while its renewal waits for the confirmation.
     renew_all()?;
     confirmed(node).await?;
-    let _no_checkpoint = shared.checkpointing.read().await;
     let mut renewed = renew_all()?;
     // Clear the checkpoint first. Otherwise the next leader would use the old remaining TTL.
-    let checkpointed =
-        ids.iter().zip(&renewed).filter(|(_, ttl)| matches!(ttl, Err(lease::Error::Checkpointed(_))));
-    let clear: Vec<_> = checkpointed.map(|(id, _)| LeaseCheckpoint { id: *id, remaining_ttl: 0 }).collect();
+    let is_stored = |id: &LeaseId| !shared.checkpointing.borrow().contains(id);
+    let clear = renewed.iter().filter_map(|renewed| match renewed {
+        Err(lease::Error::Checkpointed(id)) if is_stored(id) => {
+            Some(LeaseCheckpoint { id: id.get(), remaining_ttl: 0 })
+        }
+        _ => None,
+    });
+    let clear: Vec<_> = clear.collect();
     for checkpoints in clear.chunks(CHECKPOINTS_MAX) {
         let request = LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
         shared.proposals.propose(Command::lease_checkpoint(&request)).await?;
@@ -401,13 +437,17 @@ mod tests {
         let (shared, node) = (server.membership.shared(), server.membership.node());
         let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
         server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
-        let in_flight = shared.checkpointing.write().await;
+        let other = LeaseGrantRequest { ttl: 500, id: LEASE.get() + 1 };
+        server.proposals.propose(Command::lease_grant(&other)).await.unwrap();
+        shared.checkpointing.send_replace([LEASE].into());
         assert_eq!(renew_at_once(shared, node, LEASE), None);
+        let both = renew_many(shared, node, &[LEASE.get(), other.id]).await.unwrap();
+        assert_eq!(both, [None, Some(500)], "other leases do not wait");
         let checkpoint = async {
             let checkpoints = vec![LeaseCheckpoint { id: LEASE.get(), remaining_ttl: 5 }];
             let checkpoint = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints });
             server.proposals.propose(checkpoint).await.unwrap();
-            drop(in_flight);
+            shared.checkpointing.send_modify(BTreeSet::clear);
         };
         let renewal = async {
             let renewed = renew(shared, node, LEASE.get(), Duration::from_secs(60)).await.unwrap();
@@ -417,6 +457,23 @@ mod tests {
         let ((ttl, left, applied), ()) = tokio::join!(biased; renewal, checkpoint);
         assert_eq!((ttl, left), (1000, 1000));
         assert!(applied >= before + 2, "the checkpoint and its removal come before the response");
+        server.shutdown().await.unwrap();
+    }
+
+    /// A renewal runs as part of its stream, so it stands still while its client reads no responses.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_renewal_that_stands_still_holds_up_neither_expiry_nor_other_renewals() {
+        let (_dir, server) = with_stale_checkpoint().await;
+        let (shared, node) = (server.membership.shared(), server.membership.node());
+        let mut stalled = Box::pin(renew(shared, node, LEASE.get(), at(600)));
+        drop(futures_util::poll!(&mut stalled));
+        let short = LeaseGrantRequest { ttl: 1, id: LEASE.get() + 1 };
+        server.proposals.propose(Command::lease_grant(&short)).await.unwrap();
+        let mut applied = node.applied();
+        let expired = applied.wait_for(|_| shared.lessor.len() == 1);
+        tokio::time::timeout(at(60), expired).await.expect("the short lease expires").map(drop).unwrap();
+        assert_eq!(renew(shared, node, LEASE.get(), at(60)).await.unwrap().ttl, 1000);
+        drop(stalled);
         server.shutdown().await.unwrap();
     }
 

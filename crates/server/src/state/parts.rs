@@ -68,7 +68,7 @@ impl Parts {
             cluster_id: identity.cluster_id,
             clock,
             lessor,
-            checkpointing: tokio::sync::RwLock::default(),
+            checkpointing: watch::Sender::default(),
             alarms: Alarms::open(&*backend)?,
             members: Members::open(&*backend, identity.member_id)?,
             life: Life::open(&*backend, identity.member_id)?,

@@ -227,11 +227,12 @@ impl GrpcServer {
         let wants_leader = head.headers.get(&header::HAS_LEADER).is_some_and(|value| value == "true");
         let method = methods::find(path).filter(|_| self.reflection || !reflection::is_path(path));
         self.admit(method, &head.headers)?;
+        // The caller's deadline runs during the wait for a leader.
+        let caller = Caller::of(head, &self.shared.clock);
         if wants_leader && !self.leaderless.finds_leader().await {
             return Err(texts::NO_LEADER.into());
         }
         let Some(method) = method else { return Err(self.unknown(path)) };
-        let caller = Caller::of(head, &self.shared.clock);
         self.authorize_method(method.needs, &caller).await?;
         match method.handler {
             Handler::Unary(handler) => {
@@ -268,7 +269,7 @@ impl GrpcServer {
             tokio::select! {
                 // An error means that the sender was dropped, because the member has stopped.
                 _ = stopping.wait_for(|stop| *stop) => last_words,
-                () = leaderless.is_too_long(), if wants_leader => texts::NO_LEADER,
+                () = leaderless.ends_streams(), if wants_leader => texts::NO_LEADER,
                 () = deadline::passed(timeout) => texts::CONTEXT_DEADLINE_EXCEEDED,
             }
         };

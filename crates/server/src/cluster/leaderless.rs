@@ -51,7 +51,7 @@ impl Leaderless {
     }
 
     /// Returns when a stream that requires a leader must end.
-    pub(crate) async fn is_too_long(mut self) {
+    pub(crate) async fn ends_streams(mut self) {
         // The count may still be that of an earlier loss of the leader, so wait for its next change.
         self.timeouts.mark_unchanged();
         let counted = async {
@@ -132,7 +132,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn streams_end_after_two_election_timeouts_without_a_leader() {
         let (leadership, leaderless) = start();
-        let ends_within = async |time| timeout(time, leaderless.clone().is_too_long()).await.is_ok();
+        let ends_within = async |time| timeout(time, leaderless.clone().ends_streams()).await.is_ok();
         for _ in 0..2 {
             assert!(!ends_within(10 * TIMEOUT).await, "there is a leader");
             leadership.send_replace(led_by(None));

@@ -1,5 +1,7 @@
 //! The record of the member to which a log belongs.
 
+use std::hash::{BuildHasher as _, RandomState};
+
 use prost::Message as _;
 
 use super::disk::Meta;
@@ -25,12 +27,21 @@ impl LogStore {
             let (found_id, found_cluster) = (found.member, found.cluster);
             return Err(Error::Identity { path, found_id, found_cluster, id: member, cluster });
         }
-        let incarnation = handler.incarnation(found.as_ref().map(|found| found.incarnation));
+        let incarnation =
+            handler.incarnation(found.as_ref().map(|found| found.incarnation), self.random_number());
         let incarnation = incarnation.map_err(|reason| Error::ForeignLog { path, reason })?;
         let identity = Identity { cluster, member, incarnation };
         if found.as_ref() != Some(&identity) {
             self.shared.save(Meta::Identity, identity.encode_to_vec()).await?;
         }
         Ok(())
+    }
+
+    /// A part of the UUID that RocksDB has drawn for this log. A copy from before an upgrade then gets the same
+    /// incarnation as the original did.
+    pub(super) fn random_number(&self) -> u64 {
+        let uuid = std::fs::read_to_string(self.path().join("IDENTITY")).unwrap_or_default();
+        let digits: String = uuid.chars().filter(char::is_ascii_hexdigit).take(16).collect();
+        u64::from_str_radix(&digits, 16).unwrap_or_else(|_| RandomState::new().hash_one(0)).max(1)
     }
 }

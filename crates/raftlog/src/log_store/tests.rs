@@ -333,6 +333,16 @@ async fn a_log_belongs_to_one_member_of_one_cluster() {
 }
 
 #[tokio::test]
+async fn the_number_for_an_incarnation_belongs_to_the_files_of_a_log() {
+    let dir = TempDir::new().unwrap();
+    let number = |name: &str| open(&dir.path().join(name)).unwrap().log.random_number();
+    let first = number("first");
+    fs::rename(dir.path().join("first"), dir.path().join("moved")).unwrap();
+    assert_eq!(number("moved"), first);
+    assert_ne!(number("first"), first);
+}
+
+#[tokio::test]
 async fn entries_evicted_from_the_cache_are_read_from_disk() {
     let dir = TempDir::new().unwrap();
     let mut opened = open_on(Arc::new(RocksDisk::open(dir.path()).unwrap()), 2000).unwrap();

@@ -56,12 +56,14 @@ pub trait RequestHandler: Send + Sync + 'static {
 
     /// Returns the incarnation of this member: a number that the log stores, and that tells it from other logs with
     /// the same ids. Called once, before the log is replayed. `stored` is `None` for a new log, and 0 for one that
-    /// has no incarnation.
+    /// has no incarnation. `new` is a number for such a log: random, not 0, and the same for all copies of its
+    /// directory.
     ///
     /// # Errors
     ///
     /// Refuses the log, with the reason. The node then does not open.
-    fn incarnation(&self, stored: Option<u64>) -> Result<u64, String> {
+    fn incarnation(&self, stored: Option<u64>, new: u64) -> Result<u64, String> {
+        let _ = new;
         Ok(stored.unwrap_or(0))
     }
 

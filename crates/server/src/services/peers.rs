@@ -15,8 +15,8 @@ use crate::cluster::membership::Membership;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
 use crate::maintenance::leases;
-use crate::state::MemberState;
 use crate::state::meta::FEATURES;
+use crate::state::{MemberState, Standing};
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
 
@@ -78,12 +78,15 @@ impl raftlog::RequestHandler for PeerHandler {
 
     fn is_removed(&self, member: u64) -> bool {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
-        source.as_ref().is_some_and(|source| source.shared.members.is_removed(member))
+        // A member that joins replays old removals. Its leader may have returned since, with --force-new-cluster.
+        source.as_ref().is_some_and(|Source { shared, .. }| {
+            shared.members.is_removed(member) && *shared.members.standing().borrow() != Standing::Unknown
+        })
     }
 
-    fn incarnation(&self, stored: Option<u64>) -> Result<u64, String> {
+    fn incarnation(&self, stored: Option<u64>, new: u64) -> Result<u64, String> {
         let Source { shared, .. } = self.source().ok_or(NOT_RUNNING)?;
-        shared.life.match_log(stored, shared.applied.index())
+        shared.life.match_log(stored, new, shared.applied.index())
     }
 
     fn introduction(&self) -> Bytes {

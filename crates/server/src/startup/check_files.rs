@@ -69,8 +69,8 @@ impl raftlog::RequestHandler for SameLife {
         Box::pin(async { Err("the member is starting".to_owned()) })
     }
 
-    fn incarnation(&self, stored: Option<u64>) -> std::result::Result<u64, String> {
-        self.life.match_log(stored, self.applied).map(|_| stored.unwrap_or(0))
+    fn incarnation(&self, stored: Option<u64>, new: u64) -> std::result::Result<u64, String> {
+        self.life.match_log(stored, new, self.applied).map(|_| stored.unwrap_or(0))
     }
 }
 

@@ -136,11 +136,16 @@ impl Life {
 
     /// Compares the incarnation in the log with that in a state at index `applied`; see
     /// [`raftlog::RequestHandler::incarnation`].
-    pub(crate) fn match_log(&self, stored: Option<u64>, applied: u64) -> std::result::Result<u64, String> {
+    pub(crate) fn match_log(
+        &self,
+        stored: Option<u64>,
+        new: u64,
+        applied: u64,
+    ) -> std::result::Result<u64, String> {
         let known = &mut *self.write();
         let recorded = known.record.incarnations.get(&self.own_id).copied();
         known.own = match (stored, recorded) {
-            (None | Some(0), None) => random(),
+            (None | Some(0), None) => new,
             (None, Some(own)) | (Some(own), None) => own,
             // An older version has created the log, after this state was restored.
             (Some(0), Some(own)) if applied > 0 => own,
@@ -148,7 +153,8 @@ impl Life {
             (Some(_), Some(_)) => {
                 return Err("they are from different lives of the cluster, as before and after a restore. Start the \
                             member with the --data-dir and the --wal-dir that belong together. After a restore, move \
-                            the old --wal-dir aside"
+                            the old --wal-dir aside. But if an earlier build has run since the restore, the log holds \
+                            its writes: start that build once more, and stop it with SIGTERM"
                     .to_owned());
             }
         };

@@ -4,12 +4,13 @@ use api::etcdserverpb::Member;
 use api::internal::{MemberAdd, MemberPublish, MemberRemove, MembersFound, MembersKeep};
 use backend::MemBackend;
 use futures_util::FutureExt as _;
-use raftlog::{Application as _, Entry};
+use raftlog::{Application as _, Entry, RequestHandler as _};
 
 use super::*;
 use crate::apply::Applier;
 use crate::apply::testing::parts;
 use crate::propose::command::Command;
+use crate::services::peers::PeerHandler;
 use crate::state::MemberState;
 
 /// A member that has applied `log`. Its own log has this incarnation.
@@ -25,7 +26,7 @@ fn member(id: u64, incarnation: u64, start: Option<u64>, log: &[Command]) -> Arc
     }
     // The member restarts, so the record comes from its files.
     let member = parts(id, &backend).shared;
-    assert_eq!(member.life.match_log(Some(incarnation), 1), Ok(incarnation));
+    assert_eq!(member.life.match_log(Some(incarnation), 5, 1), Ok(incarnation));
     member
 }
 
@@ -111,17 +112,26 @@ fn a_forced_member_refuses_a_member_that_joined_the_old_cluster_after_its_data_e
 }
 
 #[test]
+fn a_member_that_joins_does_not_stop_its_leader_by_an_old_removal() {
+    let mut log = log(10, &[1, 2, 3]);
+    log.push(Command::member_remove(&MemberRemove { id: 1 }));
+    let refuses_the_leader = |id| PeerHandler::new(member(id, 10 + id, None, &log)).is_removed(1);
+    assert!(refuses_the_leader(2));
+    assert!(!refuses_the_leader(4), "the next entries may be those of --force-new-cluster");
+}
+
+#[test]
 fn a_log_is_refused_with_the_state_of_another_life() {
     let backend = MemBackend::new();
     let mut tx = backend.begin();
     Life::begin(&mut tx, MemberId::new(1), 7);
     backend.commit(tx).unwrap();
     let life = Life::open(&backend, MemberId::new(1)).unwrap();
-    let own = life.match_log(None, 0).unwrap();
-    assert_eq!(life.match_log(Some(own), 0), Ok(own));
-    assert!(life.match_log(Some(own ^ 1), 9).is_err());
-    assert!(life.match_log(Some(0), 0).is_err(), "the log is older than the restored state");
-    assert_eq!(life.match_log(Some(0), 9), Ok(own), "an older version has run on the restored state");
+    let own = life.match_log(None, 5, 0).unwrap();
+    assert_eq!(life.match_log(Some(own), 5, 0), Ok(own));
+    assert!(life.match_log(Some(own ^ 1), 5, 9).is_err());
+    assert!(life.match_log(Some(0), 5, 0).is_err(), "the log is older than the restored state");
+    assert_eq!(life.match_log(Some(0), 5, 9), Ok(own), "an older version has run on the restored state");
 }
 
 #[test]

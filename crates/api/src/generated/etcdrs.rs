@@ -86,7 +86,10 @@ pub mod request {
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthChange {
-    #[prost(oneof = "auth_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "auth_change::Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
     pub change: ::core::option::Option<auth_change::Change>,
 }
 /// Nested message and enum types in `AuthChange`.
@@ -114,7 +117,9 @@ pub mod auth_change {
         #[prost(message, tag = "10")]
         RoleGrantPermission(super::super::etcdserverpb::AuthRoleGrantPermissionRequest),
         #[prost(message, tag = "11")]
-        RoleRevokePermission(super::super::etcdserverpb::AuthRoleRevokePermissionRequest),
+        RoleRevokePermission(
+            super::super::etcdserverpb::AuthRoleRevokePermissionRequest,
+        ),
         #[prost(message, tag = "12")]
         TokenAssign(super::AuthTokenAssign),
     }

@@ -154,18 +154,16 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
 
 /// Proposes checkpoints, and returns when they can no longer be applied later than a renewal.
 ///
-/// A proposal that has timed out may still be committed. But it precedes the next attempt in the log, and the first
-/// entry of the next term.
+/// A proposal that has failed may still be committed. But it precedes the next successful attempt in the log, and the
+/// first entry of the next term.
 async fn commit_checkpoints(expirer: &LeaseExpirer, checkpoints: &[lease::Checkpoint], term: u64) {
-    const UNDECIDED: [Status; 3] =
-        [status::TIMEOUT, status::TIMEOUT_DUE_TO_LEADER_FAIL, status::TIMEOUT_DUE_TO_CONNECTION_LOST];
     let checkpoints = checkpoints
         .iter()
         .map(|due| LeaseCheckpoint { id: due.id.get(), remaining_ttl: due.remaining_ttl })
         .collect();
     let command = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints }).in_term(term);
     while expirer.node.leadership().borrow().term == term
-        && expirer.shared.proposals.propose(command.clone()).await.is_err_and(|end| UNDECIDED.contains(&end))
+        && expirer.shared.proposals.propose(command.clone()).await.is_err_and(|end| end != status::STOPPED)
     {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
     }

@@ -39,6 +39,12 @@ faults! {
         cluster.small_disk().fill_but(SCARCE);
         cluster[1].stop("TERM").await;
         eventually("the alarm", async || is_raised(&cluster[2]).await.then_some(())).await;
+        let index = async || cluster[2].maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().raft_index;
+        let before = index().await;
+        for _ in 0..20 {
+            assert_eq!(cluster[2].kv().put(put("k", "v")).await.unwrap_err().message(), NO_SPACE);
+        }
+        assert!(index().await < before + 20, "refused puts do not reach the log of the full member");
         cluster.launch(1).await;
         eventually("a put", async || cluster[2].kv().put(put("k", "v")).await.ok()).await;
     }

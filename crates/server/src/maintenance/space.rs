@@ -47,7 +47,7 @@ pub(crate) struct Space {
 impl Space {
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(self, disarms: bool) {
-        let mut warning = Warning::default();
+        let (mut warning, mut applied) = (Warning::default(), self.node.applied());
         let mut due = self.shared.clock.now() + INTERVAL;
         loop {
             let room = self.check_disk().await;
@@ -58,10 +58,16 @@ impl Space {
                 }
                 due = self.shared.clock.now() + INTERVAL;
             }
-            let is_near =
-                room.is_some_and(|room| room.spare < Some(NEAR_BYTES)) && !self.shared.disk.is_scarce();
+            let is_scarce = self.shared.disk.is_scarce();
+            let is_near = room.is_some_and(|room| room.spare < Some(NEAR_BYTES)) && !is_scarce;
+            // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
+            let has_written = async {
+                tokio::time::sleep(NEAR_INTERVAL).await;
+                applied.changed().await
+            };
             tokio::select! {
                 () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
+                Ok(()) = has_written, if is_scarce && self.shared.alarms.is_raised(AlarmType::Nospace) => {}
                 () = self.shared.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
                 () = self.shared.quota.passed.notified() => {
                     // There may be space again, for example after replaying old entries.

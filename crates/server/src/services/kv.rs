@@ -336,19 +336,23 @@ pub(super) async fn admit(rpc: &GrpcServer, cost: u64) -> Result<(), Status> {
     Err(status::NO_SPACE)
 }
 
-/// Proposes a request that needs space. Applying it fails if there is none, but on a nearly full disk the
-/// entry itself would use up the rest. So in that case it is refused here.
+/// Proposes a request that needs space. Applying it fails if there is none, but the entry itself would use up
+/// the rest of a nearly full disk, on any member. So it is refused here.
 pub(super) async fn propose(rpc: &GrpcServer, cost: u64, command: Command) -> propose::Answer {
     let shared = &rpc.shared;
     let ticket = (cost > 0).then(|| shared.disk.ticket(cost));
     if let Some(ticket) = &ticket {
-        let is_full = || shared.disk.is_scarce() && shared.alarms.is_raised(AlarmType::Nospace);
+        let is_full = || shared.alarms.is_raised(AlarmType::Nospace);
         if !ticket.is_admitted() {
             let admitted = tokio::time::timeout(rpc.limits.request_timeout, ticket.wait(is_full));
             Box::pin(admitted).await.map_err(|_| status::TIMEOUT)?;
         }
         if is_full() {
-            return Err(status::NO_SPACE);
+            // Another member may already have acknowledged the end of the alarm.
+            Box::pin(propose::read::barrier(&rpc.node, rpc.limits.request_timeout)).await?;
+            if is_full() {
+                return Err(status::NO_SPACE);
+            }
         }
     }
     let answer = rpc.shared.proposals.propose(command).await;

@@ -3,9 +3,10 @@
 //! RocksDB does this by itself only as new data arrives, and a member with a full disk takes no new data. So a
 //! member that is short of space rewrites its tables after each compaction. `defrag` does the same on request.
 
-use std::sync::PoisonError;
+use std::sync::Arc;
 
 use backend::Table;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::state::MemberState;
 
@@ -14,8 +15,7 @@ use crate::state::MemberState;
 ///
 /// # Errors
 /// Fails if the backend does.
-pub(crate) fn tables(shared: &MemberState) -> backend::Result<bool> {
-    let _rewriting = shared.disk.rewriting.lock().unwrap_or_else(PoisonError::into_inner);
+pub(crate) fn tables(shared: &MemberState, _rewriting: OwnedMutexGuard<()>) -> backend::Result<bool> {
     let backend = shared.files.get();
     let (size, live) = (backend.size()?, shared.reader.live_bytes());
     // Small records take more space in a file than they count.
@@ -49,7 +49,11 @@ impl Rewriter {
         backend.pause_compactions(shared.disk.pauses_compactions(size))?;
         let compacted = Some(shared.compactions.last_finished());
         let is_due = compacted != self.rewritten && size.total_bytes > live + live / 100;
-        if shared.disk.is_short() && is_due && tables(shared)? {
+        if shared.disk.is_short()
+            && is_due
+            && let Ok(rewriting) = Arc::clone(&shared.disk.rewriting).try_lock_owned()
+            && tables(shared, rewriting)?
+        {
             self.rewritten = compacted;
         }
         Ok(())

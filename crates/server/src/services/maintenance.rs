@@ -99,8 +99,10 @@ pub(super) async fn defragment(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -
     decode::<DefragmentRequest>(raw)?;
     tracing::info!("starting defragment");
     let shared = Arc::clone(&rpc.shared);
-    let work =
-        rpc.shared.clock.time(&rpc.shared.counters.times.defrags, blocking(move || rewrite::tables(&shared)));
+    // A call that waits for its turn must not occupy a thread.
+    let rewriting = Arc::clone(&shared.disk.rewriting).lock_owned().await;
+    let work = blocking(move || rewrite::tables(&shared, rewriting));
+    let work = rpc.shared.clock.time(&rpc.shared.counters.times.defrags, work);
     let done =
         if rpc.stop_on_defrag { health::while_not_serving(&rpc.health, work).await } else { work.await };
     if !done?? {

@@ -14,12 +14,12 @@
 //! admitted until the next one; further requests wait for that check.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use backend::{Backend, Size};
 use rustix::fs::statvfs;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use crate::config::Config;
 
@@ -50,7 +50,7 @@ pub(crate) struct Disk {
     pub(crate) check_wanted: Notify,
     checked: Notify,
     /// Held while the tables are rewritten, because the workspace suffices for one rewrite.
-    pub(crate) rewriting: Mutex<()>,
+    pub(crate) rewriting: Arc<Mutex<()>>,
 }
 
 /// The result of a check.
@@ -87,7 +87,7 @@ impl Disk {
             limit: AtomicU64::new(if reserved == 0 { UNLIMITED } else { 0 }),
             check_wanted: Notify::new(),
             checked: Notify::new(),
-            rewriting: Mutex::new(()),
+            rewriting: Arc::default(),
         }
     }
 

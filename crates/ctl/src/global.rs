@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::{Client, ConnectOptions, TlsOptions};
+use server::flags::bare;
 
 use crate::discovery;
 use crate::failure::{Failure, Outcome};
@@ -95,13 +96,6 @@ pub(crate) fn environment(variables: impl Iterator<Item = (OsString, OsString)>)
             (name, value.to_owned())
         })
         .collect()
-}
-
-/// Removes the white space and the quotes that environment files leave around a value.
-pub(crate) fn bare(value: &str) -> &str {
-    let value = value.trim();
-    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|text| !text.contains(quote));
-    inside('"').or_else(|| inside('\'')).map_or(value, str::trim)
 }
 
 /// Like [`bare`], for a value with a password, which may have blanks and quotes.

@@ -68,7 +68,7 @@ struct Globals {
 }
 
 fn bare<T: std::str::FromStr>(text: &str) -> Result<T, T::Err> {
-    crate::global::bare(text).parse()
+    server::flags::bare(text).parse()
 }
 
 fn credentials(text: &str) -> Result<String, std::convert::Infallible> {

@@ -46,8 +46,9 @@ pub(crate) use features::{Feature, features};
 pub use remark::StartupNotices;
 use remark::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
 use table::{Flag, Kind};
+pub use value::bare;
 pub(crate) use value::go_duration;
-use value::{bare, path_in_use};
+use value::path_in_use;
 
 /// The former name of [`StartupNotices`].
 #[deprecated(note = "renamed to `StartupNotices`")]

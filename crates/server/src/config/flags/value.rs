@@ -66,7 +66,8 @@ pub(super) fn sorted_list(value: &str) -> Result<Vec<String>, String> {
 
 /// Removes white space and quotes around a value. Shells keep the carriage returns of a file with CRLF, and
 /// Docker also keeps blanks and quotes in the file of `--env-file`.
-pub(super) fn bare(value: &str) -> &str {
+#[must_use]
+pub fn bare(value: &str) -> &str {
     let value = value.trim();
     let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|text| !text.contains(quote));
     inside('"').or_else(|| inside('\'')).map_or(value, str::trim)

@@ -92,6 +92,7 @@ mod tests {
     fn seeds_and_mutated_seeds_do_not_panic() {
         smoke::run("raftlog_record", record);
         smoke::run("raftlog_wal", wal);
+        smoke::run("raftlog_synced", synced);
         smoke::run("raftlog_message", message);
     }
 

@@ -126,9 +126,4 @@ mod tests {
         let survey = survey_after(u64::MAX - 2, &file);
         assert!(matches!(survey, Err(crate::Error::Corrupt { offset: 0, .. })), "{survey:?}");
     }
-
-    #[test]
-    fn seeds_of_the_synced_file_break_no_invariant() {
-        smoke::run("raftlog_synced", synced);
-    }
 }

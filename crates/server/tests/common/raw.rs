@@ -1,5 +1,5 @@
 //! Reads and writes single HTTP/2 frames, to test clients that are silent, break off or exceed limits.
-//! `crates/e2e/tests/api/hostile.rs` uses it, too.
+//! `crates/dev/e2e/tests/api/hostile.rs` uses it, too.
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
 //! Invalid, oversized, truncated and slow input: it uses bounded memory, and the member keeps serving.
 //! Unusual but valid clients are served.
 
-#[path = "../../../server/tests/common/raw.rs"]
+#[path = "../../../../server/tests/common/raw.rs"]
 #[allow(dead_code, unreachable_pub, reason = "the server's own tests need more of it")]
 mod raw;
 

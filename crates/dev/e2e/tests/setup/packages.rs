@@ -22,7 +22,7 @@ fn packaged(name: &str) -> PathBuf {
     task.env_remove("RUSTC_BOOTSTRAP");
     // Otherwise a commit during the tests would change the files' time.
     task.env("SOURCE_DATE_EPOCH", "1700000000");
-    run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../..")));
+    run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")));
     directory
 }
 

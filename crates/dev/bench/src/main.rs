@@ -86,7 +86,7 @@ fn real_etcd() -> Result<PathBuf> {
     if let Some(directory) = std::env::var_os("ETCD_REAL") {
         return Ok(PathBuf::from(directory).join("etcd"));
     }
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/real-etcd");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../scripts/real-etcd");
     let output = Command::new(&script).output().with_context(|| format!("run {}", script.display()))?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("etcd"))

@@ -123,7 +123,7 @@ fn matches(expected: &str, text: &str) -> bool {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").canonicalize().unwrap()
 }
 
 /// Fails for a link to a file that does not exist.
@@ -173,7 +173,7 @@ fn run_page(name: &str) {
     }
     let shell = shell
         .args(["10m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
-        .arg(root().join("crates/e2e/tests/setup/docs.sh"))
+        .arg(root().join("crates/dev/e2e/tests/setup/docs.sh"))
         .current_dir(directory.path())
         .env("PATH", path)
         .env("ROOT", root())

@@ -52,7 +52,7 @@ fn make_run_prints_the_address_of_the_console() {
         symlink(&programs().server, programs_of_make.join("etcd-rs")).unwrap();
         let script = place.path().join("scripts/run");
         fs::create_dir(place.path().join("scripts")).unwrap();
-        fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/run"), &script).unwrap();
+        fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../scripts/run"), &script).unwrap();
         let [client, peer] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
         let mut command = Command::new(script);
         command.env_remove("ETCD_RS_BIN").env_remove("ETCD_REAL").args([

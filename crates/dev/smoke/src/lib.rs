@@ -31,7 +31,7 @@ pub type Target = fn(&[u8]);
 ///
 /// If the target panics, has no seeds, or has no program `fuzz/fuzz_targets/NAME.rs`.
 pub fn run(name: &str, target: Target) {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz");
     let program = fuzz.join("fuzz_targets").join(name).with_extension("rs");
     assert!(program.exists(), "{} is missing", program.display());
     let corpus = fuzz.join("corpus").join(name);
@@ -55,7 +55,7 @@ mod tests {
     /// that an ordinary test of the crate runs under the same name.
     #[test]
     fn every_fuzz_program_calls_a_function_that_a_test_runs() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         for program in fs::read_dir(root.join("fuzz/fuzz_targets")).unwrap() {
             let program = program.unwrap().path();
             let name = program.file_stem().unwrap().to_str().unwrap();
@@ -63,7 +63,8 @@ mod tests {
             let call = format!("fuzz_target!(|bytes: &[u8]| {owner}::fuzzing::{function}(bytes));");
             let text = fs::read_to_string(&program).unwrap();
             assert_eq!(text, format!("#![no_main]\n\nlibfuzzer_sys::{call}\n"));
-            let tests = format!("crates/{owner}/src/fuzzing.rs");
+            let tests = ["crates", "crates/compat"].map(|group| format!("{group}/{owner}/src/fuzzing.rs"));
+            let tests = tests.into_iter().find(|file| root.join(file).exists()).expect(owner);
             for (file, line) in [
                 ("fuzz/Cargo.toml", format!("name = \"{name}\"\npath = \"fuzz_targets/{name}.rs\"\n")),
                 ("fuzz/Cargo.toml", format!("\n{owner} = {{ package = \"etcd-rs-{owner}\", ")),

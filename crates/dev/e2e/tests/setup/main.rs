@@ -32,7 +32,7 @@ fn program(target: Target) -> Command {
 
 /// A file in `contrib`.
 fn contrib_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../contrib").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../contrib").join(name)
 }
 
 /// Creates two tests from each line: with our server and with a real etcd.

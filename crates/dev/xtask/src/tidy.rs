@@ -9,6 +9,9 @@ use std::process::Command;
 
 use crate::layers;
 
+/// The folders in `crates/` that group crates by role.
+const GROUPS: &[&str] = &["compat", "dev", "support"];
+
 /// The crates of the workspace, and the crates that each may depend on. `[dev-dependencies]` are not
 /// restricted.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -79,10 +82,10 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// The crate that contains the file: `mvcc` for `crates/mvcc/src/lib.rs`.
+    /// The crate that contains the file: `mvcc` for `crates/mvcc/src/lib.rs`, `wal` for `crates/compat/wal/src/lib.rs`.
     fn crate_name(&self) -> Option<&str> {
         match self.path.strip_prefix("crates/") {
-            Some(rest) => rest.split('/').next(),
+            Some(rest) => rest.split('/').find(|folder| !GROUPS.contains(folder)),
             None => self.path.starts_with("examples/").then_some("examples"),
         }
     }
@@ -98,7 +101,7 @@ impl File {
 
 /// Checks all rules, and returns all violations as one message.
 pub(crate) fn run() -> Result<(), String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let files = read_tracked(&root)?;
     let mut violations = Vec::new();
     for file in &files {

@@ -64,7 +64,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }}: member {{ $labels.server_id }} has raised the alarm {{ $labels.alarm_type }}."
-      description: NOSPACE stops puts, CORRUPT all writes. docs/operations.md says how to end them.
+      description: NOSPACE stops puts, CORRUPT all writes. docs/space.md and docs/recovery.md say how to end them.
 
 - name: etcd-rs.requests
   rules:

@@ -84,3 +84,16 @@ impl From<raftlog::Error> for Error {
         }
     }
 }
+
+impl From<::state::Fatal> for Error {
+    fn from(fatal: ::state::Fatal) -> Self {
+        use ::state::Fatal;
+        match fatal {
+            Fatal::Backend(error) => error.into(),
+            Fatal::Mvcc(error) => error.into(),
+            Fatal::Lease(error) => error.into(),
+            Fatal::Auth(error) => error.into(),
+            other => Self::DataDir(other.to_string()),
+        }
+    }
+}

@@ -1,7 +1,6 @@
 //! Entry points for the fuzz targets. Each passes bytes to a parser of requests, user input or files, and
 //! panics if the result violates an invariant.
 
-pub use crate::apply::fuzzing::{applied, members};
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::gateway;
 pub use crate::migrate::fuzzing::{etcd_entry, etcd_snapshot};
@@ -22,8 +21,6 @@ mod tests {
         smoke::run("server_config_file", config_file);
         smoke::run("server_etcd_entry", etcd_entry);
         smoke::run("server_etcd_snapshot", etcd_snapshot);
-        smoke::run("server_applied", applied);
-        smoke::run("server_members", members);
         smoke::run("server_timeout", timeout);
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use status::Failure;
 pub(crate) use tally::GrpcMetrics;
 
 /// The largest response, as in etcd. The length field of a frame allows twice that.
-pub(crate) const SEND_BYTES: usize = i32::MAX as usize;
+pub(crate) const SEND_BYTES: usize = ::state::RESPONSE_BYTES_MAX;
 
 /// A framed response, or the reason for its failure.
 pub(crate) type Framed = Result<Bytes, Failure>;

@@ -25,7 +25,7 @@
 //! | `services` | the gRPC services: one handler for each method |
 //! | `migrate` | data from etcd's files, and snapshots in etcd's format |
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
-//! | `apply` | committed entries change the state |
+//! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
 //! | `cluster` | bootstrap, membership, calls between members, versions, checks for diverged members |
 //! | `state` | what the parts of a running member share |
 //! | `watch_hub` | sends committed changes to watch streams |

@@ -39,6 +39,14 @@ pub use restore::{Restore, Restored};
 pub use stopped::{LogOptions, StoppedMember};
 pub use verify::verify_snapshot;
 
+use std::sync::Arc;
+
+use ::state::StateMachine;
+use backend::Backend;
+
+use crate::error::Result;
+use crate::state::Identity;
+
 const ALARM: &[u8] = b"alarm";
 const AUTH: &[u8] = b"auth";
 const AUTH_ROLES: &[u8] = b"authRoles";
@@ -54,3 +62,8 @@ const PREFIX_QUOTAS: &[u8] = b"prefix_quotas";
 /// Keys in the bucket `meta`.
 const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
+
+/// Opens a state to replay a log onto it. The cluster has accepted the entries already, so there is no quota.
+fn open_for_replay(backend: Arc<dyn Backend>, identity: Identity) -> Result<StateMachine> {
+    Ok(StateMachine::open(backend, ::state::Options::new(identity.member_id, identity.cluster_id))?)
+}

@@ -19,25 +19,21 @@
 //! it.
 
 mod answers;
-pub(crate) mod command;
-pub(crate) mod output;
 pub(crate) mod read;
-pub(crate) mod txn;
 mod waiting;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use ::state::{ApplyResult, Command};
 use api::status::{self, Status};
 use raftlog::{Awaited, Node, ProposeError, Submission};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-pub(crate) use self::output::{Answer, OpOutput, Output, OverQuota, Resource, TxnOutput};
 use self::waiting::{Entry, Waiter, Waiting};
 use crate::clock::{Clock, unix_millis};
 use crate::counter::Counter;
-use crate::propose::command::Command;
 use crate::spans::Proposal;
 
 /// The maximum number of this member's entries in flight. Further requests are batched. With fewer, the cores
@@ -155,13 +151,13 @@ impl Proposals {
     }
 
     /// Proposes `command` and waits until this member has applied it.
-    pub(crate) async fn propose(self: &Arc<Self>, mut command: Command) -> Answer {
-        command.traced = Proposal::begin();
-        let answer = match self.enqueue(&command) {
+    pub(crate) async fn propose(self: &Arc<Self>, command: Command) -> ApplyResult {
+        let traced = Proposal::begin();
+        let answer = match self.enqueue(&command, traced.clone()) {
             Ok(answer) => answer.await.unwrap_or(Err(status::STOPPED)),
             Err(status) => Err(status),
         };
-        if let Some(traced) = &command.traced {
+        if let Some(traced) = &traced {
             traced.end();
         }
         if let (Some(name), Err(status)) = (command.own, &answer)
@@ -172,7 +168,11 @@ impl Proposals {
         answer
     }
 
-    fn enqueue(self: &Arc<Self>, command: &Command) -> Result<oneshot::Receiver<Answer>, Status> {
+    fn enqueue(
+        self: &Arc<Self>,
+        command: &Command,
+        traced: Option<Arc<Proposal>>,
+    ) -> Result<oneshot::Receiver<ApplyResult>, Status> {
         let (sender, receiver) = oneshot::channel();
         let deadline = self.clock.now() + self.timeout;
         let mut waiting = self.waiting();
@@ -192,7 +192,7 @@ impl Proposals {
             }
         }
         let until = command.until.map_or(deadline, |until| until.min(deadline));
-        waiting.push(command, Waiter { sender, deadline, until, traced: command.traced.clone() });
+        waiting.push(command, Waiter { sender, deadline, until, traced });
         if waiting.in_flight < IN_FLIGHT_MAX && !std::mem::replace(&mut waiting.leaving, true) {
             drop(waiting);
             let proposals = Arc::clone(self);
@@ -301,7 +301,7 @@ mod tests {
         proposals.runtime.get_or_init(Handle::current);
         proposals.connect_to(Box::new(log.clone()));
         for entries in 1..=2 {
-            let _waiting = [(); 10].map(|()| proposals.enqueue(&Command::put(Bytes::new())).unwrap());
+            let _waiting = [(); 10].map(|()| proposals.enqueue(&Command::put(Bytes::new()), None).unwrap());
             tokio::task::yield_now().await;
             assert_eq!(log.entries.load(Ordering::Relaxed), entries);
             assert!(proposals.waiting().next_batch().is_none());
@@ -320,7 +320,7 @@ mod tests {
             [(0, true), (5000, true), (5001, false), (9999, false), (5000, true), (9999, true)]
         {
             log.backlog.store(behind, Ordering::Relaxed);
-            let enqueued = proposals.enqueue(&put);
+            let enqueued = proposals.enqueue(&put, None);
             assert_eq!(enqueued.is_ok(), accepted, "{behind} entries behind");
             match enqueued {
                 Ok(answer) => waiting.push(answer),
@@ -346,10 +346,10 @@ mod tests {
         let (log, proposals) = (Behind::default(), proposals());
         proposals.connect_to(Box::new(log.clone()));
         let large = Command::put(vec![0; 2000].into());
-        assert_eq!(proposals.enqueue(&large).unwrap_err(), status::REQUEST_TOO_LARGE);
+        assert_eq!(proposals.enqueue(&large, None).unwrap_err(), status::REQUEST_TOO_LARGE);
         log.backlog.store(BACKLOG_MAX + 1, Ordering::Relaxed);
         let expiry = Command::lease_expire(&api::internal::LeaseExpire { ids: vec![i64::MAX; 1000] });
-        let _waiting = proposals.enqueue(&expiry).unwrap();
+        let _waiting = proposals.enqueue(&expiry, None).unwrap();
         assert_eq!(log.entries.load(Ordering::Relaxed), 1);
     }
 
@@ -359,25 +359,25 @@ mod tests {
         proposals.connect_to(Box::new(log.clone()));
         let put = Command::put(Bytes::new());
         let late = Duration::from_secs(3600);
-        let expired = |answer: oneshot::Receiver<Answer>| {
+        let expired = |answer: oneshot::Receiver<ApplyResult>| {
             proposals.expire_at(late);
             answer.blocking_recv().unwrap().unwrap_err()
         };
-        assert_eq!(expired(proposals.enqueue(&put).unwrap()), status::TIMEOUT);
-        let heard = proposals.enqueue(&put).unwrap();
+        assert_eq!(expired(proposals.enqueue(&put, None).unwrap()), status::TIMEOUT);
+        let heard = proposals.enqueue(&put, None).unwrap();
         log.leaderless.store(true, Ordering::Relaxed);
         assert_eq!(expired(heard), status::TIMEOUT_DUE_TO_CONNECTION_LOST);
         proposals.applied(Vec::new(), IN_FLIGHT_MAX, Duration::ZERO);
-        assert_eq!(expired(proposals.enqueue(&put).unwrap()), status::CONTEXT_DEADLINE_EXCEEDED);
+        assert_eq!(expired(proposals.enqueue(&put, None).unwrap()), status::CONTEXT_DEADLINE_EXCEEDED);
     }
 
     #[test]
     fn an_id_used_for_a_lease_does_not_split_a_batch() {
         let proposals = proposals();
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
-        let first = proposals.enqueue(&Command::put(Bytes::new())).unwrap();
+        let first = proposals.enqueue(&Command::put(Bytes::new()), None).unwrap();
         proposals.next_lease_id();
-        let second = proposals.enqueue(&Command::put(Bytes::new())).unwrap();
+        let second = proposals.enqueue(&Command::put(Bytes::new()), None).unwrap();
         let mut waiting = proposals.waiting();
         let batch = waiting.next_batch().unwrap();
         assert!(waiting.next_batch().is_none());
@@ -428,10 +428,10 @@ mod tests {
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
         let soon = proposals.clock.now() + Duration::from_secs(3);
         let put = |key: &'static str| Command::put(key.into());
-        let gone = proposals.enqueue(&put("gone")).unwrap();
-        let late = proposals.enqueue(&put("late").until(Some(Duration::ZERO))).unwrap();
+        let gone = proposals.enqueue(&put("gone"), None).unwrap();
+        let late = proposals.enqueue(&put("late").until(Some(Duration::ZERO)), None).unwrap();
         proposals.next_lease_id();
-        let waits = proposals.enqueue(&put("waits").until(Some(soon))).unwrap();
+        let waits = proposals.enqueue(&put("waits").until(Some(soon)), None).unwrap();
         let batch = proposals.waiting().next_batch().unwrap();
         let mut sent = Sent { proposals: Arc::clone(&proposals), entry: batch.entry(proposals.origin) };
         drop(gone);
@@ -453,12 +453,12 @@ mod tests {
         let proposals = proposals();
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
         let put = Command::put(vec![0; 1000].into());
-        let waiting: Vec<_> = (0..10_000).map(|_| proposals.enqueue(&put).unwrap()).collect();
+        let waiting: Vec<_> = (0..10_000).map(|_| proposals.enqueue(&put, None).unwrap()).collect();
         assert!(proposals.waiting().closed.len() > 1);
         proposals.failed(0, 1, &ProposeError::Stopped);
         assert!(waiting.into_iter().all(|receiver| receiver.blocking_recv().is_err()));
         assert!(proposals.waiting().next_batch().is_none());
-        assert_eq!(proposals.enqueue(&put).unwrap_err(), status::STOPPED);
+        assert_eq!(proposals.enqueue(&put, None).unwrap_err(), status::STOPPED);
     }
 
     #[test]
@@ -466,11 +466,11 @@ mod tests {
         let proposals = proposals();
         let put = Command::put(Bytes::new());
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
-        let on_its_way = proposals.enqueue(&put).unwrap();
+        let on_its_way = proposals.enqueue(&put, None).unwrap();
         let mut waiting = proposals.waiting();
         waiting.sent_id = waiting.next_batch().unwrap().end_id;
         drop(waiting);
-        let mut waits = proposals.enqueue(&put).unwrap();
+        let mut waits = proposals.enqueue(&put, None).unwrap();
         assert!(waits.try_recv().is_err(), "it is still queued");
         proposals.installed();
         assert_eq!(on_its_way.blocking_recv().unwrap().unwrap_err(), status::TIMEOUT_DUE_TO_LEADER_FAIL);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ::state::MemberRole;
 use nix::sys::prctl::set_thp_disable;
 use raftlog::Node;
 use tokio::sync::{mpsc, watch};
@@ -27,7 +28,6 @@ use crate::net::serve::{self, Capacity};
 use crate::propose::Proposals;
 use crate::services::peers::PeerHandler;
 use crate::spans::Tracer;
-use crate::state::Standing;
 use crate::state::compactor::Compactions;
 use crate::watch_hub::Watches;
 
@@ -47,7 +47,7 @@ pub struct Server {
     pub(crate) membership: Arc<Membership>,
     answers: Arc<PeerHandler>,
     /// The role of this member in its cluster.
-    standing: watch::Receiver<Standing>,
+    role: watch::Receiver<MemberRole>,
     /// The reason why this member must stop serving clients because it has diverged.
     fenced: watch::Receiver<Option<String>>,
     /// The corruption that a read found.
@@ -110,7 +110,7 @@ impl Server {
         tokio::select! {
             error = self.node.failed() => error.into(),
             Some(error) = self.failures.recv() => error,
-            Ok(_) = self.standing.wait_for(|standing| *standing == Standing::Removed) => {
+            Ok(_) = self.role.wait_for(|role| *role == MemberRole::Removed) => {
                 // Give the member time to respond to the client that removed it.
                 tokio::time::sleep(REMOVED_STOP).await;
                 Error::Removed

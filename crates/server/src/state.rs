@@ -1,49 +1,37 @@
-//! The state that the parts of a running member share.
+//! The state that the parts of a running member share: the [`ReplicatedState`], and what belongs to this process.
 
-pub(crate) mod alarms;
 pub(crate) mod apply_times;
+pub(crate) mod authenticator;
 pub(crate) mod compactor;
 pub(crate) mod counters;
 pub(crate) mod damage;
 pub(crate) mod disk;
-pub(crate) mod hashes;
 pub(crate) mod heat;
 pub(crate) mod life;
-pub(crate) mod members;
-pub(crate) mod meta;
 pub(crate) mod parts;
-pub(crate) mod permit;
-pub(crate) mod prefix_quotas;
-pub(crate) mod quota;
-pub(crate) mod users;
+pub(crate) mod signals;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use ::state::{AppliedMeta, Hashes, ReplicatedState};
 use api::etcdserverpb::ResponseHeader;
 use api::{ClusterId, LeaseId, MemberId};
 use backend::Backend;
-use lease::Lessor;
-use mvcc::Store;
 use tokio::sync::{Notify, watch};
 
-pub(crate) use self::alarms::{Alarms, alarm_key, alarm_of};
 pub(crate) use self::apply_times::ApplyTimes;
+use self::authenticator::Authenticator;
 use self::compactor::Compactions;
 use self::counters::Counters;
 use self::damage::Damage;
 use self::disk::Disk;
-use self::hashes::Hashes;
 use self::heat::Heat;
-use self::life::Life;
-pub(crate) use self::members::{Members, Standing};
-pub(crate) use self::meta::AppliedMeta;
-use self::prefix_quotas::PrefixQuotas;
-pub(crate) use self::quota::{LEASE_COST, Quota, put_cost, txn_cost};
-use self::users::Users;
+use self::signals::Signals;
 use crate::clock::Clock;
 use crate::config::flags::Feature;
 use crate::propose::Proposals;
@@ -56,22 +44,17 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: ClusterId,
 }
 
-/// The state of a running member. The Applier writes the replicated part; all other parts only read it.
+/// The state of a running member. It dereferences to the replicated part, which only the Applier writes.
 pub(crate) struct MemberState {
-    pub(crate) member_id: MemberId,
-    pub(crate) cluster_id: ClusterId,
+    replicated: Arc<ReplicatedState>,
+    pub(crate) signals: Signals,
     pub(crate) clock: Clock,
-    pub(crate) reader: mvcc::Reader,
     pub(crate) files: Files,
-    pub(crate) lessor: Lessor,
     /// The leases whose checkpoints are in flight. Lock order: this before the lessor's lock.
     pub(crate) checkpointing: watch::Sender<BTreeSet<LeaseId>>,
-    pub(crate) alarms: Alarms,
-    pub(crate) members: Members,
-    pub(crate) life: Life,
-    pub(crate) users: Users,
-    pub(crate) quota: Quota,
-    pub(crate) prefix_quotas: PrefixQuotas,
+    pub(crate) authenticator: Authenticator,
+    /// Held while a request raises the NOSPACE alarm, so that concurrent rejected requests raise it only once.
+    pub(crate) raising_alarm: tokio::sync::Mutex<()>,
     pub(crate) disk: Disk,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) watches: Watches,
@@ -88,6 +71,14 @@ pub(crate) struct MemberState {
     pub(crate) heat: Heat,
     /// The enabled feature gates.
     pub(crate) features: Vec<Feature>,
+}
+
+impl Deref for MemberState {
+    type Target = ReplicatedState;
+
+    fn deref(&self) -> &ReplicatedState {
+        &self.replicated
+    }
 }
 
 impl fmt::Debug for MemberState {
@@ -148,16 +139,17 @@ impl AppliedPosition {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, meta: &AppliedMeta, passed: Vec<(u64, u64)>) {
+    /// Publishes the position after a batch, with the hashes at the comparison indexes in the batch.
+    pub(crate) fn set(&self, meta: &AppliedMeta, passed: Vec<(u64, u64)>) {
         self.term.store(meta.term(), Ordering::Release);
         self.index.store(meta.index(), Ordering::Release);
         let mut history = self.history();
         history.passed.extend(passed);
-        history.last = meta.applied().last.map(|last| (last.index, meta.hash()));
+        history.last = meta.last().map(|last| (last.index, meta.hash()));
     }
 
     /// Resets the position and the hashes after the state was replaced, because its history is different.
-    fn restart(&self, meta: &AppliedMeta) {
+    pub(crate) fn restart(&self, meta: &AppliedMeta) {
         self.history().passed = Hashes::default();
         self.set(meta, meta.compared().into_iter().collect());
     }
@@ -206,17 +198,6 @@ impl AppliedPosition {
 }
 
 impl MemberState {
-    /// Publishes the new applied position to readers. The Applier calls this after each batch.
-    pub(crate) fn applied(&self, meta: &mut AppliedMeta) {
-        let passed = meta.take_passed();
-        self.applied.set(meta, passed);
-    }
-
-    /// Like [`applied`](Self::applied), after the state was replaced by a snapshot.
-    pub(crate) fn installed(&self, meta: &AppliedMeta) {
-        self.applied.restart(meta);
-    }
-
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::Source<'_> {
         let (watches, reader) = (&self.watches, &self.reader);
@@ -239,16 +220,9 @@ impl MemberState {
     }
 }
 
-/// All keys that are attached to leases.
-pub(crate) fn attached(store: &Store) -> Vec<(LeaseId, Vec<u8>)> {
-    let mut attached = Vec::new();
-    store.for_each_leased(|key, lease| attached.push((lease, key.to_vec())));
-    attached
-}
-
 #[cfg(test)]
 mod tests {
-    use raftlog::Entry;
+    use ::state::Entry;
 
     use super::*;
 
@@ -258,7 +232,7 @@ mod tests {
         let nothing = AppliedPosition::new(&AppliedMeta::default());
         assert_eq!((nothing.hashes(), nothing.beacon()), (Hashes::default(), Hashes::default()));
         let mut meta = AppliedMeta::default();
-        meta.advance(&Entry { term: 1, index: 0, data: "founders".into(), membership: None }, [1, 0, 0]);
+        meta.advance(&Entry::new(1, 0, "founders".into()), [1, 0, 0]);
         let first = AppliedPosition::new(&meta);
         assert!(first.hashes().at(0).is_some());
         assert!(!first.differs(&nothing.beacon()) && !nothing.differs(&first.beacon()));

@@ -77,7 +77,7 @@ fn imports(files: &[File]) -> Imports {
 fn module(path: &str) -> Option<Vec<String>> {
     let module: Vec<String> =
         path.strip_prefix(SOURCE)?.strip_suffix(".rs")?.split('/').map(str::to_owned).collect();
-    let is_for_tests = |name: &String| ["tests", "testing", "fuzzing", "rights"].contains(&name.as_str());
+    let is_for_tests = |name: &String| ["tests", "testing", "fuzzing"].contains(&name.as_str());
     (!module.iter().any(is_for_tests) && !["lib", "main"].contains(&module[0].as_str())).then_some(module)
 }
 

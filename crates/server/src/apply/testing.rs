@@ -30,9 +30,9 @@ pub(crate) struct Member {
 impl Member {
     /// Opens member `id` with the state in `backend`.
     pub(crate) fn new(id: u64, backend: &Arc<MemBackend>) -> Self {
-        let Parts { store, meta, shared, .. } = parts(id, backend);
-        let next_index = meta.applied().last.map_or(0, |last| last.index + 1);
-        Self { applier: Applier::new(store, meta, Arc::clone(&shared)), shared, next_index }
+        let Parts { machine, shared, .. } = parts(id, backend);
+        let next_index = machine.meta().last().map_or(0, |last| last.index + 1);
+        Self { applier: Applier::new(machine, Arc::clone(&shared)), shared, next_index }
     }
 
     /// Applies `data` as the next entry of the log.

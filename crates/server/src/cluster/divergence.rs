@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::{Command, Hashes};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest};
 use api::internal::peer_request::Request;
@@ -30,9 +31,7 @@ use crate::cluster::bootstrap;
 use crate::cluster::calls::PeerClient;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::propose::command::Command;
 use crate::state::MemberState;
-use crate::state::hashes::Hashes;
 
 /// The pause before the next comparison.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::Command;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use api::internal::DowngradeSet;
@@ -15,7 +16,6 @@ use raftlog::Node;
 
 use crate::cluster::calls::PeerClient;
 use crate::cluster::versions::{self, Minor};
-use crate::propose::command::Command;
 use crate::propose::read;
 use crate::state::MemberState;
 

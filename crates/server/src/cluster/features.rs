@@ -1,7 +1,7 @@
 //! Checks which features all members know, before a command that needs them is proposed.
 //!
 //! A member stops at a command that it does not know, and would apply others differently if their result
-//! depends on such a command. Members that join later are covered, too: the [position](crate::state::AppliedMeta)
+//! depends on such a command. Members that join later are covered, too: the [position](::state::AppliedMeta)
 //! of a state says which features it has, and versions that do not know them refuse it.
 
 use api::MemberId;
@@ -49,8 +49,9 @@ fn check(member: &Member, status: Option<&MemberStatus>, features: u64, what: &s
 
 #[cfg(test)]
 mod tests {
+    use ::state::PREFIX_QUOTAS;
+
     use super::*;
-    use crate::state::meta::PREFIX_QUOTAS;
 
     /// The first version has no features in its status.
     #[test]

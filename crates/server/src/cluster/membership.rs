@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::Command;
 use api::etcdserverpb::{Member, MemberAddRequest, MemberUpdateRequest};
 use api::internal::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate, MembersChanged};
 use api::status;
@@ -26,7 +27,6 @@ use crate::cluster::bootstrap;
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::grpc::Failure;
-use crate::propose::command::Command;
 use crate::propose::read;
 use crate::state::MemberState;
 
@@ -190,7 +190,7 @@ impl Membership {
     pub(crate) async fn reconcile(self: Arc<Self>) {
         let mut reconciler = Reconciler::default();
         let (mut leadership, mut membership) = (self.node.leadership(), self.node.membership());
-        let mut records = self.shared.members.changes();
+        let mut records = self.shared.signals.members();
         loop {
             if !leadership.borrow_and_update().is_leader {
                 reconciler = Reconciler::default();

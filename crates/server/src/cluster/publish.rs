@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::{MemberPublish, MembersFound};
 use api::status;
@@ -11,9 +12,7 @@ use raftlog::Node;
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::propose::command::Command;
 use crate::state::MemberState;
-use crate::state::Standing;
 
 /// The pause before a retry.
 const RETRY: Duration = Duration::from_millis(100);
@@ -44,7 +43,7 @@ async fn register_member(
     founders: Vec<Member>,
 ) -> Result<()> {
     wait_for_leader(node, config.request_timeout()).await;
-    if !founders.is_empty() && *shared.members.standing().borrow() == Standing::Unknown {
+    if !founders.is_empty() && *shared.signals.role().borrow() == MemberRole::Unknown {
         let found = Command::members_found(&MembersFound { members: founders });
         propose_with_retry(shared, &found).await?;
     }
@@ -73,7 +72,7 @@ async fn publish_record(shared: &Arc<MemberState>, own: Member) -> Result<()> {
 /// incarnation. Runs until the member stops or is removed.
 pub(crate) async fn repeat_after_upgrades(shared: Arc<MemberState>) {
     loop {
-        shared.life.upgraded.notified().await;
+        shared.signals.member_upgraded.notified().await;
         let Ok(own) = own_record(&shared).await else { return };
         if publish_record(&shared, own).await.is_err() {
             return;
@@ -97,12 +96,11 @@ async fn wait_for_leader(node: &Node, interval: Duration) {
 
 /// The record of this member. A joining member only gets it from the log.
 async fn own_record(shared: &MemberState) -> Result<Member> {
-    let mut standing = shared.members.standing();
+    let mut role = shared.signals.role();
     loop {
-        let now =
-            standing.wait_for(|standing| *standing != Standing::Unknown).await.map(|standing| *standing);
+        let now = role.wait_for(|role| *role != MemberRole::Unknown).await.map(|role| *role);
         match (now, shared.members.get(shared.member_id.get())) {
-            (Ok(Standing::Removed) | Err(_), _) => return Err(Error::Removed),
+            (Ok(MemberRole::Removed) | Err(_), _) => return Err(Error::Removed),
             (Ok(_), Some(member)) => return Ok(member),
             // The member was removed in between.
             (Ok(_), None) => {}

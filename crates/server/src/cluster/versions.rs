@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::Command;
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{ClusterVersionSet, MemberStatusRequest};
@@ -12,7 +13,6 @@ use raftlog::Node;
 use crate::cluster::calls::PeerClient;
 use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
-use crate::propose::command::Command;
 use crate::state::MemberState;
 
 /// How often the members' versions are polled; as in etcd's `server/etcdserver/server.go`

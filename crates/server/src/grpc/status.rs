@@ -113,6 +113,15 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<::state::Error> for Failure {
+    fn from(error: ::state::Error) -> Self {
+        match error {
+            ::state::Error::Refused(status) => status.into(),
+            ::state::Error::Fatal(fatal) => Error::from(fatal).into(),
+        }
+    }
+}
+
 impl From<backend::Error> for Failure {
     fn from(error: backend::Error) -> Self {
         let is_damage = matches!(error, backend::Error::Corrupt { .. } | backend::Error::Failed { .. });

@@ -19,12 +19,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::Command;
 use api::etcdserverpb::CompactionRequest;
 use api::status;
 use raftlog::Node;
 
 use crate::config::Retention;
-use crate::propose::command::Command;
 use crate::state::MemberState;
 
 /// How often to check whether a compaction by revision is due.

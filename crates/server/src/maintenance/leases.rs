@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ::state::Command;
 use api::LeaseId;
 use api::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
@@ -22,7 +23,6 @@ use api::status::{self, Status};
 use raftlog::{Leadership, Node};
 
 use crate::grpc::Failure;
-use crate::propose::command::Command;
 use crate::state::MemberState;
 
 /// How long a request about a lease waits until this member has applied the committed entries.

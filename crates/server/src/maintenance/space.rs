@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::Command;
 use api::etcdserverpb::AlarmType;
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
@@ -21,7 +22,6 @@ use api::internal::{MemberStatusRequest, QuotaAlarm};
 use raftlog::Node;
 
 use crate::cluster::calls::PeerClient;
-use crate::propose::command::Command;
 use crate::state::MemberState;
 use crate::state::disk::Room;
 
@@ -69,7 +69,7 @@ impl Space {
                 () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
                 Ok(()) = has_written, if is_scarce && self.shared.alarms.is_raised(AlarmType::Nospace) => {}
                 () = self.shared.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
-                () = self.shared.quota.passed.notified() => {
+                () = self.shared.signals.quota_exceeded.notified() => {
                     // There may be space again, for example after replaying old entries.
                     if self.shared.quota.exceeded() {
                         raise_no_space(&self.shared).await;
@@ -160,7 +160,7 @@ impl Space {
 
 /// Raises NOSPACE because of this member's quota, unless it is already raised.
 pub(crate) async fn raise_no_space(shared: &MemberState) {
-    let _raising = shared.quota.raising.lock().await;
+    let _raising = shared.raising_alarm.lock().await;
     if shared.alarms.is_raised(AlarmType::Nospace) {
         return;
     }

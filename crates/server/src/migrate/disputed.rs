@@ -5,6 +5,7 @@
 //! acknowledged write, and applying it could grant a write that etcd denied. So the migration stops.
 
 use ::auth::{Access, Error, Identity};
+use ::state::{Permit, ReplicatedState, nested_txn};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::internal::auth_change::Change;
@@ -12,21 +13,17 @@ use api::internal::request::Command;
 use api::internal::{AuthChange, Request};
 use prost::Message as _;
 
-use crate::propose::txn;
-use crate::state::MemberState;
-use crate::state::permit::Permit;
-
-/// Describes the request if its result depends on the release of etcd. `shared` is the state before the
+/// Describes the request if its result depends on the release of etcd. `state` is the state before the
 /// request, and `stored_revision` the auth revision in etcd's database.
 pub(super) fn describe(
-    shared: &MemberState,
+    state: &ReplicatedState,
     stored_revision: u64,
     request: &Request,
 ) -> Option<&'static str> {
     let identity = Identity { username: request.username.as_str().into(), revision: request.auth_revision };
     let identity = Some(&identity).filter(|identity| !identity.username.is_empty());
-    let rules = shared.users.rules();
-    let permit = Permit { rules: &rules, identity, lessor: &shared.lessor };
+    let rules = state.users.rules();
+    let permit = Permit::new(&rules, identity, &state.lessor);
     let permitted = match request.command.as_ref()? {
         Command::Put(put) => permit.put(&PutRequest::decode(put.clone()).ok()?),
         Command::DeleteRange(delete) => {
@@ -34,11 +31,11 @@ pub(super) fn describe(
         }
         Command::LeaseRevoke(revoke) => permit.lease(Access::Write, revoke.id),
         Command::Txn(encoded) => {
-            let whole = txn::decode(encoded).ok()?;
+            let whole = nested_txn::decode(encoded).ok()?;
             let checked = checked_by_every_release(whole.clone());
             let is_accepted = |txn: &TxnRequest| {
                 permit.txn(txn).is_ok()
-                    && shared.alarms.admit(&Command::Txn(txn.encode_to_vec().into())).is_ok()
+                    && state.alarms.admit(&Command::Txn(txn.encode_to_vec().into())).is_ok()
             };
             if !is_accepted(&whole) && is_accepted(&checked) {
                 return Some("a transaction that only older releases of etcd accept");
@@ -78,13 +75,13 @@ fn checked_by_every_release(mut txn: TxnRequest) -> TxnRequest {
 mod tests {
     use std::sync::Arc;
 
+    use ::state::Command as Proposal;
     use api::authpb::Permission;
     use api::authpb::permission::Type;
     use api::etcdserverpb as pb;
 
     use super::*;
     use crate::apply::testing::Member;
-    use crate::propose::command::Command as Proposal;
 
     fn grant(key: &'static str) -> Change {
         let perm = Permission { perm_type: Type::Write.into(), key: key.into(), ..Permission::default() };

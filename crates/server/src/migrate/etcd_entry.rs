@@ -360,7 +360,7 @@ pub(super) async fn translate(
     entry: &Entry,
     request: Option<Request>,
     passwords: &Passwords,
-) -> Result<raftlog::Entry> {
+) -> Result<::state::Entry> {
     let mut requests = Vec::from_iter(request);
     for request in &mut requests {
         if let Some(Command::AuthChange(AuthChange { change: Some(change) })) = &mut request.command {
@@ -377,7 +377,7 @@ pub(super) async fn translate(
         }
     }
     let data = Batch { requests, proposer: 0 }.encode_to_vec().into();
-    Ok(raftlog::Entry { term: entry.term, index: entry.index, data, membership: None })
+    Ok(::state::Entry::new(entry.term, entry.index, data))
 }
 
 async fn hide(

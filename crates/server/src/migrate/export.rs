@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use ::state::alarms::alarm_of;
+use ::state::{AppliedMeta, prefix_quotas};
 use api::etcdserverpb::{AlarmMember, Member};
 use backend::{ReadTx, Table};
 use boltdb::{Shape, Writer};
@@ -15,7 +17,6 @@ use super::{
 };
 use crate::cluster::bootstrap::MemberRecord;
 use crate::error::{Error, Result};
-use crate::state::{AppliedMeta, alarm_of, prefix_quotas};
 
 /// The version of etcd's storage format that is written.
 pub(crate) const STORAGE_VERSION: &str = "3.6.0";

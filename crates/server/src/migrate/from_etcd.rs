@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! member/snap/db ──────► the state as of its consistent index, imported as by a restore
-//! member/wal ──────────► later entries, applied by the Applier like entries of this server's log
+//! member/wal ──────────► later entries, applied by the state machine like entries of this server's log
 //! member/snap/*.snap ──► the keys of the v2 API, with the requests in the log behind them
 //!                        not migrated, as in a restore: members, versions, the position in the log
 //! ```
@@ -22,20 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::auth::Passwords;
+use ::state::{AppliedMeta, StateMachine, Unobserved};
 use backend::Backend;
-use raftlog::Application as _;
+use mvcc::Compaction;
 
 use super::etcd_dir::{EtcdDir, ever_known};
 use super::etcd_entry::{self, Meaning};
 use super::restore::{check_empty, place, precede};
-use super::{disputed, import, v2_keys};
-use crate::apply::Applier;
+use super::{disputed, import, open_for_replay, v2_keys};
 use crate::cluster::bootstrap;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::AppliedMeta;
 use crate::state::Identity;
-use crate::state::parts::Parts;
 
 /// Progress is reported after this number of entries.
 const PROGRESS_ENTRIES: u64 = 1000;
@@ -151,10 +149,6 @@ impl Migrate {
             initial_cluster_token: self.initial_cluster_token.clone(),
             initial_advertise_peer_urls: urls,
             name,
-            // etcd has accepted these changes already, so there is no quota. No clients are served, so
-            // compactions need no pauses.
-            quota_backend_bytes: None,
-            compaction_sleep_interval: Duration::ZERO,
             ..Config::default()
         })
     }
@@ -170,11 +164,10 @@ async fn replay(
 ) -> Result<i64> {
     let (disk, _) = import::create(state, &source.database, None)?;
     let backend = Arc::clone(&disk) as Arc<dyn Backend>;
-    let parts = Parts::open(config, Arc::clone(&backend), identity)?;
-    let applied = apply_log(source, parts, config, progress).await?;
+    let machine = open_for_replay(Arc::clone(&backend), identity)?;
+    let applied = apply_log(source, machine, config, progress).await?;
     let store = source.v2_store()?;
-    let (revision, keys) =
-        if store.is_empty() { applied } else { v2_keys::add(&store, config, identity, backend)? };
+    let (revision, keys) = if store.is_empty() { applied } else { v2_keys::add(&store, identity, backend)? };
     let mut members = ever_known(&source.database)?;
     members.insert(source.member.id);
     import::adopt_quota_alarms(&*disk, &members)?;
@@ -188,18 +181,16 @@ async fn replay(
 /// Applies the entries of the log. Returns the revision and the number of keys.
 async fn apply_log(
     source: &EtcdDir,
-    parts: Parts,
+    mut machine: StateMachine,
     config: &Config,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<(i64, u64)> {
-    let shared = Arc::clone(&parts.shared);
-    let compactor = parts.compactor;
-    let mut compacting = tokio::task::spawn_blocking(move || compactor.run());
-    let mut applier = Applier::new(parts.store, parts.meta, parts.shared);
+    let state = Arc::clone(machine.state());
+    compact(machine.interrupted_compaction(), config)?;
     let passwords = Passwords::new(config.bcrypt_cost)?;
     let mut entries = source.entries()?;
     let total = source.last - source.applied;
-    let stored_revision = shared.users.rules().revision();
+    let stored_revision = state.users.rules().revision();
     // Entries are applied one by one, because each is judged by the state before it.
     while let Some(entry) = entries.next()? {
         let request = match etcd_entry::read(&entry)? {
@@ -208,32 +199,30 @@ async fn apply_log(
         };
         let index = entry.index;
         if let Some(what) =
-            request.as_ref().and_then(|request| disputed::describe(&shared, stored_revision, request))
+            request.as_ref().and_then(|request| disputed::describe(&state, stored_revision, request))
         {
             return Err(undecidable(index, what));
         }
-        applier
-            .apply(&[etcd_entry::translate(&entry, request, &passwords).await?])
+        let entry = etcd_entry::translate(&entry, request, &passwords).await?;
+        let outcome = machine
+            .apply([entry], Duration::ZERO, &Unobserved)
             .map_err(|error| Error::DataDir(format!("applying entry {index} of the log failed: {error}")))?;
-        // There are no watchers, so no events are kept.
-        shared.watches.installed();
+        compact(outcome.compactions, config)?;
         if index.is_multiple_of(PROGRESS_ENTRIES) {
             progress(index - source.applied, total);
         }
     }
     progress(total, total);
-    let compacted = tokio::select! {
-        () = shared.compactions.idle() => {
-            shared.compactions.stop();
-            compacting.await
-        }
-        failed = &mut compacting => failed,
-    };
-    match compacted {
-        Ok(outcome) => outcome?,
-        Err(_) => return Err(Error::DataDir("compacting the migrated data failed".to_owned())),
+    Ok((state.reader.revision(), state.reader.keys()))
+}
+
+/// Deletes the records of compactions. No clients are served, so there are no pauses.
+fn compact(compactions: impl IntoIterator<Item = Compaction>, config: &Config) -> Result<()> {
+    for compaction in compactions {
+        while compaction.run_chunk(config.compaction_batch_limit)? {}
+        tracing::info!(compact_revision = compaction.revision(), "finished scheduled compaction");
     }
-    Ok((shared.reader.revision(), shared.reader.keys()))
+    Ok(())
 }
 
 /// The error for an entry whose result is unknown.
@@ -246,6 +235,7 @@ fn undecidable(index: u64, what: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use ::state::Command;
     use api::authpb::UserAddOptions;
     use api::etcdserverpb as pb;
     use api::internal::auth_change::Change;
@@ -253,7 +243,6 @@ mod tests {
     use backend::MemBackend;
 
     use super::*;
-    use crate::propose::command::Command;
 
     /// Up to at least version 3.4.23, etcd granted leases without authentication, and revoked those without
     /// keys. It does not check permissions when it applies such an entry, so the migration must not either.
@@ -261,9 +250,8 @@ mod tests {
     fn leases_granted_without_authentication_are_migrated() {
         let identity = Identity { member_id: MemberId::new(1), cluster_id: ClusterId::new(2) };
         let backend = Arc::new(MemBackend::new());
-        let parts = Parts::open(&Config::default(), backend, identity).unwrap();
-        let shared = Arc::clone(&parts.shared);
-        let mut applier = Applier::new(parts.store, parts.meta, parts.shared);
+        let mut machine = open_for_replay(backend, identity).unwrap();
+        let state = Arc::clone(machine.state());
         let (name, role) = ("root".to_owned(), "root".to_owned());
         let options = Some(UserAddOptions { no_password: true });
         let user = pb::AuthUserAddRequest { name: name.clone(), options, ..Default::default() };
@@ -275,14 +263,12 @@ mod tests {
             Command::lease_grant(&pb::LeaseGrantRequest { ttl: 100, id: 8 }),
             Command::lease_revoke(&pb::LeaseRevokeRequest { id: 7 }),
         ];
-        let entry = |(index, command): (u64, &Command)| raftlog::Entry {
-            term: 1,
-            index,
-            data: command.entry(),
-            membership: None,
-        };
-        applier.apply(&(0..).zip(&commands).map(entry).collect::<Vec<_>>()).unwrap();
-        assert!(shared.users.enabled());
-        assert_eq!(shared.lessor.leases(), [LeaseId::new(8)]);
+        for (index, command) in (0..).zip(&commands) {
+            machine
+                .apply([::state::Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved)
+                .unwrap();
+        }
+        assert!(state.users.enabled());
+        assert_eq!(state.lessor.leases(), [LeaseId::new(8)]);
     }
 }

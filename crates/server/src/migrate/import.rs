@@ -5,6 +5,8 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use ::state::alarms::{self, alarm_key};
+use ::state::{Alarms, PrefixQuotas, prefix_quotas};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Backend, DiskBackend, MemBackend, Table, WriteTx};
 use boltdb::{Reader, Record};
@@ -16,8 +18,6 @@ use super::{
     SCHEDULED_COMPACT_REV,
 };
 use crate::error::{Error, Result};
-use crate::state::prefix_quotas::{self, PrefixQuotas};
-use crate::state::{Alarms, alarm_key, alarms};
 
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;

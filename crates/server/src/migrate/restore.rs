@@ -17,13 +17,13 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ::state::{AppliedMeta, Entry, Life, PrefixQuotas};
 use api::etcdserverpb::Member;
 use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Reader;
 use bytes::Bytes;
 use mvcc::Imported;
-use raftlog::Entry;
 
 use super::etcd_dir::{EtcdDir, ever_known};
 use super::etcd_members::Members;
@@ -31,10 +31,7 @@ use super::{import, v2_keys, verify};
 use crate::cluster::bootstrap::{self, DataDir, Origin};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::AppliedMeta;
-use crate::state::Identity;
-use crate::state::life::Life;
-use crate::state::prefix_quotas::PrefixQuotas;
+use crate::state::{Identity, life};
 
 /// Creates the data directory of a new cluster's member from a snapshot, with etcd's checks and error
 /// messages.
@@ -135,7 +132,7 @@ impl Restore {
             let (backend, Imported { revision, keys }) = import::create(state, &reader, self.bump_revision)?;
             let (v2_store, v2_error) = self.v2_store();
             let (revision, keys) = match &v2_store {
-                Some(store) => v2_keys::add(store, &config, identity, Arc::clone(&backend) as _)?,
+                Some(store) => v2_keys::add(store, identity, Arc::clone(&backend) as _)?,
                 None => (revision, keys as u64),
             };
             import::adopt_quota_alarms(&*backend, &ever_known(&reader)?)?;
@@ -225,11 +222,11 @@ pub(super) fn precede(
 ) -> Result<()> {
     let mut meta = AppliedMeta::default();
     meta.features = PrefixQuotas::open(backend)?.features();
-    let entry = Entry { term, index: 0, data: Bytes::new(), membership: None };
+    let entry = Entry::new(term, 0, Bytes::new());
     meta.advance(&entry, [revision.cast_unsigned(), keys, 0]);
     let mut tx = backend.begin();
     meta.record(&mut tx);
-    Life::begin(&mut tx, member, meta.hash());
+    Life::begin(&mut tx, member, life::random(), meta.hash());
     backend.commit(tx)?;
     backend.flush()?;
     Ok(())
@@ -252,7 +249,7 @@ mod tests {
             AppliedMeta::open(&backend).unwrap().hash()
         };
         let mut empty = AppliedMeta::default();
-        empty.advance(&Entry { term: 0, index: 0, data: Bytes::new(), membership: None }, [1, 0, 0]);
+        empty.advance(&Entry::new(0, 0, Bytes::new()), [1, 0, 0]);
         assert_eq!(hash(7, 3), hash(7, 3));
         assert_eq!(BTreeSet::from([hash(7, 3), hash(8, 3), hash(7, 2), empty.hash()]).len(), 4);
     }

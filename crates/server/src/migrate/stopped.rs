@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! member/state ──copy──► the state as of its last flush
-//! member/log ────copy──► all later entries, applied by the Applier
+//! member/log ────copy──► all later entries, applied by the state machine
 //! ```
 //!
 //! The member may be healthy, killed, removed or diverged. The result has every write that it acknowledged, and
@@ -12,20 +12,20 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use ::state::{StateMachine, Unobserved};
 use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Writer;
-use raftlog::{Application as _, Node};
+use raftlog::{Application, ApplicationError, Applied, Entry, Node};
 use sha2::{Digest as _, Sha256};
 
-use super::export;
-use crate::apply::Applier;
+use super::{export, open_for_replay};
+use crate::apply::{log_position, state_entry};
 use crate::cluster::bootstrap::DataDir;
-use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::state::Identity;
-use crate::state::parts::Parts;
 
 /// The end of errors about the log.
 const REMEDY: &str = ". `etcd-rs-utl snapshot save` takes another location of the log with --wal-dir. With \
@@ -89,22 +89,23 @@ impl StoppedMember {
         let failed = |error: Error| Error::DataDir(describe(&error));
         // The ids only protect against the log of another member, so the data is still read without them.
         let identity = copy.identity().ok().flatten();
-        let (backend, reader, mut applier) = open_state(&copy.state, identity).map_err(failed)?;
+        let mut state = CopiedState::open(&copy.state, identity).map_err(failed)?;
         let loss = if found.is_some() {
-            let damage = replay(&to, identity, &mut applier, options.allow_loss).await.map_err(failed)?;
+            let damage = replay(&to, identity, &mut state, options.allow_loss).await.map_err(failed)?;
             damage.map(|damage| describe(&damage))
         } else {
             // Only a restored member that has never run has a state without a log.
-            let had_log = expected.is_some() || applier.applied().membership.is_some();
+            let had_log = expected.is_some() || state.applied().membership.is_some();
             had_log.then(|| format!("the log of this member is not in {}", log_parent.display()))
         };
         if let Some(loss) = loss.as_ref().filter(|_| !options.allow_loss) {
             return Err(Error::DataDir(format!("{loss}{REMEDY}")));
         }
-        if applier.applied().last.is_none() {
+        if state.applied().last.is_none() {
             let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
         }
+        let (backend, reader) = (state.backend, state.machine.state().reader.clone());
         Ok(Some(Self { backend, reader, has_diverged: DataDir::is_fenced(member), loss }))
     }
 
@@ -139,14 +140,40 @@ impl StoppedMember {
     }
 }
 
-/// Opens a copied state, so that entries can be applied to it.
-fn open_state(state: &Path, identity: Option<Identity>) -> Result<(Arc<DiskBackend>, mvcc::Reader, Applier)> {
-    let identity =
-        identity.unwrap_or(Identity { member_id: MemberId::new(0), cluster_id: ClusterId::new(0) });
-    let backend = Arc::new(DiskBackend::open(state, backend::Options::default())?);
-    let config = Config { quota_backend_bytes: None, ..Config::default() };
-    let parts = Parts::open(&config, Arc::clone(&backend) as Arc<dyn Backend>, identity)?;
-    Ok((backend, parts.store.reader(), Applier::new(parts.store, parts.meta, parts.shared)))
+/// A copied state, to which the rest of the log is applied.
+struct CopiedState {
+    backend: Arc<DiskBackend>,
+    machine: StateMachine,
+}
+
+impl CopiedState {
+    fn open(dir: &Path, identity: Option<Identity>) -> Result<Self> {
+        let identity =
+            identity.unwrap_or(Identity { member_id: MemberId::new(0), cluster_id: ClusterId::new(0) });
+        let backend = Arc::new(DiskBackend::open(dir, backend::Options::default())?);
+        let machine = open_for_replay(Arc::clone(&backend) as Arc<dyn Backend>, identity)?;
+        Ok(Self { backend, machine })
+    }
+}
+
+impl Application for CopiedState {
+    fn applied(&self) -> Applied {
+        log_position(self.machine.meta())
+    }
+
+    /// Compactions take effect, but their records are not deleted from the copy.
+    fn apply(&mut self, mut batch: &[Entry]) -> std::result::Result<(), ApplicationError> {
+        while !batch.is_empty() {
+            let outcome = self.machine.apply(batch.iter().map(state_entry), Duration::ZERO, &Unobserved)?;
+            batch = &batch[outcome.entries..];
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> std::result::Result<Applied, ApplicationError> {
+        self.backend.flush()?;
+        Ok(self.applied())
+    }
 }
 
 /// Applies the entries of the copied log in `dir`. Returns the damage if the log has some. With `allow_loss`
@@ -154,12 +181,12 @@ fn open_state(state: &Path, identity: Option<Identity>) -> Result<(Arc<DiskBacke
 async fn replay(
     dir: &Path,
     identity: Option<Identity>,
-    applier: &mut Applier,
+    state: &mut CopiedState,
     allow_loss: bool,
 ) -> Result<Option<raftlog::Error>> {
     use raftlog::Error::{Corrupt, Damaged, LogLost};
     let owner = identity.map(|identity| (identity.member_id.get(), identity.cluster_id.get()));
-    let mut attempt = async || match Node::replay_stopped(dir, owner, applier).await {
+    let mut attempt = async || match Node::replay_stopped(dir, owner, state).await {
         Err(damage @ (Corrupt { .. } | Damaged { .. } | LogLost { .. })) => Ok(Some(damage)),
         other => other.map(|()| None),
     };

@@ -1,14 +1,14 @@
 //! Writes the v2 store of an etcd up to 3.5 into the state of a new member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::LeaseId;
 use backend::Backend;
 
-use crate::config::Config;
+use super::open_for_replay;
 use crate::error::Result;
 use crate::state::Identity;
-use crate::state::parts::Parts;
 
 /// The first ID for leases of v2 nodes. etcd chooses IDs at random, and clients small ones.
 const FIRST_LEASE: i64 = 0x7632_0000_0000_0000;
@@ -16,18 +16,14 @@ const FIRST_LEASE: i64 = 0x7632_0000_0000_0000;
 /// Adds the keys, users and roles of the v2 API in one revision. Its clients remember indexes, which are
 /// revisions here, so the revision rises to the last index if it is lower. Returns the revision and the number
 /// of keys.
-pub(super) fn add(
-    old: &v2::Replay,
-    config: &Config,
-    identity: Identity,
-    backend: Arc<dyn Backend>,
-) -> Result<(i64, u64)> {
+pub(super) fn add(old: &v2::Replay, identity: Identity, backend: Arc<dyn Backend>) -> Result<(i64, u64)> {
     mvcc::raise_revision(&*backend, old.index() - 1)?;
-    let Parts { mut store, shared, .. } = Parts::open(config, backend, identity)?;
+    let machine = open_for_replay(backend, identity)?;
+    let (state, mut store) = (Arc::clone(machine.state()), machine.into_store());
     let (mut txn, mut lease) = (store.write(), FIRST_LEASE);
     let grant = |ttl| loop {
         lease += 1;
-        let granted = shared.lessor.grant(txn.tx(), LeaseId::new(lease), ttl, shared.clock.now());
+        let granted = state.lessor.grant(txn.tx(), LeaseId::new(lease), ttl, Duration::ZERO);
         if !matches!(granted, Err(lease::Error::Exists(_))) {
             break lease;
         }
@@ -37,5 +33,5 @@ pub(super) fn add(
     }
     txn.end_request();
     txn.commit()?;
-    Ok((shared.reader.revision(), shared.reader.keys()))
+    Ok((state.reader.revision(), state.reader.keys()))
 }

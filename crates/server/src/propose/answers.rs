@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::ApplyResult;
 use api::status::{self, Status};
 use raftlog::ProposeError;
 
-use super::{Answer, Proposals};
+use super::Proposals;
 
 impl Proposals {
     pub(super) fn failed(self: &Arc<Self>, first_id: u64, end_id: u64, error: &ProposeError) {
@@ -23,7 +24,12 @@ impl Proposals {
 
     /// Returns results to the callers of applied requests. `entries` of this member's entries were applied,
     /// from the time `began` on.
-    pub(crate) fn applied(self: &Arc<Self>, answers: Vec<(u64, Answer)>, entries: usize, began: Duration) {
+    pub(crate) fn applied(
+        self: &Arc<Self>,
+        answers: Vec<(u64, ApplyResult)>,
+        entries: usize,
+        began: Duration,
+    ) {
         let mut senders = Vec::with_capacity(answers.len());
         let mut waiting = self.waiting();
         for (id, answer) in answers {

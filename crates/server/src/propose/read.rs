@@ -1,38 +1,9 @@
-//! Reads from this member's state, and the read barrier that makes them linearizable.
+//! The read barrier, which makes reads from this member's state linearizable.
 
 use std::time::Duration;
 
-use api::etcdserverpb::RangeRequest;
-use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::status::{self, Status};
-use mvcc::{Order, RangeOptions, Target};
 use raftlog::{Node, ReadIndexError};
-
-/// Converts a validated request to the options of the store.
-pub(crate) fn options(request: &RangeRequest) -> RangeOptions {
-    let mut options = RangeOptions::new(request.key.clone(), request.range_end.clone());
-    options.limit = request.limit;
-    options.revision = request.revision;
-    options.order = match request.sort_order() {
-        SortOrder::None => Order::None,
-        SortOrder::Ascend => Order::Ascend,
-        SortOrder::Descend => Order::Descend,
-    };
-    options.target = match request.sort_target() {
-        SortTarget::Key => Target::Key,
-        SortTarget::Version => Target::Version,
-        SortTarget::Create => Target::Create,
-        SortTarget::Mod => Target::Mod,
-        SortTarget::Value => Target::Value,
-    };
-    options.keys_only = request.keys_only;
-    options.count_only = request.count_only;
-    options.min_mod_revision = request.min_mod_revision;
-    options.max_mod_revision = request.max_mod_revision;
-    options.min_create_revision = request.min_create_revision;
-    options.max_create_revision = request.max_create_revision;
-    options
-}
 
 /// The read barrier: waits until this member has applied all writes that any member acknowledged before the
 /// call.

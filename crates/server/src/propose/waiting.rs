@@ -5,13 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::{ApplyResult, Command, command};
 use api::status::Status;
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::oneshot;
 
-use crate::propose::Answer;
-use crate::propose::command::{self, Command};
 use crate::spans::Proposal;
 
 /// A batch is closed once it has this many bytes.
@@ -208,7 +207,7 @@ impl Entry {
 /// A caller that waits for a result.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    pub(super) sender: oneshot::Sender<Answer>,
+    pub(super) sender: oneshot::Sender<ApplyResult>,
     /// When the request times out. The timeout is the same for all requests.
     pub(super) deadline: Duration,
     /// When the client stops waiting; at the latest the deadline.
@@ -299,7 +298,7 @@ mod tests {
 
     use super::*;
 
-    fn waiters(count: u64) -> (Waiters, Vec<oneshot::Receiver<Answer>>) {
+    fn waiters(count: u64) -> (Waiters, Vec<oneshot::Receiver<ApplyResult>>) {
         let mut waiters = Waiters { base: 1, slots: VecDeque::new() };
         let receivers = (1..=count)
             .map(|id| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ::auth::{Identity, Rules};
+use ::state::{Command, Output};
 use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;
 use api::internal::AuthTokenAssign;
@@ -15,8 +16,6 @@ use bytes::Bytes;
 use super::caller::Caller;
 use super::{GrpcServer, decode, kv};
 use crate::grpc::{Failure, Framed, frame};
-use crate::propose::Output;
-use crate::propose::command::Command;
 
 /// The role that has all permissions, whatever is granted to it.
 const ROOT: &str = "root";
@@ -81,7 +80,7 @@ pub(super) async fn user_change_password(rpc: &Arc<GrpcServer>, caller: &Caller,
 }
 
 async fn hashed(rpc: &GrpcServer, password: &str) -> Result<String, Failure> {
-    Ok(BASE64.encode(rpc.shared.users.hash(password).await?))
+    Ok(BASE64.encode(rpc.shared.authenticator.hash(password).await?))
 }
 
 /// Reads the rules after a barrier, so that they include every acknowledged change. `judge` checks whether
@@ -154,7 +153,7 @@ pub(super) async fn authenticate(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes)
             return Err(status::AUTH_NO_PASSWORD_USER.into());
         }
         let stored = user.map(::auth::User::password_hash);
-        if !users.verify(&request.name, stored, &request.password).await? {
+        if !rpc.shared.authenticator.verify(&request.name, stored, &request.password).await? {
             return Err(status::AUTH_FAILED.into());
         }
         let prefix = users.tokens.prefix()?;
@@ -168,7 +167,7 @@ pub(super) async fn authenticate(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes)
             continue;
         }
         let identity = Identity { username: request.name.as_str().into(), revision: rules.revision() };
-        let token = users.tokens.issue(&prefix, index, &identity, users.now())?;
+        let token = users.tokens.issue(&prefix, index, &identity, rpc.shared.authenticator.now())?;
         return Ok(frame::message(&pb::AuthenticateResponse {
             header: Some(rpc.shared.header_now()),
             token,

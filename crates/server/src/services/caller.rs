@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::auth::{Identity, Rules};
+use ::state::{Command, Permit};
 use api::status;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -17,8 +18,6 @@ use super::methods::Needs;
 use crate::clock::Clock;
 use crate::grpc::{Failure, deadline, header};
 use crate::net::CommonName;
-use crate::propose::command::Command;
-use crate::state::permit::Permit;
 
 /// The credentials and the deadline of a call.
 #[derive(Clone)]
@@ -87,7 +86,11 @@ impl GrpcServer {
         }
         let users = &self.shared.users;
         if let Some(token) = &caller.token {
-            return Ok(Some(users.tokens.identity(token, rules.revision(), users.now())?));
+            return Ok(Some(users.tokens.identity(
+                token,
+                rules.revision(),
+                self.shared.authenticator.now(),
+            )?));
         }
         let identity =
             |username: &Arc<str>| Identity { username: Arc::clone(username), revision: rules.revision() };
@@ -189,7 +192,7 @@ impl GrpcServer {
         self.wait_for_token(caller).await?;
         let rules = users.rules();
         let identity = self.identify(caller, &rules)?;
-        let said = ask(Permit { rules: &rules, identity: identity.as_ref(), lessor: &self.shared.lessor });
+        let said = ask(Permit::new(&rules, identity.as_ref(), &self.shared.lessor));
         Ok((identity, said))
     }
 }

@@ -4,6 +4,7 @@
 //! these types contain the pairs as bytes, and the data is copied only once. Their fields are those of the
 //! responses in `proto/rpc.proto`; the tests decode the result with the generated code.
 
+use ::state::{OpOutput, TxnOutput};
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use mvcc::RangeResult;
@@ -11,7 +12,6 @@ use prost::{Message, Oneof};
 
 use crate::grpc::frame::framed;
 use crate::grpc::{Failure, Framed, SEND_BYTES};
-use crate::propose::{OpOutput, TxnOutput};
 
 /// Encodes `message` as a gRPC frame.
 ///

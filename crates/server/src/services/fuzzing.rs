@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use ::state::{Command, nested_txn};
 use api::etcdserverpb as pb;
 use api::internal::{Batch, request};
 use bytes::{Bytes, BytesMut};
@@ -12,8 +13,6 @@ use prost::Message;
 use super::{check, decode};
 use crate::grpc::deadline;
 pub use crate::grpc::frame::fuzzing::frame;
-use crate::propose::command::Command;
-use crate::propose::txn;
 
 /// Checks a request or a log entry. The first byte selects the type.
 pub fn request(bytes: &[u8]) {
@@ -84,8 +83,8 @@ fn again<M: Message + Default + PartialEq + Debug>(raw: &Bytes) -> Option<M> {
 
 /// The same check for transactions, which have their own decoder.
 fn txn_again(raw: &Bytes) -> Option<pb::TxnRequest> {
-    let request = txn::decode(raw).ok()?;
-    assert_eq!(txn::decode(&request.encode_to_vec().into()).ok().as_ref(), Some(&request));
+    let request = nested_txn::decode(raw).ok()?;
+    assert_eq!(nested_txn::decode(&request.encode_to_vec().into()).ok().as_ref(), Some(&request));
     Some(request)
 }
 

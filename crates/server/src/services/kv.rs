@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ::state::{ApplyResult, Command, OpOutput, Output, TxnOutput, nested_txn, range_options};
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
@@ -14,15 +15,12 @@ use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
 use super::{Answer, GrpcServer, check, decode, encode, list};
-use crate::apply;
 use crate::grpc::budget::{self, Share};
 use crate::grpc::{Failure, Framed, blocking, frame};
 use crate::maintenance::space;
-use crate::propose::command::Command;
-use crate::propose::read::options;
-use crate::propose::{self, OpOutput, Output, TxnOutput};
+use crate::propose;
+use crate::state::MemberState;
 use crate::state::heat::Heat;
-use crate::state::{self, MemberState};
 
 /// With more keys than this, a response is created on a thread for blocking work, so that it does not delay
 /// others.
@@ -63,7 +61,7 @@ pub(super) async fn answer_range(
     }
     let right = rpc.authorize_read(caller, |permit| permit.range(&request)).await?;
     rpc.shared.counters.ranges.add(1);
-    let options = options(&request);
+    let options = range_options(&request);
     let walks = walks_far_back(&rpc.shared.reader, &options);
     if options.count_only {
         if !walks {
@@ -157,7 +155,7 @@ async fn reserve(rpc: &GrpcServer, request: &TxnRequest) -> Result<Share, Failur
 /// Whether estimating the size of a transaction requires reading many keys.
 fn walks_far(reader: &mvcc::Reader, request: &TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
-        Some(Op::RequestRange(range)) => has_many_keys(reader, &options(range)),
+        Some(Op::RequestRange(range)) => has_many_keys(reader, &range_options(range)),
         Some(Op::RequestDeleteRange(delete)) => delete.prev_kv && has_many_keys(reader, &deleted(delete)),
         // A nested transaction may contain a hundred thousand operations.
         Some(Op::RequestTxn(_)) => true,
@@ -179,7 +177,7 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
     let branch = |ops: &[RequestOp]| -> usize {
         let weights = ops.iter().map(|op| match &op.request {
             Some(Op::RequestRange(range)) if range.count_only => 0,
-            Some(Op::RequestRange(range)) => weigh(reader, &options(range), guess),
+            Some(Op::RequestRange(range)) => weigh(reader, &range_options(range), guess),
             Some(Op::RequestDeleteRange(delete)) if delete.prev_kv => weigh(reader, &deleted(delete), guess),
             Some(Op::RequestPut(put)) if put.prev_kv => weigh(reader, &replaced(put), guess),
             Some(Op::RequestTxn(nested)) => weigh_txn(reader, nested, guess),
@@ -189,13 +187,13 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
     };
     // Range comparisons run one after the other, a few keys at a time, before anything else is read.
     let ranges = request.compare.iter().filter(|compare| !compare.range_end.is_empty());
-    let compared = ranges.map(|compare| weigh(reader, &apply::compared(compare), guess)).max().unwrap_or(0);
+    let compared = ranges.map(|compare| weigh(reader, &::state::compared(compare), guess)).max().unwrap_or(0);
     branch(&request.success).max(branch(&request.failure)).max(compared)
 }
 
 pub(super) async fn put(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: PutRequest = decode(&raw)?;
-    let cost = state::put_cost(&request.key, &request.value);
+    let cost = ::state::put_cost(&request.key, &request.value);
     admit(rpc, cost).await?;
     check::put(&request)?;
     let command = rpc.authorize_write(caller, Command::put(raw), |permit| permit.put(&request)).await?;
@@ -238,8 +236,8 @@ pub(super) async fn delete_range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: By
 }
 
 pub(super) async fn txn(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let request = Arc::new(propose::txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
-    let cost = state::txn_cost(&request);
+    let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
+    let cost = ::state::txn_cost(&request);
     admit(rpc, cost).await?;
     check::txn(&request, rpc.limits.txn_ops)?;
     let (answer, share) = if check::read_only(&request) {
@@ -291,15 +289,9 @@ async fn read_txn(
     let asks_nothing = *request == TxnRequest::default();
     let reader = rpc.shared.reader.clone();
     // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
-    let evaluate = move || {
-        // A compaction during the read invalidates the view. The requested data is still in the next view.
-        (0..OVERTAKEN_MAX)
-            .map(|_| apply::evaluate(&reader, &request))
-            .find(|evaluated| !matches!(evaluated, Err(mvcc::Error::Compacted)))
-            .unwrap_or(Err(mvcc::Error::Compacted))
-    };
+    let evaluate = move || ::state::evaluate(&reader, &request, OVERTAKEN_MAX);
     let (evaluated, share) = share.during(evaluate).await?;
-    let answer = evaluated??;
+    let answer = evaluated?;
     // An empty transaction needs no authentication.
     if !asks_nothing {
         right.recheck(&rpc.shared.users.rules())?;
@@ -338,7 +330,7 @@ pub(super) async fn admit(rpc: &GrpcServer, cost: u64) -> Result<(), Status> {
 
 /// Proposes a request that needs space. Applying it fails if there is none, but the entry itself would use up
 /// the rest of a nearly full disk, on any member. So it is refused here.
-pub(super) async fn propose(rpc: &GrpcServer, cost: u64, command: Command) -> propose::Answer {
+pub(super) async fn propose(rpc: &GrpcServer, cost: u64, command: Command) -> ApplyResult {
     let shared = &rpc.shared;
     let ticket = (cost > 0).then(|| shared.disk.ticket(cost));
     if let Some(ticket) = &ticket {

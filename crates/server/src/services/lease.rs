@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ::auth::Access;
+use ::state::{Command, LEASE_COST, Output, Permit};
 use api::LeaseId;
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -29,16 +30,12 @@ use crate::cluster::calls;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, Frames, frame, push_frame};
 use crate::maintenance::leases;
-use crate::propose::Output;
-use crate::propose::command::Command;
-use crate::state::LEASE_COST;
-use crate::state::permit::Permit;
 
 pub(super) async fn grant(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let mut request: LeaseGrantRequest = decode(&raw)?;
     kv::admit(rpc, LEASE_COST).await?;
     // Unlike for keys, a caller without credentials is refused before the alarms are checked.
-    let any_user = |permit: Permit<'_>| if permit.identity.is_some() { Ok(()) } else { permit.user() };
+    let any_user = |permit: Permit<'_>| if permit.has_identity() { Ok(()) } else { permit.user() };
     if rpc.authorize(caller, any_user).await.is_err() {
         // This member may lag behind, so it refuses only after a barrier.
         rpc.log_barrier().await?;

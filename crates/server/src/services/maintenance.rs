@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ::state::{Command, Output};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
@@ -19,8 +20,6 @@ use crate::cluster::downgrade;
 use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking, frame};
 use crate::maintenance::rewrite;
-use crate::propose::Output;
-use crate::propose::command::Command;
 use crate::state::MemberState;
 
 pub(super) async fn status(rpc: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {

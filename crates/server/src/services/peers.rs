@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
+use ::state::{FEATURES, MemberRole};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse};
@@ -15,8 +16,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
 use crate::maintenance::leases;
-use crate::state::meta::FEATURES;
-use crate::state::{MemberState, Standing};
+use crate::state::MemberState;
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
 
@@ -80,7 +80,7 @@ impl raftlog::RequestHandler for PeerHandler {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
         // A member that joins replays old removals. Its leader may have returned since, with --force-new-cluster.
         source.as_ref().is_some_and(|Source { shared, .. }| {
-            shared.members.is_removed(member) && *shared.members.standing().borrow() != Standing::Unknown
+            shared.members.is_removed(member) && *shared.signals.role().borrow() != MemberRole::Unknown
         })
     }
 
@@ -144,5 +144,29 @@ fn member_status(shared: &MemberState) -> MemberStatus {
         hashes: shared.applied.hashes().records(),
         disk_scarce: shared.disk.is_scarce(),
         features: FEATURES,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::state::Command;
+    use api::etcdserverpb::Member;
+    use api::internal::{MemberRemove, MembersFound};
+    use raftlog::RequestHandler as _;
+
+    use super::*;
+    use crate::apply::testing;
+
+    #[test]
+    fn a_member_that_joins_does_not_stop_its_leader_by_an_old_removal() {
+        let refuses_the_leader = |id| {
+            let mut joined = testing::Member::new(id, &Arc::default());
+            let members = (1..=3).map(|id| Member { id, ..Member::default() }).collect();
+            joined.apply(1, Command::members_found(&MembersFound { members }).entry());
+            joined.apply(1, Command::member_remove(&MemberRemove { id: 1 }).entry());
+            PeerHandler::new(joined.shared).is_removed(1)
+        };
+        assert!(refuses_the_leader(2));
+        assert!(!refuses_the_leader(4), "the next entries may be those of --force-new-cluster");
     }
 }

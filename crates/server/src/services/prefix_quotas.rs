@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ::state::prefix_quotas::range;
+use ::state::{Command, Output, PREFIX_QUOTAS};
 use api::etcdrs::v1::{
     ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest, RemoveQuotaResponse, SetQuotaRequest,
     SetQuotaResponse,
@@ -14,10 +16,6 @@ use super::caller::Caller;
 use super::{GrpcServer, decode, kv};
 use crate::cluster::features;
 use crate::grpc::{Failure, Framed, frame};
-use crate::propose::Output;
-use crate::propose::command::Command;
-use crate::state::meta::PREFIX_QUOTAS;
-use crate::state::prefix_quotas::range;
 
 /// The maximum length of a prefix. Snapshots have the format of etcd's database, which limits keys to 32 KiB.
 const PREFIX_MAX: usize = 4096;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ::state::range_options;
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::Bytes;
@@ -18,7 +19,6 @@ use crate::grpc::body::FutureFrames;
 use crate::grpc::budget::Budget;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Framed, Messages, frame};
-use crate::propose::read::options;
 use crate::state::MemberState;
 
 pub(super) async fn open(rpc: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
@@ -47,7 +47,7 @@ async fn begin(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
         rpc.barrier().await?;
     }
     let right = rpc.authorize_read(caller, |permit| permit.range(&request)).await?;
-    let mut options = options(&request);
+    let mut options = range_options(&request);
     options.target = mvcc::Target::Key;
     let range = (options.key.clone(), options.range_end.clone());
     let chunks = rpc.shared.reader.stream(options, chunk_bytes)?;

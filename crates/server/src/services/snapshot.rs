@@ -196,8 +196,9 @@ mod tests {
 
     /// A member whose snapshot is larger than the queued pieces.
     fn member() -> Arc<MemberState> {
-        let mut parts = parts(1, &Arc::default());
-        let mut txn = parts.store.write();
+        let parts = parts(1, &Arc::default());
+        let mut store = parts.machine.into_store();
+        let mut txn = store.write();
         txn.put("k".into(), vec![0; 32 * PIECE_BYTES].into(), LeaseId::NONE).unwrap();
         txn.commit().unwrap();
         parts.shared

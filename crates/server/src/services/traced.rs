@@ -154,7 +154,7 @@ fn describe(path: &str, request: &Bytes) -> Option<(&'static str, Vec<KeyValue>)
             let request = DeleteRangeRequest::decode(raw).ok()?;
             ("delete_range", vec![text("range_begin", &request.key), text("range_end", &request.range_end)])
         }
-        "KV/Txn" => ("txn", txn(&crate::propose::txn::decode(request).ok()?)),
+        "KV/Txn" => ("txn", txn(&::state::nested_txn::decode(request).ok()?)),
         "KV/Compact" => {
             let request = CompactionRequest::decode(raw).ok()?;
             let attributes =

@@ -91,10 +91,9 @@ pub(crate) async fn expire_directories(rpc: Arc<GrpcServer>) {
 }
 
 async fn verify(rpc: &GrpcServer, name: &str, password: &str) -> Result<Option<CommonName>, Failure> {
-    let users = &rpc.shared.users;
-    let rules = Arc::clone(&users.rules());
+    let rules = Arc::clone(&rpc.shared.users.rules());
     let stored = rules.user(name).filter(|user| !user.no_password()).map(::auth::User::password_hash);
-    Ok(users.verify(name, stored, password).await?.then(|| CommonName(name.into())))
+    Ok(rpc.shared.authenticator.verify(name, stored, password).await?.then(|| CommonName(name.into())))
 }
 
 impl Keyspace for V2Client {
@@ -153,11 +152,11 @@ impl Member for V2Client {
     }
 
     async fn hash(&self, password: &str) -> Result<String, Refusal> {
-        self.rpc.shared.users.hash(password).await.map_err(refusal)
+        self.rpc.shared.authenticator.hash(password).await.map_err(refusal)
     }
 
     async fn verify(&self, user: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
-        self.rpc.shared.users.verify(user, hash.map(str::as_bytes), password).await.map_err(refusal)
+        self.rpc.shared.authenticator.verify(user, hash.map(str::as_bytes), password).await.map_err(refusal)
     }
 
     fn position(&self) -> Position {

@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
+use ::state::{AppliedMeta, Life};
 use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
+use crate::apply::log_position;
 use crate::cluster::bootstrap::DataDir;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::life::Life;
-use crate::state::meta::AppliedMeta;
 
 /// Returns the size of the state.
 ///
@@ -41,7 +41,7 @@ pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
 async fn check_databases(data_dir: &DataDir, member: MemberId, mut log: raftlog::Config) -> Result<Size> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
-    let applied = meta.unwrap_or_default().applied();
+    let applied = log_position(&meta.unwrap_or_default());
     if let Some(state) = &state {
         let (life, applied) = (Life::open(state, member)?, applied.last.map_or(0, |last| last.index));
         log.answer = Some(Arc::new(SameLife { life, applied }));

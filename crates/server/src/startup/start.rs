@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use backend::DiskBackend;
@@ -36,13 +37,11 @@ use crate::net::Access;
 use crate::net::listener::{Listener, Wire};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity, Port, Traffic};
-use crate::propose::command::Command;
 use crate::services::activity::Activity;
 use crate::services::peers::PeerHandler;
 use crate::services::{self, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::state::MemberState;
-use crate::state::Standing;
 use crate::state::compactor::Worker;
 use crate::state::disk::Disk;
 use crate::state::life;
@@ -113,7 +112,7 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     let backend = Arc::new(open(&data_dir.state, options)?);
     let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
-    if *parts.shared.members.standing().borrow() == Standing::Removed && !config.force_new_cluster {
+    if parts.shared.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
     let members = &parts.shared.members;
@@ -153,11 +152,11 @@ async fn open_log(
     origin: Origin,
     parts: Parts,
 ) -> Result<(Server, Starting)> {
-    let Parts { store, meta, shared, compactor } = parts;
+    let Parts { machine, shared, compactor } = parts;
     let Ports { mut peers, clients, metrics, connections_max } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
     let hub = hub(&config, &shared);
-    let applier = Applier::new(store, meta, Arc::clone(&shared)).warn_above(config.warning_apply_duration);
+    let applier = Applier::new(machine, Arc::clone(&shared)).warn_above(config.warning_apply_duration);
     let answers = PeerHandler::new(Arc::clone(&shared));
     let mut log = log_config(&config, &data_dir, &shared);
     log.bootstrap = origin.founders();
@@ -209,7 +208,7 @@ async fn open_log(
         compactions: shared.compactions.clone(),
         membership: Arc::clone(&membership),
         answers,
-        standing: shared.members.standing(),
+        role: shared.signals.role(),
         fenced: shared.fenced.subscribe(),
         damage: shared.damage.found(),
         calls,
@@ -407,8 +406,8 @@ impl Joined {
     fn start_tasks(&self, server: &mut Server) -> Result<()> {
         let Self { config, shared, node, calls, .. } = self;
         let tasks = &mut server.background;
-        let users = Arc::clone(shared);
-        tasks.spawn(async move { users.users.sweep().await });
+        let swept = Arc::clone(shared);
+        tasks.spawn(async move { swept.authenticator.sweep(&swept.users.tokens).await });
         tasks.spawn(publish::repeat_after_upgrades(Arc::clone(shared)));
         tasks.spawn(versions::watch(Arc::clone(shared), node.clone(), calls.clone()));
         if let Some(retention) = config.auto_compaction.retention()? {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::state::StateMachine;
 use backend::Backend;
-use lease::Lessor;
-use mvcc::Store;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
@@ -14,22 +13,19 @@ use crate::config::flags;
 use crate::error::Result;
 use crate::propose::Proposals;
 use crate::state::Identity;
+use crate::state::authenticator::{self, Authenticator};
 use crate::state::compactor::{self, Worker};
 use crate::state::counters::Counters;
 use crate::state::damage::Damage;
 use crate::state::disk::Disk;
 use crate::state::heat::Heat;
-use crate::state::life::Life;
-use crate::state::prefix_quotas::PrefixQuotas;
-use crate::state::users::Users;
-use crate::state::{Alarms, AppliedMeta, Members, Quota, attached};
+use crate::state::signals::Signals;
 use crate::state::{AppliedPosition, Files, MemberState};
 use crate::watch_hub::Watches;
 
 /// The components of a member before it runs.
 pub(crate) struct Parts {
-    pub(crate) store: Store,
-    pub(crate) meta: AppliedMeta,
+    pub(crate) machine: StateMachine,
     pub(crate) shared: Arc<MemberState>,
     pub(crate) compactor: Worker,
 }
@@ -40,23 +36,17 @@ impl Parts {
     /// # Errors
     /// Fails if the state cannot be read or is invalid.
     pub(crate) fn open(config: &Config, backend: Arc<dyn Backend>, identity: Identity) -> Result<Self> {
-        let store = Store::open(Arc::clone(&backend))?;
-        let meta = AppliedMeta::open(&*backend)?;
+        let mut options = ::state::Options::new(identity.member_id, identity.cluster_id);
+        options.lease.min_ttl = Duration::from_secs(config.min_lease_ttl().unsigned_abs());
+        options.lease.revoke_retry = config.request_timeout();
+        options.tokens = authenticator::tokens(config)?;
+        options.quota_bytes = config.quota_backend_bytes;
+        let machine = StateMachine::open(Arc::clone(&backend), options)?;
         let clock = Clock::start();
-        let lessor = Lessor::open(
-            &*backend,
-            lease::Options {
-                min_ttl: Duration::from_secs(config.min_lease_ttl().unsigned_abs()),
-                revoke_retry: config.request_timeout(),
-                ..lease::Options::default()
-            },
-        )?;
-        lessor.attach_many(attached(&store));
         let (compactions, compactor) = compactor::channel(config, clock);
-        if let Some(interrupted) = store.interrupted_compaction() {
+        if let Some(interrupted) = machine.interrupted_compaction() {
             compactions.start(interrupted);
         }
-        let reader = store.reader();
         let proposals = Arc::new(Proposals::new(
             identity.member_id.get(),
             clock,
@@ -64,22 +54,17 @@ impl Parts {
             config.request_timeout(),
         ));
         let shared = Arc::new(MemberState {
-            member_id: identity.member_id,
-            cluster_id: identity.cluster_id,
+            replicated: Arc::clone(machine.state()),
+            signals: Signals::new(machine.state().members.role()),
             clock,
-            lessor,
             checkpointing: watch::Sender::default(),
-            alarms: Alarms::open(&*backend)?,
-            members: Members::open(&*backend, identity.member_id)?,
-            life: Life::open(&*backend, identity.member_id)?,
-            users: Users::open(&*backend, config, clock)?,
-            quota: Quota::new(config.quota_backend_bytes, reader.clone()),
-            prefix_quotas: PrefixQuotas::open(&*backend)?,
+            authenticator: Authenticator::new(config, clock)?,
+            raising_alarm: tokio::sync::Mutex::new(()),
             disk: Disk::new(config),
             proposals,
             watches: Watches::new(),
             compactions,
-            applied: AppliedPosition::new(&meta),
+            applied: AppliedPosition::new(machine.meta()),
             suspected: Notify::new(),
             fenced: watch::Sender::default(),
             data_dir: config.data_dir.clone(),
@@ -87,10 +72,9 @@ impl Parts {
             counters: Counters::default(),
             heat: Heat::new(clock),
             features: flags::features(config),
-            reader,
             files: Files::new(backend),
         });
-        Ok(Self { store, meta, shared, compactor })
+        Ok(Self { machine, shared, compactor })
     }
 }
 
@@ -123,7 +107,7 @@ mod tests {
     }
 
     fn applier(parts: Parts) -> Applier {
-        Applier::new(parts.store, parts.meta, parts.shared)
+        Applier::new(parts.machine, parts.shared)
     }
 
     /// Entry 0 is empty, like the log's own entries. Every third entry grants a lease; the others put a key

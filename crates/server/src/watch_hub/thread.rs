@@ -200,26 +200,25 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
     use std::task::{Context, Poll, Wake, Waker};
 
+    use ::state::{AppliedMeta, Entry};
     use api::LeaseId;
     use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
     use bytes::Bytes;
     use futures_util::FutureExt as _;
     use mvcc::{Commit, Store};
     use prost::Message as _;
-    use raftlog::Entry;
 
     use super::super::inbox::INBOX_BYTES;
     use super::super::{Stream, Watches};
     use super::*;
     use crate::apply::testing::parts;
-    use crate::state::AppliedMeta;
     use crate::state::MemberState;
 
     const LONG: Duration = Duration::from_secs(600);
 
     fn member() -> (Store, Arc<MemberState>) {
         let parts = parts(1, &Arc::default());
-        (parts.store, parts.shared)
+        (parts.machine.into_store(), parts.shared)
     }
 
     fn hub(shared: &MemberState) -> Hub {
@@ -373,8 +372,8 @@ mod tests {
         let (_store, shared) = member();
         let mut thread = thread(&shared, LONG);
         let mut meta = AppliedMeta::default();
-        meta.advance(&Entry { term: 9, index: 0, data: Bytes::new(), membership: None }, [1, 0, 0]);
-        shared.applied(&mut meta);
+        meta.advance(&Entry::new(9, 0, Bytes::new()), [1, 0, 0]);
+        shared.applied.restart(&meta);
         let stream = watch(&shared, false);
         settle(&mut thread);
         assert_eq!(responses(&stream)[0].header.unwrap().raft_term, 9);

@@ -1,0 +1,42 @@
+//! Wakes the tasks that wait for a change of the replicated state. The Applier sends the signals.
+
+use ::state::MemberRole;
+use tokio::sync::{Notify, watch};
+
+/// The changes for which tasks wait.
+#[derive(Debug)]
+pub(crate) struct Signals {
+    role: watch::Sender<MemberRole>,
+    members: watch::Sender<()>,
+    /// Notified when another member has published its incarnation after an upgrade.
+    pub(crate) member_upgraded: Notify,
+    /// Notified when an applied write exceeds the quota.
+    pub(crate) quota_exceeded: Notify,
+}
+
+impl Signals {
+    pub(crate) fn new(role: MemberRole) -> Self {
+        Self {
+            role: watch::Sender::new(role),
+            members: watch::Sender::default(),
+            member_upgraded: Notify::new(),
+            quota_exceeded: Notify::new(),
+        }
+    }
+
+    /// The role of this member, with notifications of changes.
+    pub(crate) fn role(&self) -> watch::Receiver<MemberRole> {
+        self.role.subscribe()
+    }
+
+    /// A receiver that is notified whenever a member's record changes.
+    pub(crate) fn members(&self) -> watch::Receiver<()> {
+        self.members.subscribe()
+    }
+
+    /// Publishes a change of the members, after which this member has `role`.
+    pub(crate) fn members_changed(&self, role: MemberRole) {
+        self.role.send_if_modified(|known| std::mem::replace(known, role) != role);
+        self.members.send_replace(());
+    }
+}

@@ -1,0 +1,82 @@
+//! The replicated state machine of etcd-rs.
+//!
+//! A [`StateMachine`] applies committed log entries to the keys, leases, users, alarms, members and quotas. It
+//! returns the commit, the responses and the compactions, and the caller publishes them. Other threads read the
+//! [`ReplicatedState`].
+//!
+//! The crate has no clock, random numbers, threads, sockets or raft. So all members reach the same state, and a
+//! tool can replay a log without starting a member.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use api::etcdserverpb::PutRequest;
+//! use api::{ClusterId, MemberId};
+//! use etcd_rs_state::{Command, Entry, Options, StateMachine, Unobserved};
+//! use prost::Message as _;
+//!
+//! let options = Options::new(MemberId::new(1), ClusterId::new(2));
+//! let mut machine = StateMachine::open(Arc::new(backend::MemBackend::new()), options)?;
+//! let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
+//! let entry = Entry::new(1, 0, Command::put(put.encode_to_vec().into()).entry());
+//! let outcome = machine.apply([entry], Duration::ZERO, &Unobserved)?;
+//! assert_eq!(outcome.commit.revision, 2);
+//! assert_eq!(machine.state().reader.keys(), 1);
+//! # Ok::<(), etcd_rs_state::Fatal>(())
+//! ```
+//!
+//! | files | content |
+//! |---|---|
+//! | `machine`, `observer` | loads all tables, applies a batch, and reports to the caller |
+//! | `apply` | the effect of each command |
+//! | `command`, `entry`, `output`, `error` | the input and the results |
+//! | `alarms`, `members`, `life`, `users`, `prefix_quotas`, `meta` | the tables |
+//! | `permit`, `quota` | checks that also run before a request is proposed |
+//! | `hashes` | rolling hashes, which members compare |
+
+pub mod alarms;
+mod apply;
+pub mod command;
+mod entry;
+mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
+mod hashes;
+mod life;
+mod machine;
+mod members;
+mod meta;
+pub mod nested_txn;
+mod observer;
+mod output;
+mod permit;
+pub mod prefix_quotas;
+mod quota;
+mod range;
+mod replicated_state;
+mod request_counts;
+#[cfg(test)]
+mod testing;
+mod users;
+
+pub use alarms::Alarms;
+pub use apply::{RESPONSE_BYTES_MAX, compared, evaluate};
+pub use command::Command;
+pub use entry::{Entry, Position};
+pub use error::{Error, Fatal};
+pub use hashes::Hashes;
+pub use life::Life;
+pub use machine::{Options, Outcome, StateMachine};
+pub use members::{MemberRole, Members};
+pub use meta::{AppliedMeta, FEATURES, PREFIX_QUOTAS};
+pub use observer::{Event, Observer, Unobserved};
+pub use output::{ApplyResult, OpOutput, Output, OverQuota, Resource, TxnOutput};
+pub use permit::Permit;
+pub use prefix_quotas::PrefixQuotas;
+pub use quota::{LEASE_COST, Quota, put_cost, txn_cost};
+pub use range::range_options;
+pub use replicated_state::ReplicatedState;
+pub use request_counts::{RequestCounts, RequestKind};
+pub use users::Users;

@@ -1,0 +1,214 @@
+//! Tells the lives of a cluster apart.
+//!
+//! A cluster that is restored, or founded again, has the ids of the old one, as in etcd. So each new data directory
+//! gets a random number, its *incarnation*. The log stores it, and the member publishes it into the replicated state.
+//! A life is identified by the incarnations of its members, and by the state with which it started:
+//!
+//! ```text
+//! old life       start 0      a: 17   b: 52   c: 33
+//! restored life  start 9f3e   a: 80   b: 06            c, with its old data, differs in start, a and b
+//! ```
+//!
+//! Members send this record with each call, and refuse a caller whose record contradicts their own. Each of two
+//! lives was run by a majority of the same initial members, so at least one member differs between them. An entry of
+//! the record never changes. So a member that lags has only a part of the record, and contradicts no member of its
+//! own life. No agreement is needed, and a restored member is protected from its first moment.
+//!
+//! Older versions neither store nor send the record. They are admitted by their ids alone.
+
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use api::MemberId;
+use backend::{Backend, Table, WriteTx};
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{Fatal, Members};
+
+/// The key of the record. It is in `Table::Meta`, which no hash covers: a member lacks what was published while it
+/// ran an older version.
+const KEY: &[u8] = b"life";
+
+/// The record of a life, in the state and in calls.
+#[derive(Clone, PartialEq, Message)]
+struct LifeRecord {
+    /// The rolling hash of a restored state. A call has 0 for a cluster that started empty, and none if the caller
+    /// has no state yet.
+    #[prost(fixed64, optional, tag = "1")]
+    start: Option<u64>,
+    /// The incarnation of each member, by id. The state also keeps those of removed members.
+    #[prost(btree_map = "fixed64, fixed64", tag = "2")]
+    incarnations: BTreeMap<u64, u64>,
+    /// The last member that was started with `--force-new-cluster`, and the random number of that start.
+    #[prost(fixed64, tag = "3")]
+    forced_member: u64,
+    #[prost(fixed64, tag = "4")]
+    forced_mark: u64,
+}
+
+/// The life to which this member belongs. Only the state machine writes the record.
+#[derive(Debug)]
+pub struct Life {
+    own_id: u64,
+    /// Held only briefly.
+    known: RwLock<KnownLife>,
+}
+
+#[derive(Debug, Default)]
+struct KnownLife {
+    record: LifeRecord,
+    /// The incarnation in this member's log; 0 until the log is open.
+    own: u64,
+}
+
+impl Life {
+    pub(crate) fn new(own_id: MemberId) -> Self {
+        Self { own_id: own_id.get(), known: RwLock::default() }
+    }
+
+    /// Loads the record alone, for checks before the state is opened.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be read or is invalid.
+    pub fn open(backend: &dyn Backend, own_id: MemberId) -> Result<Self, Fatal> {
+        let life = Self::new(own_id);
+        life.reload(backend)?;
+        Ok(life)
+    }
+
+    /// Reloads the record from the backend. This must happen before the members are reloaded.
+    pub(crate) fn reload(&self, backend: &dyn Backend) -> Result<(), Fatal> {
+        let record = LifeRecord::decode(backend.get(Table::Meta, KEY)?.unwrap_or_default());
+        self.write().record = record.map_err(|error| {
+            Fatal::Undecodable(format!(
+                "cannot decode the record of the cluster's life ({error}); see docs/recovery.md"
+            ))
+        })?;
+        Ok(())
+    }
+
+    /// Begins a new life in a restored state whose rolling hash is `start`. `incarnation` is a random
+    /// number other than 0.
+    pub fn begin(tx: &mut WriteTx, member: MemberId, incarnation: u64, start: u64) {
+        let incarnations = BTreeMap::from([(member.get(), incarnation)]);
+        let record = LifeRecord { start: Some(start), incarnations, ..LifeRecord::default() };
+        tx.put(Table::Meta, KEY, &record.encode_to_vec());
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, KnownLife> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, KnownLife> {
+        self.known.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, tx: &mut WriteTx, change: impl FnOnce(&mut LifeRecord)) {
+        let record = &mut self.write().record;
+        change(record);
+        tx.put(Table::Meta, KEY, &record.encode_to_vec());
+    }
+
+    /// The incarnation of this member.
+    pub fn own(&self) -> u64 {
+        self.read().own
+    }
+
+    /// Whether the state contains the incarnation of this member.
+    pub fn is_published(&self) -> bool {
+        self.read().record.incarnations.contains_key(&self.own_id)
+    }
+
+    /// Stores the incarnation of a member, unless it has one. Returns whether it did.
+    pub(crate) fn publish(&self, tx: &mut WriteTx, member: u64, incarnation: u64) -> bool {
+        let is_new = incarnation != 0 && !self.read().record.incarnations.contains_key(&member);
+        if is_new {
+            self.change(tx, |record| _ = record.incarnations.insert(member, incarnation));
+        }
+        is_new
+    }
+
+    /// Stores that a member has forced a new cluster.
+    pub(crate) fn force(&self, tx: &mut WriteTx, member: u64, mark: u64) {
+        self.change(tx, |record| (record.forced_member, record.forced_mark) = (member, mark));
+    }
+
+    /// Compares the incarnation in the log with that in a state at index `applied`. `stored` is `None` for
+    /// a new log, and 0 for a log of an older version. Returns the incarnation that the log must store, which is
+    /// `new` if neither has one.
+    ///
+    /// # Errors
+    /// Fails if the log and the state are from different lives.
+    pub fn match_log(&self, stored: Option<u64>, new: u64, applied: u64) -> Result<u64, String> {
+        let known = &mut *self.write();
+        let recorded = known.record.incarnations.get(&self.own_id).copied();
+        known.own = match (stored, recorded) {
+            (None | Some(0), None) => new,
+            (None, Some(own)) | (Some(own), None) => own,
+            // An older version has created the log, after this state was restored.
+            (Some(0), Some(own)) if applied > 0 => own,
+            (Some(own), Some(recorded)) if own == recorded => own,
+            (Some(_), Some(_)) => {
+                return Err("they are from different lives of the cluster, as before and after a restore. Start the \
+                            member with the --data-dir and the --wal-dir that belong together. After a restore, move \
+                            the old --wal-dir aside. But if an earlier build has run since the restore, the log holds \
+                            its writes: start that build once more, and stop it with SIGTERM"
+                    .to_owned());
+            }
+        };
+        Ok(known.own)
+    }
+
+    /// The record with what this member knows besides the state.
+    fn view(&self, members: &Members) -> LifeRecord {
+        // In this order, the record is at least as new as the members.
+        let has_state = !members.is_empty();
+        let known = self.read();
+        let mut view = known.record.clone();
+        view.start = view.start.or(has_state.then_some(0));
+        view.incarnations.insert(self.own_id, known.own);
+        view
+    }
+
+    /// The record for a call to another member.
+    pub fn introduction(&self, members: &Members) -> Bytes {
+        let mut view = self.view(members);
+        view.incarnations.retain(|id, _| *id == self.own_id || !members.is_removed(*id));
+        view.encode_to_vec().into()
+    }
+
+    /// Refuses a caller from another life.
+    pub fn admit(&self, members: &Members, from: u64, introduction: &[u8]) -> Result<(), String> {
+        if introduction.is_empty() {
+            return Ok(());
+        }
+        let theirs = LifeRecord::decode(introduction).map_err(|error| error.to_string())?;
+        let ours = self.view(members);
+        let differs =
+            |(id, theirs): (&u64, &u64)| ours.incarnations.get(id).is_some_and(|ours| ours != theirs);
+        let difference = if let Some((id, _)) = theirs.incarnations.iter().find(|entry| differs(*entry)) {
+            format!("they know member {} with different data directories", MemberId::new(*id))
+        } else if ours.start.zip(theirs.start).is_some_and(|(ours, theirs)| ours != theirs) {
+            "they started from different data".to_owned()
+        } else if ours.forced_member == self.own_id
+            && ours.forced_mark != theirs.forced_mark
+            && members.get(from).is_none()
+            && !members.is_removed(from)
+        {
+            // The caller joined the old cluster later than this member's data goes, so it was not removed.
+            "one of them was started with --force-new-cluster".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "members {} and {} belong to different lives of the cluster, as before and after a restore: {difference}. Stop \
+             the one with the unwanted data and move its data directory aside; see docs/recovery.md",
+            MemberId::new(from),
+            MemberId::new(self.own_id),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,50 @@
+//! Users, roles and tokens.
+//!
+//! Users and roles are stored. Tokens are only in memory, but log entries assign and drop them, so that every
+//! member knows them.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use auth::{AuthStore, Rules, Tokens};
+use backend::Backend;
+
+/// The rules of authentication, and the valid tokens.
+pub struct Users {
+    pub(crate) store: AuthStore,
+    /// Issues and verifies tokens.
+    pub tokens: Tokens,
+}
+
+impl fmt::Debug for Users {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Users").field("enabled", &self.enabled()).finish_non_exhaustive()
+    }
+}
+
+impl Users {
+    /// Whether authentication is enabled. Cheaper than calling `rules().enabled()`.
+    pub fn enabled(&self) -> bool {
+        self.store.enabled()
+    }
+
+    /// The current rules.
+    pub fn rules(&self) -> impl Deref<Target = Arc<Rules>> + use<> {
+        self.store.rules()
+    }
+
+    /// Loads the rules from the backend. If they changed, all tokens are dropped: passwords may have
+    /// changed, and users may have been deleted, in entries that this member did not apply.
+    ///
+    /// # Errors
+    /// Fails if the records are invalid. Then nothing changes.
+    pub(crate) fn reload(&self, backend: &dyn Backend) -> auth::Result<()> {
+        let before = self.rules().revision();
+        self.store.reset(backend)?;
+        if self.rules().revision() != before {
+            self.tokens.drop_all();
+        }
+        Ok(())
+    }
+}

@@ -31,28 +31,28 @@ pub(crate) fn log_position(meta: &AppliedMeta) -> Applied {
 
 /// Connects the state machine to the proposals, tasks and counters of a running member.
 struct MemberObserver<'a> {
-    shared: &'a MemberState,
+    member: &'a MemberState,
     /// When the backend began to commit the batch.
     commit_began: Cell<Duration>,
 }
 
 impl<'a> MemberObserver<'a> {
-    fn new(shared: &'a MemberState) -> Self {
-        Self { shared, commit_began: Cell::default() }
+    fn new(member: &'a MemberState) -> Self {
+        Self { member, commit_began: Cell::default() }
     }
 }
 
 impl Observer for MemberObserver<'_> {
     fn is_proposer(&self, proposer: u64) -> bool {
-        self.shared.proposals.is_ours(proposer)
+        self.member.proposals.is_ours(proposer)
     }
 
     fn is_awaited(&self, request_id: u64) -> bool {
-        self.shared.proposals.is_awaited(request_id)
+        self.member.proposals.is_awaited(request_id)
     }
 
     fn notify(&self, event: Event) {
-        let MemberState { signals, counters, clock, .. } = self.shared;
+        let MemberState { signals, counters, clock, .. } = self.member;
         match event {
             Event::MembersChanged(role) => signals.members_changed(role),
             Event::MemberUpgraded => signals.member_upgraded.notify_one(),
@@ -69,14 +69,14 @@ impl Observer for MemberObserver<'_> {
 /// Applies committed entries to the state of a running member.
 pub(crate) struct Applier {
     machine: StateMachine,
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     /// Batches that take longer than this are logged.
     slow: Duration,
 }
 
 impl Applier {
-    pub(crate) fn new(machine: StateMachine, shared: Arc<MemberState>) -> Self {
-        Self { machine, shared, slow: Duration::MAX }
+    pub(crate) fn new(machine: StateMachine, member: Arc<MemberState>) -> Self {
+        Self { machine, member, slow: Duration::MAX }
     }
 
     /// Logs batches that take longer than `slow` to apply.
@@ -87,16 +87,16 @@ impl Applier {
     /// Logs a slow batch with etcd's message.
     fn warn(&self, took: Duration, entries: usize) {
         if took > self.slow {
-            self.shared.counters.slow_applies.add(1);
+            self.member.counters.slow_applies.add(1);
             tracing::warn!(?took, expected_duration = ?self.slow, entries, "apply request took too long");
         }
     }
 
     /// Applies and publishes the entries up to the next change of auth rules. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
-        let observer = MemberObserver::new(&self.shared);
+        let observer = MemberObserver::new(&self.member);
         let outcome = self.machine.apply(entries.iter().map(state_entry), began, &observer)?;
-        let (counters, ended) = (&self.shared.counters, self.shared.clock.now());
+        let (counters, ended) = (&self.member.counters, self.member.clock.now());
         counters.times.commits.add(ended.saturating_sub(observer.commit_began.get()));
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
@@ -108,50 +108,50 @@ impl Applier {
     fn publish(&self, outcome: Outcome, began: Duration) {
         let Outcome { commit, responses, compactions, hashes, own_entries, .. } = outcome;
         for compaction in compactions {
-            self.shared.compactions.start(compaction);
+            self.member.compactions.start(compaction);
         }
-        self.shared.applied.set(self.machine.meta(), hashes);
+        self.member.applied.set(self.machine.meta(), hashes);
         self.count(&commit);
-        if commit.put_bytes > 0 && self.shared.quota.exceeded() {
-            self.shared.signals.quota_exceeded.notify_one();
+        if commit.put_bytes > 0 && self.member.quota.exceeded() {
+            self.member.signals.quota_exceeded.notify_one();
         }
         if !commit.changes.is_empty() {
-            self.shared.watches.publish(commit);
+            self.member.watches.publish(commit);
         }
-        self.shared.proposals.applied(responses, own_entries, began);
+        self.member.proposals.applied(responses, own_entries, began);
     }
 
     fn count(&self, commit: &Commit) {
         let changes = commit.changes.iter().flat_map(|request| &request.changes);
         let (mut puts, mut deletes) = (0, 0);
         for change in changes {
-            self.shared.heat.wrote(&change.key, change.kv.len());
+            self.member.access_sampler.wrote(&change.key, change.kv.len());
             match change.kind {
                 ChangeKind::Put => puts += 1,
                 ChangeKind::Delete => deletes += 1,
             }
         }
-        self.shared.counters.puts.add(puts);
-        self.shared.counters.deletes.add(deletes);
-        self.shared.counters.put_bytes.add(commit.put_bytes);
+        self.member.counters.puts.add(puts);
+        self.member.counters.deletes.add(deletes);
+        self.member.counters.put_bytes.add(commit.put_bytes);
     }
 
     /// Replaces the state with a snapshot from another member. The files are replaced first, and the state in
     /// memory is then loaded from them. So a failure in between stops the member, and its next start loads
     /// the new state.
     fn take_over(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
-        let backend = self.shared.files.get().install(dir)?;
-        self.machine.load(Arc::clone(&backend), &MemberObserver::new(&self.shared))?;
-        self.shared.files.replace(backend);
+        let backend = self.member.backend.get().install(dir)?;
+        self.machine.load(Arc::clone(&backend), &MemberObserver::new(&self.member))?;
+        self.member.backend.replace(backend);
         if let Some(interrupted) = self.machine.interrupted_compaction() {
-            self.shared.compactions.start(interrupted);
+            self.member.compactions.start(interrupted);
         }
-        self.shared.applied.restart(self.machine.meta());
-        self.shared.watches.installed();
-        self.shared.proposals.installed();
+        self.member.applied.restart(self.machine.meta());
+        self.member.watches.installed();
+        self.member.proposals.installed();
         tracing::info!(
             applied_index = self.machine.meta().index(),
-            current_rev = self.shared.reader.revision(),
+            current_rev = self.member.reader.revision(),
             "applied snapshot"
         );
         Ok(self.applied())
@@ -164,25 +164,25 @@ impl Application for Applier {
     }
 
     fn apply(&mut self, batch: &[Entry]) -> Result<(), ApplicationError> {
-        let began = self.shared.clock.now();
+        let began = self.member.clock.now();
         let mut applied = self.apply_some(batch, began)?;
         while applied < batch.len() {
-            applied += self.apply_some(&batch[applied..], self.shared.clock.now())?;
+            applied += self.apply_some(&batch[applied..], self.member.clock.now())?;
         }
-        self.warn(self.shared.clock.now().saturating_sub(began), batch.len());
+        self.warn(self.member.clock.now().saturating_sub(began), batch.len());
         Ok(())
     }
 
     fn flush(&mut self) -> Result<Applied, ApplicationError> {
-        self.shared.files.get().flush()?;
+        self.member.backend.get().flush()?;
         Ok(self.applied())
     }
 
     /// Flushing may take most of a second. Doing it here would delay responses for that time.
     fn begin_flush(&mut self) -> Option<Flushing> {
-        let (files, applied) = (self.shared.files.get(), self.applied());
+        let (backend, applied) = (self.member.backend.get(), self.applied());
         Some(Box::new(move || {
-            files.flush()?;
+            backend.flush()?;
             Ok(applied)
         }))
     }
@@ -190,13 +190,13 @@ impl Application for Applier {
     fn snapshot(&mut self, dir: &Path) -> Result<(), ApplicationError> {
         // The checkpoint creates the directory itself.
         std::fs::remove_dir(dir)?;
-        Ok(self.shared.files.get().checkpoint(dir)?)
+        Ok(self.member.backend.get().checkpoint(dir)?)
     }
 
     fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
-        self.shared.counters.installing.store(true, Ordering::Relaxed);
+        self.member.counters.installing.store(true, Ordering::Relaxed);
         let installed = self.take_over(dir);
-        self.shared.counters.installing.store(false, Ordering::Relaxed);
+        self.member.counters.installing.store(false, Ordering::Relaxed);
         installed
     }
 }

@@ -1,7 +1,6 @@
 //! Bootstrap, membership, calls between members, the cluster version, and the detection of diverged members.
 
 pub(crate) mod bootstrap;
-pub(crate) mod calls;
 pub(crate) mod divergence;
 pub(crate) mod downgrade;
 pub(crate) mod features;
@@ -9,5 +8,6 @@ pub(crate) mod leader_log;
 pub(crate) mod leaderless;
 pub(crate) mod membership;
 pub(crate) mod peer;
+pub(crate) mod peer_client;
 pub(crate) mod publish;
 pub(crate) mod versions;

@@ -5,8 +5,8 @@ pub(crate) mod budget;
 pub(crate) mod deadline;
 pub(crate) mod frame;
 pub(crate) mod header;
+pub(crate) mod metrics;
 pub(crate) mod status;
-pub(crate) mod tally;
 
 use api::status as texts;
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use http::{HeaderValue, Request};
 pub(crate) use body::{Body, Frames};
 pub(crate) use budget::{Budget, SMALL_BYTES};
 pub(crate) use frame::{Messages, PREFIX_BYTES, Partial, push as push_frame};
+pub(crate) use metrics::GrpcMetrics;
 pub(crate) use status::Failure;
-pub(crate) use tally::GrpcMetrics;
 
 /// The largest response, as in etcd. The length field of a frame allows twice that.
 pub(crate) const SEND_BYTES: usize = ::state::RESPONSE_BYTES_MAX;

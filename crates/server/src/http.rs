@@ -29,19 +29,19 @@ use crate::services::GrpcServer;
 /// Handles a request on a client port.
 pub(crate) fn answer(
     traffic: Traffic,
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Response<Body>> + Send {
     if traffic != Traffic::Http && is_grpc(&request) {
         let (head, body) = request.into_parts();
-        return Either::Left(rpc.serve(head, body));
+        return Either::Left(server.serve(head, body));
     }
     // The box keeps the future of gRPC calls small.
     Either::Right(Box::pin(async move {
         match traffic {
             Traffic::Grpc => no_call(&request),
             Traffic::Both if is_bare_http2(&request) => no_call(&request),
-            Traffic::Both | Traffic::Http => serve(rpc, request).await,
+            Traffic::Both | Traffic::Http => serve(server, request).await,
         }
     }))
 }
@@ -52,10 +52,10 @@ fn is_bare_http2<B>(request: &Request<B>) -> bool {
 }
 
 /// Handles a request on a port for metrics and health checks only.
-pub(crate) async fn serve_metrics<B>(rpc: Arc<GrpcServer>, request: Request<B>) -> Response<Body> {
+pub(crate) async fn serve_metrics<B>(server: Arc<GrpcServer>, request: Request<B>) -> Response<Body> {
     match request.uri().path() {
-        "/metrics" | "/health" => route(&rpc, request).await,
-        path if checks::is_known(path) => route(&rpc, request).await,
+        "/metrics" | "/health" => route(&server, request).await,
+        path if checks::is_known(path) => route(&server, request).await,
         _ => not_found(),
     }
 }
@@ -73,31 +73,31 @@ fn no_call<B>(request: &Request<B>) -> Response<Body> {
 }
 
 /// Handles a request that is not a gRPC call, if its host is accepted.
-async fn serve(rpc: Arc<GrpcServer>, request: Request<Incoming>) -> Response<Body> {
+async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<Body> {
     let origin = access::origin(&request);
     // With TLS, the certificate already prevents DNS rebinding.
     if request.extensions().get::<Encrypted>().is_none()
-        && let Some(host) = rpc.access.unknown_host(&request)
+        && let Some(host) = server.access.unknown_host(&request)
     {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
         return text(StatusCode::MISDIRECTED_REQUEST, access::refusal(&host));
     }
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Done)
-    } else if let Some(service) = rpc.v2.as_ref().filter(|_| request.uri().path().starts_with("/v2/")) {
-        v2::serve(&rpc, service, request).await
+    } else if let Some(service) = server.v2.as_ref().filter(|_| request.uri().path().starts_with("/v2/")) {
+        v2::serve(&server, service, request).await
     } else if let Some(moved) = single_slashes(request.uri()) {
         moved
-    } else if rpc.gateway && gateway::path(request.uri().path()).is_some() {
-        gateway::serve(&rpc, request).await
-    } else if let Some(name) = console::name(request.uri().path()).filter(|_| rpc.console) {
-        console::serve(rpc.console_write, request.method(), name)
-    } else if let Some(name) = profile::name(request.uri().path()).filter(|_| rpc.pprof) {
+    } else if server.gateway && gateway::path(request.uri().path()).is_some() {
+        gateway::serve(&server, request).await
+    } else if let Some(name) = console::name(request.uri().path()).filter(|_| server.console) {
+        console::serve(server.console_write, request.method(), name)
+    } else if let Some(name) = profile::name(request.uri().path()).filter(|_| server.pprof) {
         profile::serve(name, request.uri().query().unwrap_or_default()).await
     } else {
-        route(&rpc, request).await
+        route(&server, request).await
     };
-    rpc.access.allow(origin.as_ref(), response.headers_mut());
+    server.access.allow(origin.as_ref(), response.headers_mut());
     response
 }
 
@@ -123,7 +123,7 @@ fn moved(place: HeaderValue) -> Response<Body> {
     moved
 }
 
-async fn route<B>(rpc: &Arc<GrpcServer>, request: Request<B>) -> Response<Body> {
+async fn route<B>(server: &Arc<GrpcServer>, request: Request<B>) -> Response<Body> {
     let path = request.uri().path();
     if !matches!(path, "/health" | "/version" | "/metrics" | "/debug/vars") && !checks::is_known(path) {
         return not_found();
@@ -134,19 +134,19 @@ async fn route<B>(rpc: &Arc<GrpcServer>, request: Request<B>) -> Response<Body> 
     }
     let query = request.uri().query().unwrap_or_default();
     match path {
-        "/health" => health::serve(rpc, query).await,
-        "/metrics" => metrics::serve(rpc).await,
-        "/version" => respond(StatusCode::OK, "application/json", versions::json(&rpc.shared)),
-        "/debug/vars" => respond(StatusCode::OK, "application/json; charset=utf-8", variables(rpc)),
-        _ => checks::serve(rpc, path, query).await,
+        "/health" => health::serve(server, query).await,
+        "/metrics" => metrics::serve(server).await,
+        "/version" => respond(StatusCode::OK, "application/json", versions::json(&server.member)),
+        "/debug/vars" => respond(StatusCode::OK, "application/json; charset=utf-8", variables(server)),
+        _ => checks::serve(server, path, query).await,
     }
 }
 
 /// The body of `/debug/vars`. It has etcd's variables except for those of the Go runtime and the command
 /// line, which may contain a password.
-fn variables(rpc: &GrpcServer) -> String {
+fn variables(server: &GrpcServer) -> String {
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (rpc.shared.applied.index(), rpc.node.status());
+    let (applied, raft) = (server.member.applied.index(), server.node.status());
     let state = if raft.is_leader { "StateLeader" } else { "StateFollower" };
     let variables = serde_json::json!({
         "file_descriptor_limit": file_limit(),

@@ -18,8 +18,8 @@
 //! before each attempt to propose an entry, requests whose callers no longer wait are [removed](Sent) from
 //! it.
 
-mod answers;
 pub(crate) mod read;
+mod responses;
 mod waiting;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -396,7 +396,7 @@ mod tests {
         let proposals = proposals();
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
         let put = Command::put(vec![0; 1000].into());
-        let mut answers: Vec<_> = (0..2000)
+        let mut responses: Vec<_> = (0..2000)
             .map(|second| {
                 if second % 7 == 0 {
                     proposals.next_lease_id();
@@ -415,7 +415,7 @@ mod tests {
             left += api::internal::Batch::decode(batch.entry(1).bytes).unwrap().requests.len();
         }
         assert_eq!((left, waiting.closed_bytes), (500, 0));
-        for (second, answer) in answers.iter_mut().enumerate() {
+        for (second, answer) in responses.iter_mut().enumerate() {
             assert_eq!(answer.try_recv().is_ok(), second < 1500, "after {second} s");
         }
     }

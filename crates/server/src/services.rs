@@ -25,7 +25,7 @@ mod lock;
 mod loopback;
 mod maintenance;
 mod methods;
-pub(crate) mod peers;
+pub(crate) mod peer_handler;
 mod prefix_quotas;
 mod range_stream;
 mod reflection;
@@ -55,9 +55,9 @@ use methods::{Handler, Method};
 
 pub(crate) use self::v2::{V2Client, expire_directories};
 
-use crate::cluster::calls::PeerClient;
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
+use crate::cluster::peer_client::PeerClient;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{
@@ -69,13 +69,13 @@ use crate::state::MemberState;
 
 /// The state that all handlers share.
 pub(crate) struct GrpcServer {
-    pub(crate) shared: Arc<MemberState>,
+    pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
-    pub(crate) calls: PeerClient,
+    pub(crate) peer_client: PeerClient,
     pub(crate) membership: Arc<Membership>,
     pub(crate) limits: Limits,
     /// The metrics of the gRPC calls.
-    pub(crate) tally: Arc<GrpcMetrics>,
+    pub(crate) metrics: Arc<GrpcMetrics>,
     /// What this member did in the last hour.
     pub(crate) activity: Arc<Activity>,
     /// Whether `/metrics` includes the latency of calls.
@@ -126,7 +126,7 @@ pub(crate) struct Limits {
 }
 
 /// The response of a call.
-pub(crate) enum Answer {
+pub(crate) enum GrpcResponse {
     /// A framed message.
     One(Bytes),
     /// A stream of framed messages, or a large message in parts.
@@ -149,11 +149,11 @@ impl GrpcServer {
         };
         let mut messages = Messages::new(body, encoding, self.limits.receive_bytes);
         match self.call(head.uri.path(), &head, &mut messages).await {
-            Ok(Answer::Many(frames)) => answer(Body::Stream(frames)),
-            Ok(Answer::One(frame)) if frame.len() >= SMALL_BYTES => {
+            Ok(GrpcResponse::Many(frames)) => answer(Body::Stream(frames)),
+            Ok(GrpcResponse::One(frame)) if frame.len() >= SMALL_BYTES => {
                 answer(Body::Stream(Box::new(self.budget.leave(frame))))
             }
-            Ok(Answer::One(frame)) => answer(Body::Unary(Some(frame))),
+            Ok(GrpcResponse::One(frame)) => answer(Body::Unary(Some(frame))),
             Err(failure) => failed(&failure),
         }
     }
@@ -165,7 +165,7 @@ impl GrpcServer {
         path: &str,
         head: &Parts,
         messages: &mut Messages,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<GrpcResponse, Failure> {
         if let Some(context) = self.tracer.as_ref().and_then(|tracer| tracer.call(path, &head.headers)) {
             // The box keeps the future of all other calls small.
             return Box::pin(self.traced(context, path, head, messages)).await;
@@ -178,8 +178,8 @@ impl GrpcServer {
         path: &str,
         head: &Parts,
         messages: &mut Messages,
-    ) -> Result<Answer, Failure> {
-        let call = self.tally.begin(path);
+    ) -> Result<GrpcResponse, Failure> {
+        let call = self.metrics.begin(path);
         if let Some(call) = &call {
             messages.count(call.counter());
         }
@@ -191,17 +191,19 @@ impl GrpcServer {
             () = given_up => Err(texts::CONTEXT_DEADLINE_EXCEEDED.into()),
         };
         if let Err(failure) = &answered {
-            self.shared.damage.report(failure);
+            self.member.damage.report(failure);
         }
         let Some(call) = call else { return answered };
         let outcome = match answered {
-            Ok(Answer::Many(frames)) => return Ok(Answer::Many(call.stream(messages.taken(), frames))),
-            Ok(Answer::One(frame)) => Ok(frame),
+            Ok(GrpcResponse::Many(frames)) => {
+                return Ok(GrpcResponse::Many(call.stream(messages.taken(), frames)));
+            }
+            Ok(GrpcResponse::One(frame)) => Ok(frame),
             Err(failure) => Err(failure),
         };
         let took = call.end(messages.taken(), &outcome);
         self.log_if_slow(path, took, messages.taken(), outcome.as_ref().map(Bytes::len));
-        outcome.map(Answer::One)
+        outcome.map(GrpcResponse::One)
     }
 
     /// Logs a slow call with etcd's message. The log contains only the sizes of request and response.
@@ -223,12 +225,12 @@ impl GrpcServer {
         path: &str,
         head: &Parts,
         messages: &mut Messages,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<GrpcResponse, Failure> {
         let wants_leader = head.headers.get(&header::HAS_LEADER).is_some_and(|value| value == "true");
         let method = methods::find(path).filter(|_| self.reflection || !reflection::is_path(path));
         self.admit(method, &head.headers)?;
         // The caller's deadline runs during the wait for a leader.
-        let caller = Caller::of(head, &self.shared.clock);
+        let caller = Caller::of(head, &self.member.clock);
         if wants_leader && !self.leaderless.finds_leader().await {
             return Err(texts::NO_LEADER.into());
         }
@@ -238,7 +240,7 @@ impl GrpcServer {
             Handler::Unary(handler) => {
                 let request = messages.only().await?;
                 let operation = traced::operation(path, &request);
-                traced::within(operation, handler(self, &caller, request)).await.map(Answer::One)
+                traced::within(operation, handler(self, &caller, request)).await.map(GrpcResponse::One)
             }
             Handler::Range => {
                 let (request, in_parts) = (messages.only().await?, messages.is_grpc());
@@ -249,7 +251,7 @@ impl GrpcServer {
             Handler::Stream(handler) => {
                 let frames = handler(self, &caller, messages).await?;
                 let timeout = deadline::timeout(&head.headers).unwrap_or_default();
-                Ok(Answer::Many(self.until_stopped(frames, path, wants_leader, timeout)))
+                Ok(GrpcResponse::Many(self.until_stopped(frames, path, wants_leader, timeout)))
             }
         }
     }
@@ -275,14 +277,14 @@ impl GrpcServer {
         };
         let this = Arc::clone(self);
         Box::new(UntilStopped::new(frames, stopped, move |failure: &Failure| {
-            this.shared.damage.report(failure);
+            this.member.damage.report(failure);
         }))
     }
 
     /// Checks that apply to all calls, before the request is read.
     fn admit(&self, method: Option<&Method>, headers: &HeaderMap) -> Result<(), Failure> {
         // A range may be serializable, so its handler checks whether a learner can serve it.
-        if self.shared.members.is_learner() && !method.is_some_and(|method| method.on_learner) {
+        if self.member.members.is_learner() && !method.is_some_and(|method| method.on_learner) {
             return Err(texts::NOT_SUPPORTED_FOR_LEARNER.into());
         }
         if let Some(version) = headers.get(&header::CLIENT_API_VERSION) {
@@ -320,7 +322,7 @@ impl GrpcServer {
         let _span = spans::below_current("read_index");
         let barrier = crate::propose::read::barrier(&self.node, self.limits.request_timeout).await;
         barrier.map_err(|status| {
-            self.shared.counters.read_indexes_failed.add(1);
+            self.member.counters.read_indexes_failed.add(1);
             status.into()
         })
     }

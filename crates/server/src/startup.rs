@@ -26,7 +26,7 @@ use crate::error::{Error, Result};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity};
 use crate::propose::Proposals;
-use crate::services::peers::PeerHandler;
+use crate::services::peer_handler::PeerHandler;
 use crate::spans::Tracer;
 use crate::state::compactor::Compactions;
 use crate::watch_hub::Watches;
@@ -45,7 +45,7 @@ pub struct Server {
     pub(crate) proposals: Arc<Proposals>,
     compactions: Compactions,
     pub(crate) membership: Arc<Membership>,
-    answers: Arc<PeerHandler>,
+    peer_handler: Arc<PeerHandler>,
     /// The role of this member in its cluster.
     role: watch::Receiver<MemberRole>,
     /// The reason why this member must stop serving clients because it has diverged.
@@ -53,7 +53,7 @@ pub struct Server {
     /// The corruption that a read found.
     damage: watch::Receiver<Option<String>>,
     /// Closed when the last call has ended.
-    calls: mpsc::Receiver<()>,
+    open_calls: mpsc::Receiver<()>,
     /// Becomes true when the member begins to stop.
     stopping: watch::Sender<bool>,
     /// The tasks that serve clients.
@@ -142,12 +142,12 @@ impl Server {
         self.proposals.stop();
         // The connections are closed, so calls end the next time they are polled. Only a call that is busy on
         // a thread takes longer.
-        drop(tokio::time::timeout(CALLS_END, self.calls.recv()).await);
+        drop(tokio::time::timeout(CALLS_END, self.open_calls.recv()).await);
         if let Some(tracer) = self.tracer.take() {
             tracer.stop().await;
         }
         self.background.shutdown().await;
-        self.answers.stop();
+        self.peer_handler.stop();
         let stopped = self.node.shutdown().await;
         self.peers.stop().await;
         self.compactions.stop();

@@ -1,12 +1,12 @@
 //! The state that the parts of a running member share: the [`ReplicatedState`], and what belongs to this process.
 
+pub(crate) mod access_sampler;
 pub(crate) mod apply_times;
 pub(crate) mod authenticator;
 pub(crate) mod compactor;
 pub(crate) mod counters;
 pub(crate) mod damage;
 pub(crate) mod disk;
-pub(crate) mod heat;
 pub(crate) mod life;
 pub(crate) mod parts;
 pub(crate) mod signals;
@@ -24,13 +24,13 @@ use api::{ClusterId, LeaseId, MemberId};
 use backend::Backend;
 use tokio::sync::{Notify, watch};
 
+use self::access_sampler::AccessSampler;
 pub(crate) use self::apply_times::ApplyTimes;
 use self::authenticator::Authenticator;
 use self::compactor::Compactions;
 use self::counters::Counters;
 use self::damage::Damage;
 use self::disk::Disk;
-use self::heat::Heat;
 use self::signals::Signals;
 use crate::clock::Clock;
 use crate::config::flags::Feature;
@@ -49,7 +49,7 @@ pub(crate) struct MemberState {
     replicated: Arc<ReplicatedState>,
     pub(crate) signals: Signals,
     pub(crate) clock: Clock,
-    pub(crate) files: Files,
+    pub(crate) backend: CurrentBackend,
     /// The leases whose checkpoints are in flight. Lock order: this before the lessor's lock.
     pub(crate) checkpointing: watch::Sender<BTreeSet<LeaseId>>,
     pub(crate) authenticator: Authenticator,
@@ -68,7 +68,7 @@ pub(crate) struct MemberState {
     pub(crate) data_dir: PathBuf,
     pub(crate) damage: Damage,
     pub(crate) counters: Counters,
-    pub(crate) heat: Heat,
+    pub(crate) access_sampler: AccessSampler,
     /// The enabled feature gates.
     pub(crate) features: Vec<Feature>,
 }
@@ -89,9 +89,9 @@ impl fmt::Debug for MemberState {
 
 /// The backend that holds the state. Installing a snapshot replaces it.
 #[derive(Debug)]
-pub(crate) struct Files(RwLock<Arc<dyn Backend>>);
+pub(crate) struct CurrentBackend(RwLock<Arc<dyn Backend>>);
 
-impl Files {
+impl CurrentBackend {
     pub(crate) fn new(backend: Arc<dyn Backend>) -> Self {
         Self(RwLock::new(backend))
     }
@@ -199,9 +199,9 @@ impl AppliedPosition {
 
 impl MemberState {
     /// The parts of the state that the watch hub's thread reads.
-    pub(crate) fn watch_source(&self) -> watch_hub::Source<'_> {
+    pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
         let (watches, reader) = (&self.watches, &self.reader);
-        watch_hub::Source { watches, reader, clock: self.clock, raft_term: &self.applied.term }
+        watch_hub::HubSource { watches, reader, clock: self.clock, raft_term: &self.applied.term }
     }
 
     /// The header of a response at `revision`.

@@ -32,7 +32,7 @@ use crate::clock::Clock;
 
 /// The parts of the member's state that the hub's thread reads.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Source<'a> {
+pub(crate) struct HubSource<'a> {
     pub(crate) watches: &'a Watches,
     pub(crate) reader: &'a mvcc::Reader,
     pub(crate) clock: Clock,
@@ -106,7 +106,7 @@ impl Watches {
     ///
     /// # Errors
     /// Fails if the history cannot be read. The member must then stop, because watchers would miss events.
-    pub(crate) fn run(source: Source<'_>, hub: Hub, progress_interval: Duration) -> watch::Result<()> {
+    pub(crate) fn run(source: HubSource<'_>, hub: Hub, progress_interval: Duration) -> watch::Result<()> {
         let mut thread = Thread::new(source, hub, progress_interval);
         let outcome = thread.serve();
         for open in thread.streams.into_values() {

@@ -22,7 +22,7 @@ pub(crate) fn parts(id: u64, backend: &Arc<MemBackend>) -> Parts {
 
 /// A member that applies entries from the test.
 pub(crate) struct Member {
-    pub(crate) shared: Arc<MemberState>,
+    pub(crate) state: Arc<MemberState>,
     applier: Applier,
     next_index: u64,
 }
@@ -30,9 +30,9 @@ pub(crate) struct Member {
 impl Member {
     /// Opens member `id` with the state in `backend`.
     pub(crate) fn new(id: u64, backend: &Arc<MemBackend>) -> Self {
-        let Parts { machine, shared, .. } = parts(id, backend);
+        let Parts { machine, member: state, .. } = parts(id, backend);
         let next_index = machine.meta().last().map_or(0, |last| last.index + 1);
-        Self { applier: Applier::new(machine, Arc::clone(&shared)), shared, next_index }
+        Self { applier: Applier::new(machine, Arc::clone(&state)), state, next_index }
     }
 
     /// Applies `data` as the next entry of the log.

@@ -28,7 +28,7 @@ use raftlog::{CallError, Node};
 use tokio::task::JoinSet;
 
 use crate::cluster::bootstrap;
-use crate::cluster::calls::PeerClient;
+use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::state::MemberState;
@@ -39,18 +39,18 @@ const PAUSE: Duration = Duration::from_millis(500);
 const NO_MAJORITY_MAX: Duration = Duration::from_secs(3);
 
 /// Compares the hashes in a member's heartbeat response with this member's.
-pub(crate) fn check_heartbeat(shared: &MemberState, beacon: Bytes) {
-    if shared.applied.differs(&Hashes::decode(beacon)) {
-        shared.suspected.notify_one();
+pub(crate) fn check_heartbeat(member: &MemberState, beacon: Bytes) {
+    if member.applied.differs(&Hashes::decode(beacon)) {
+        member.suspected.notify_one();
     }
 }
 
 /// Compares the members.
 #[derive(Clone)]
 pub(crate) struct Checker {
-    pub(crate) shared: Arc<MemberState>,
+    pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
-    pub(crate) calls: PeerClient,
+    pub(crate) peer_client: PeerClient,
 }
 
 impl Checker {
@@ -97,15 +97,15 @@ impl Checker {
     async fn follow_heartbeats(&self) {
         let mut no_majority_since = None;
         loop {
-            self.shared.suspected.notified().await;
+            self.member.suspected.notified().await;
             if !self.node.leadership().borrow().is_leader {
                 no_majority_since = None;
                 continue;
             }
-            let members = self.shared.members.list();
-            let asked = members.iter().map(|member| async {
-                match self.calls.ask(member.id, Request::MemberStatus(MemberStatusRequest {})).await {
-                    Ok(Response::MemberStatus(status)) => Some((member.id, Hashes::of(&status.hashes))),
+            let members = self.member.members.list();
+            let asked = members.iter().map(|peer| async {
+                match self.peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
+                    Ok(Response::MemberStatus(status)) => Some((peer.id, Hashes::of(&status.hashes))),
                     _ => None,
                 }
             });
@@ -114,12 +114,12 @@ impl Checker {
                 Verdict::Same => no_majority_since = None,
                 Verdict::Diverged(members) => {
                     no_majority_since = None;
-                    for (member, diverged) in members {
-                        self.tell(member, diverged).await;
+                    for (peer, diverged) in members {
+                        self.tell(peer, diverged).await;
                     }
                 }
                 Verdict::NoMajority => {
-                    let now = self.shared.clock.now();
+                    let now = self.member.clock.now();
                     if now.saturating_sub(*no_majority_since.get_or_insert(now)) >= NO_MAJORITY_MAX {
                         tracing::error!(
                             "members have applied different entries, and no majority has the same"
@@ -142,7 +142,7 @@ impl Checker {
             hash_of_the_majority = format!("{:016x}", diverged.majority),
             "a member has diverged"
         );
-        match self.calls.ask(member, Request::Diverged(diverged)).await {
+        match self.peer_client.ask(member, Request::Diverged(diverged)).await {
             // If it is not fenced, its state was replaced since.
             Ok(Response::Fenced(_)) => {}
             Ok(_) | Err(CallError::Refused(_)) => self.raise_corrupt(member).await,
@@ -155,24 +155,24 @@ impl Checker {
 
     /// The hash of this member's keyspace.
     async fn own(&self) -> mvcc::Result<KvHash> {
-        let reader = self.shared.reader.clone();
+        let reader = self.member.reader.clone();
         tokio::task::spawn_blocking(move || reader.hash_kv(0)).await.unwrap_or(Err(mvcc::Error::Compacted))
     }
 
     /// The hashes of all members at the revision of this member's hash. Those that cannot be compared are
     /// missing.
     async fn all(&self, own: &KvHash) -> BTreeMap<u64, u32> {
-        let own_id = self.shared.member_id.get();
+        let own_id = self.member.member_id.get();
         let revision = own.hash_revision;
-        let others = self.shared.members.list().into_iter().filter(|member| member.id != own_id);
-        let asked = others.map(|member| async move {
-            match self.calls.ask(member.id, Request::HashKv(HashKvRequest { revision })).await {
+        let others = self.member.members.list().into_iter().filter(|peer| peer.id != own_id);
+        let asked = others.map(|peer| async move {
+            match self.peer_client.ask(peer.id, Request::HashKv(HashKvRequest { revision })).await {
                 Ok(Response::HashKv(other)) => ((other.hash_revision, other.compact_revision)
                     == (revision, own.compact_revision))
-                    .then_some((member.id, other.hash)),
+                    .then_some((peer.id, other.hash)),
                 Ok(_) => None,
                 Err(error) => {
-                    let remote_peer_id = format!("{:x}", member.id);
+                    let remote_peer_id = format!("{:x}", peer.id);
                     tracing::warn!(remote_peer_id, %error, "failed hash kv request");
                     None
                 }
@@ -188,7 +188,7 @@ impl Checker {
     /// Fails if another member has a different hash.
     pub(crate) async fn check_initially(&self) -> Result<()> {
         let Ok(own) = self.own().await else { return Ok(()) };
-        let (local, hashes) = (self.shared.member_id, self.all(&own).await);
+        let (local, hashes) = (self.member.member_id, self.all(&own).await);
         if let Some((id, hash)) = hashes.iter().find(|(_, hash)| **hash != own.hash) {
             tracing::warn!(
                 local_member_id = local.to_string(),
@@ -210,7 +210,7 @@ impl Checker {
 
     /// Compares the newest compaction that was not compared yet and for which all members have a hash.
     async fn compare_compactions(&self, checked: &mut i64) {
-        let mut hashes = self.shared.reader.compaction_hashes();
+        let mut hashes = self.member.reader.compaction_hashes();
         hashes.retain(|own| own.hash_revision > *checked);
         let mut number_of_hashes_checked = 0;
         for own in hashes.into_iter().rev() {
@@ -227,29 +227,29 @@ impl Checker {
     /// Compares all members, and raises the alarm for those that differ. Returns true if all members could be
     /// compared, or at least one differs.
     async fn compare(&self, own: &KvHash) -> bool {
-        let (hashes, members) = (self.all(own).await, self.shared.members.list().len());
+        let (hashes, members) = (self.all(own).await, self.member.members.list().len());
         let (corrupt, revision) = (minority(&hashes, members), own.hash_revision);
         if corrupt.is_empty() && hashes.len() == members {
             tracing::info!(revision, "successfully checked hash on whole cluster");
         }
-        for member in &corrupt {
-            let corrupted_member_id = format!("{member:x}");
+        for id in &corrupt {
+            let corrupted_member_id = format!("{id:x}");
             tracing::error!(revision, corrupted_member_id, "the hash of a member differs");
-            self.raise_corrupt(*member).await;
+            self.raise_corrupt(*id).await;
         }
         !corrupt.is_empty() || hashes.len() == members
     }
 
     /// Raises the CORRUPT alarm for a member, unless it is already raised.
     async fn raise_corrupt(&self, member_id: u64) {
-        let raised = self.shared.alarms.list(AlarmType::Corrupt);
+        let raised = self.member.alarms.list(AlarmType::Corrupt);
         if raised.iter().any(|alarm| alarm.member_id == member_id) {
             return;
         }
         let alarm = i32::from(AlarmType::Corrupt);
         let request = AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm };
         // If this fails, the next comparison tries again.
-        drop(self.shared.proposals.propose(Command::alarm(&request).own("alarm")).await);
+        drop(self.member.proposals.propose(Command::alarm(&request).own("alarm")).await);
     }
 }
 
@@ -309,12 +309,12 @@ fn minority(values: &BTreeMap<u64, u32>, members: usize) -> BTreeSet<u64> {
 }
 
 /// Handles the message that this member has diverged: it stops, and does not start again with this data.
-pub(crate) async fn told(shared: &Arc<MemberState>, diverged: Diverged) -> Fenced {
+pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fenced {
     let Diverged { index, hash, majority } = diverged;
-    if hash == majority || shared.applied.hashes().at(index) != Some(hash) {
+    if hash == majority || member.applied.hashes().at(index) != Some(hash) {
         return Fenced { is_fenced: false };
     }
-    let (id, data_dir) = (shared.member_id, shared.data_dir.clone());
+    let (id, data_dir) = (member.member_id, member.data_dir.clone());
     let why = format!(
         "member {id} has come to another state than most of its cluster: its rolling hash at entry {index} is \
          {hash:016x}, theirs is {majority:016x}; it stops serving clients. Run `etcd-rs-ctl member remove {id}` on \
@@ -326,7 +326,7 @@ pub(crate) async fn told(shared: &Arc<MemberState>, diverged: Diverged) -> Fence
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }
-    shared.fenced.send_replace(Some(why));
+    member.fenced.send_replace(Some(why));
     Fenced { is_fenced: true }
 }
 

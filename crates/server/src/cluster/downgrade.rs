@@ -14,7 +14,7 @@ use api::internal::DowngradeSet;
 use api::status::{self, Status};
 use raftlog::Node;
 
-use crate::cluster::calls::PeerClient;
+use crate::cluster::peer_client::PeerClient;
 use crate::cluster::versions::{self, Minor};
 use crate::propose::read;
 use crate::state::MemberState;
@@ -26,52 +26,52 @@ use crate::state::MemberState;
 /// version is not known yet, if there is already a downgrade, or if the action is unknown. As in etcd,
 /// cancelling a downgrade never fails.
 pub(crate) async fn answer(
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     timeout: Duration,
     request: &DowngradeRequest,
 ) -> Result<DowngradeResponse, Status> {
     let action = DowngradeAction::try_from(request.action).map_err(|_| status::UNKNOWN_METHOD)?;
     // The response contains the version that was validated, even if it changes right afterwards.
-    let mut found = shared.members.version();
+    let mut found = member.members.version();
     match action {
-        DowngradeAction::Cancel => cancel(shared, node, timeout).await,
-        DowngradeAction::Validate => drop(validate(shared, node, timeout, &request.version).await?),
+        DowngradeAction::Cancel => cancel(member, node, timeout).await,
+        DowngradeAction::Validate => drop(validate(member, node, timeout, &request.version).await?),
         DowngradeAction::Enable => {
-            let target = validate(shared, node, timeout, &request.version).await?;
-            set(shared, Some(target)).await?;
+            let target = validate(member, node, timeout, &request.version).await?;
+            set(member, Some(target)).await?;
         }
     }
     if found.is_none() {
-        found = shared.members.version();
+        found = member.members.version();
     }
     let version = found.as_deref().and_then(versions::minor).map_or_else(String::new, Minor::short);
-    Ok(DowngradeResponse { header: Some(shared.header_now()), version })
+    Ok(DowngradeResponse { header: Some(member.header_now()), version })
 }
 
 async fn validate(
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     timeout: Duration,
     version: &str,
 ) -> Result<Minor, Status> {
     let target = versions::target(version).ok_or(status::WRONG_DOWNGRADE_VERSION_FORMAT)?;
-    let current = || shared.members.version().as_deref().and_then(versions::minor);
+    let current = || member.members.version().as_deref().and_then(versions::minor);
     current().ok_or(status::CLUSTER_VERSION_UNAVAILABLE)?;
     read::barrier(node, timeout).await?;
     let current = current().ok_or(status::CLUSTER_VERSION_UNAVAILABLE)?;
     if current.before() != Some(target) {
         return Err(status::INVALID_DOWNGRADE_TARGET_VERSION);
     }
-    if shared.members.downgrade().is_some() {
+    if member.members.downgrade().is_some() {
         return Err(status::DOWNGRADE_IN_PROCESS);
     }
     Ok(target)
 }
 
-async fn cancel(shared: &Arc<MemberState>, node: &Node, timeout: Duration) {
+async fn cancel(member: &Arc<MemberState>, node: &Node, timeout: Duration) {
     let outcome = match read::barrier(node, timeout).await {
-        Ok(()) if shared.members.downgrade().is_some() => set(shared, None).await,
+        Ok(()) if member.members.downgrade().is_some() => set(member, None).await,
         Ok(()) => Err(status::NO_INFLIGHT_DOWNGRADE),
         Err(refusal) => Err(refusal),
     };
@@ -80,21 +80,21 @@ async fn cancel(shared: &Arc<MemberState>, node: &Node, timeout: Duration) {
     }
 }
 
-async fn set(shared: &Arc<MemberState>, target: Option<Minor>) -> Result<(), Status> {
+async fn set(member: &Arc<MemberState>, target: Option<Minor>) -> Result<(), Status> {
     let target = target.map_or_else(String::new, Minor::long);
-    shared.proposals.propose(Command::downgrade_set(&DowngradeSet { target })).await.map(drop)
+    member.proposals.propose(Command::downgrade_set(&DowngradeSet { target })).await.map(drop)
 }
 
 /// While this member is the leader, ends the downgrade once every member runs the target version.
-pub(crate) async fn watch(shared: Arc<MemberState>, node: Node, calls: PeerClient, interval: Duration) {
+pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: PeerClient, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         let leads = node.leadership().borrow().is_leader;
-        let Some(target) = shared.members.downgrade().filter(|_| leads) else { continue };
-        let members = versions::ask(&shared, &calls).await;
+        let Some(target) = member.members.downgrade().filter(|_| leads) else { continue };
+        let members = versions::ask(&member, &peer_client).await;
         if is_over(&target, members.iter().map(Option::as_deref)) {
             tracing::info!(cluster_version = target, "the cluster was downgraded");
-            if let Err(refusal) = set(&shared, None).await {
+            if let Err(refusal) = set(&member, None).await {
                 tracing::warn!(error = refusal.text(), "failed to cancel downgrade");
             }
         }
@@ -130,7 +130,7 @@ mod tests {
         let (_dir, server) = with_downgrade(&own.long()).await;
         let ended = async {
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
-            while server.membership.shared().members.downgrade().is_some() {
+            while server.membership.member().members.downgrade().is_some() {
                 ticks.tick().await;
             }
         };
@@ -142,17 +142,17 @@ mod tests {
     async fn a_downgrade_is_not_complete_while_a_member_runs_a_newer_version() {
         let before = versions::minor(&versions::own()).and_then(Minor::before).unwrap();
         let (_dir, server) = with_downgrade(&before.long()).await;
-        let shared = server.membership.shared();
+        let member = server.membership.member();
         // The cluster version is lowered within seconds. By then the leader has checked many times whether
         // the downgrade is complete.
         let lowered = async {
             let mut ticks = tokio::time::interval(Duration::from_millis(10));
-            while shared.members.version() != Some(before.long()) {
+            while member.members.version() != Some(before.long()) {
                 ticks.tick().await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), lowered).await.expect("the version is lowered");
-        assert_eq!(shared.members.downgrade(), Some(before.long()));
+        assert_eq!(member.members.downgrade(), Some(before.long()));
         server.shutdown().await.unwrap();
     }
 

@@ -10,7 +10,7 @@ use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{MemberStatus, MemberStatusRequest};
 
-use crate::cluster::calls::PeerClient;
+use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
 use crate::state::MemberState;
 
@@ -19,18 +19,18 @@ use crate::state::MemberState;
 /// # Errors
 /// A member does not know them, or does not respond.
 pub(crate) async fn require(
-    shared: &MemberState,
-    calls: &PeerClient,
+    member: &MemberState,
+    peer_client: &PeerClient,
     features: u64,
     what: &str,
 ) -> Result<(), Failure> {
-    let members = shared.members.list();
-    let asked = members.iter().map(async |member| {
-        let status = match calls.ask(member.id, Request::MemberStatus(MemberStatusRequest {})).await {
+    let members = member.members.list();
+    let asked = members.iter().map(async |peer| {
+        let status = match peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
             Ok(Response::MemberStatus(status)) => Some(status),
             _ => None,
         };
-        check(member, status.as_ref(), features, what)
+        check(peer, status.as_ref(), features, what)
     });
     futures_util::future::try_join_all(asked).await.map(drop)
 }

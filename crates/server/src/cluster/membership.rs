@@ -37,7 +37,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// Checks and proposes membership changes.
 #[derive(Debug)]
 pub(crate) struct Membership {
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     node: Node,
     /// `--strict-reconfig-check`.
     strict: bool,
@@ -52,9 +52,9 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(config: &Config, shared: Arc<MemberState>, node: Node) -> Arc<Self> {
+    pub(crate) fn new(config: &Config, member: Arc<MemberState>, node: Node) -> Arc<Self> {
         Arc::new(Self {
-            shared,
+            member,
             node,
             strict: config.strict_reconfig_check,
             learners_max: config.max_learners,
@@ -65,8 +65,8 @@ impl Membership {
     }
 
     #[cfg(test)]
-    pub(crate) fn shared(&self) -> &Arc<MemberState> {
-        &self.shared
+    pub(crate) fn member(&self) -> &Arc<MemberState> {
+        &self.member
     }
 
     pub(crate) fn node(&self) -> &Node {
@@ -99,7 +99,7 @@ impl Membership {
         let is_voter = membership.voters.contains(&id);
         // A leader is removed directly: as a learner it would remain the leader. A voter becomes a learner
         // first, so that it receives the entry of its removal.
-        let change = if is_voter && id != self.shared.member_id.get() {
+        let change = if is_voter && id != self.member.member_id.get() {
             Change::Demote { id }
         } else {
             Change::Remove { id }
@@ -123,7 +123,7 @@ impl Membership {
     /// Promotes a learner to a voter.
     pub(crate) async fn promote(&self, id: u64) -> Result<MembersChanged, Failure> {
         let promoted = self.try_promote(id).await;
-        let promotions = &self.shared.counters.promotions;
+        let promotions = &self.member.counters.promotions;
         match &promoted {
             Ok(_) => promotions.successes.add(1),
             // The caller then asks the leader, which counts the result.
@@ -139,7 +139,7 @@ impl Membership {
         let last = self.node.status().last.map_or(0, |last| last.index);
         let progress = self.node.progress().get(&id).copied();
         let matched = progress.map(|progress| progress.matched.map_or(0, |matched| matched.index));
-        let own = id == self.shared.member_id.get();
+        let own = id == self.member.member_id.get();
         cluster.may_promote(id, if own { Some(last) } else { matched }, last)?;
         let record = Command::member_promote(&MemberPromote { id });
         let index = self.change(Change::Promote { id }, &record).await?;
@@ -152,14 +152,14 @@ impl Membership {
             return Err(status::NOT_LEADER.into());
         }
         read::barrier(&self.node, self.timeout).await?;
-        let leader = self.shared.member_id.get();
+        let leader = self.member.member_id.get();
         let mut connected: BTreeSet<u64> = BTreeSet::from([leader]);
         connected.extend(self.node.progress().into_iter().filter_map(|(id, progress)| {
             progress.acknowledged.is_some_and(|age| age < self.silence).then_some(id)
         }));
         Ok(Cluster {
             members: self.records(),
-            removed: self.shared.members.removed(),
+            removed: self.member.members.removed(),
             leader,
             connected,
             strict: self.strict,
@@ -168,7 +168,7 @@ impl Membership {
     }
 
     fn records(&self) -> BTreeMap<u64, Member> {
-        self.shared.members.list().into_iter().map(|member| (member.id, member)).collect()
+        self.member.members.list().into_iter().map(|record| (record.id, record)).collect()
     }
 
     /// Proposes a change, and returns the index of its entry.
@@ -190,7 +190,7 @@ impl Membership {
     pub(crate) async fn reconcile(self: Arc<Self>) {
         let mut reconciler = Reconciler::default();
         let (mut leadership, mut membership) = (self.node.leadership(), self.node.membership());
-        let mut records = self.shared.signals.members();
+        let mut records = self.member.signals.members();
         loop {
             if !leadership.borrow_and_update().is_leader {
                 reconciler = Reconciler::default();
@@ -240,8 +240,8 @@ impl Membership {
             return None;
         }
         reconciler.next(&Seen {
-            now: self.shared.clock.now(),
-            leader: self.shared.member_id.get(),
+            now: self.member.clock.now(),
+            leader: self.member.member_id.get(),
             records: &records,
             membership: &self.node.membership().borrow().clone(),
             progress: &self.node.progress(),
@@ -256,10 +256,10 @@ impl Membership {
         if !self.node.leadership().borrow().is_leader {
             return Err(status::NOT_LEADER.into());
         }
-        if self.shared.members.get(to).is_none_or(|member| member.is_learner) {
+        if self.member.members.get(to).is_none_or(|record| record.is_learner) {
             return Err(status::BAD_LEADER_TRANSFEREE.into());
         }
-        let (own, mut leadership) = (self.shared.member_id.get(), self.node.leadership());
+        let (own, mut leadership) = (self.member.member_id.get(), self.node.leadership());
         tracing::info!(local_member_id = own, transferee_member_id = to, "leadership transfer starting");
         let moved = async {
             loop {
@@ -291,7 +291,7 @@ impl Membership {
         if !self.node.leadership().borrow().is_leader {
             return;
         }
-        let own = self.shared.member_id.get();
+        let own = self.member.member_id.get();
         let Some(best) = self.node.successor() else { return };
         tracing::info!(local_member_id = own, transferee_member_id = best, "leadership transfer starting");
         match self.node.transfer_leadership(best).await {

@@ -35,8 +35,8 @@ const IDLE: Duration = Duration::from_secs(5 * 60);
 const CALLS_END: Duration = Duration::from_secs(1);
 
 /// The components that the peer port uses to respond, available once the log is open.
-pub(crate) struct Source {
-    pub(crate) shared: Arc<MemberState>,
+pub(crate) struct PeerSource {
+    pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
     /// Handles the raft calls of other members.
     pub(crate) log: PeerService,
@@ -47,24 +47,24 @@ pub(crate) struct Source {
     pub(crate) request_timeout: Duration,
 }
 
-impl std::fmt::Debug for Source {
+impl std::fmt::Debug for PeerSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Source").field("member_id", &self.shared.member_id).finish_non_exhaustive()
+        f.debug_struct("Source").field("member_id", &self.member.member_id).finish_non_exhaustive()
     }
 }
 
 /// The data for responses, which becomes available during the start.
 #[derive(Debug, Default)]
-struct Answers {
+struct PortState {
     /// The id and the initial members of a new cluster. Not used once `serving` is set.
     founding: OnceLock<(ClusterId, Vec<MemberRecord>)>,
-    serving: OnceLock<Serving>,
+    serving: OnceLock<ServedMember>,
 }
 
 /// A source, and a sender that keeps a channel open until the last call has ended.
 #[derive(Debug)]
-struct Serving {
-    source: Source,
+struct ServedMember {
+    source: PeerSource,
     #[expect(dead_code, reason = "dropping it closes the channel")]
     alive: mpsc::Sender<()>,
 }
@@ -72,11 +72,11 @@ struct Serving {
 /// The listeners of the peer port. Dropping them closes all connections at once.
 #[derive(Debug)]
 pub(crate) struct PeerPort {
-    answers: Arc<Answers>,
+    port_state: Arc<PortState>,
     listening: JoinSet<()>,
     stopping: watch::Sender<bool>,
     /// Closed when the last call has ended.
-    calls: Option<mpsc::Receiver<()>>,
+    open_calls: Option<mpsc::Receiver<()>>,
 }
 
 impl PeerPort {
@@ -92,43 +92,46 @@ impl PeerPort {
     ) -> Result<Self> {
         let listeners = Listener::bind_all(urls, acceptor, reuse_port)?;
         let connections_max = (connections_max / listeners.len().max(1)).max(1);
-        let answers: Arc<Answers> = Arc::default();
+        let port_state: Arc<PortState> = Arc::default();
         let (stopping, stop) = watch::channel(false);
         let mut listening = JoinSet::new();
         for listener in listeners {
             tracing::info!(address = listener.to_string(), "serving peer traffic");
-            let answers = Arc::clone(&answers);
-            let answer = move |request| http::answer(Arc::clone(&answers), request);
+            let port_state = Arc::clone(&port_state);
+            let answer = move |request| http::answer(Arc::clone(&port_state), request);
             let port = Port::peers(connections_max, IDLE, KEEPALIVE);
             listening.spawn(port.serve(listener, answer, stop.clone()));
         }
-        Ok(Self { answers, listening, stopping, calls: None })
+        Ok(Self { port_state, listening, stopping, open_calls: None })
     }
 
     /// Sets the initial members of a new cluster, which are returned until [`serve`](Self::serve) is called.
     pub(crate) fn found(&self, id: ClusterId, members: Vec<MemberRecord>) {
         // This is only called once.
-        self.answers.founding.set((id, members)).ok();
+        self.port_state.founding.set((id, members)).ok();
     }
 
     /// Starts to serve the log and the state.
     ///
     /// # Panics
     /// Panics if it was called before.
-    pub(crate) fn serve(&mut self, source: Source) {
-        let (alive, calls) = mpsc::channel(1);
-        assert!(self.answers.serving.set(Serving { source, alive }).is_ok(), "a port serves one member");
-        self.calls = Some(calls);
+    pub(crate) fn serve(&mut self, source: PeerSource) {
+        let (alive, open_calls) = mpsc::channel(1);
+        assert!(
+            self.port_state.serving.set(ServedMember { source, alive }).is_ok(),
+            "a port serves one member"
+        );
+        self.open_calls = Some(open_calls);
     }
 
     /// Stops accepting requests, gives running calls a short time to end, and closes all connections.
     pub(crate) async fn stop(self) {
-        let Self { answers, mut listening, stopping, calls } = self;
+        let Self { port_state, mut listening, stopping, open_calls } = self;
         stopping.send_replace(true);
         while listening.join_next().await.is_some() {}
-        drop(answers);
-        if let Some(mut calls) = calls {
-            drop(tokio::time::timeout(CALLS_END, calls.recv()).await);
+        drop(port_state);
+        if let Some(mut open_calls) = open_calls {
+            drop(tokio::time::timeout(CALLS_END, open_calls.recv()).await);
         }
     }
 }

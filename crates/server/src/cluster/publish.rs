@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Fails if the log fails, the member stops, or it was removed.
 pub(crate) async fn publish(
     config: &Config,
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     founders: Vec<Member>,
 ) -> Result<()> {
@@ -32,49 +32,49 @@ pub(crate) async fn publish(
         // A failure of the log also ends the other branch, so check it first.
         biased;
         error = node.failed() => Err(error.into()),
-        published = register_member(config, shared, node, founders) => published,
+        published = register_member(config, member, node, founders) => published,
     }
 }
 
 async fn register_member(
     config: &Config,
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     founders: Vec<Member>,
 ) -> Result<()> {
     wait_for_leader(node, config.request_timeout()).await;
-    if !founders.is_empty() && *shared.signals.role().borrow() == MemberRole::Unknown {
+    if !founders.is_empty() && *member.signals.role().borrow() == MemberRole::Unknown {
         let found = Command::members_found(&MembersFound { members: founders });
-        propose_with_retry(shared, &found).await?;
+        propose_with_retry(member, &found).await?;
     }
-    let own = own_record(shared).await?;
+    let own = own_record(member).await?;
     let published = Member {
         name: config.name.clone(),
         client_ur_ls: config.advertise_client_urls.clone(),
         ..own.clone()
     };
-    if own != published || !shared.life.is_published() {
-        publish_record(shared, published).await?;
+    if own != published || !member.life.is_published() {
+        publish_record(member, published).await?;
     }
     tracing::info!("published local member to cluster through raft");
-    if shared.members.version().is_none() {
-        versions::agree(shared, &[Some(versions::own())]).await;
+    if member.members.version().is_none() {
+        versions::agree(member, &[Some(versions::own())]).await;
     }
     Ok(())
 }
 
-async fn publish_record(shared: &Arc<MemberState>, own: Member) -> Result<()> {
-    let publish = MemberPublish { member: Some(own), incarnation: shared.life.own() };
-    propose_with_retry(shared, &Command::member_publish(&publish)).await
+async fn publish_record(member: &Arc<MemberState>, own: Member) -> Result<()> {
+    let publish = MemberPublish { member: Some(own), incarnation: member.life.own() };
+    propose_with_retry(member, &Command::member_publish(&publish)).await
 }
 
 /// Publishes this member again whenever another one was upgraded, because its older version has ignored the
 /// incarnation. Runs until the member stops or is removed.
-pub(crate) async fn repeat_after_upgrades(shared: Arc<MemberState>) {
+pub(crate) async fn repeat_after_upgrades(member: Arc<MemberState>) {
     loop {
-        shared.signals.member_upgraded.notified().await;
-        let Ok(own) = own_record(&shared).await else { return };
-        if publish_record(&shared, own).await.is_err() {
+        member.signals.member_upgraded.notified().await;
+        let Ok(own) = own_record(&member).await else { return };
+        if publish_record(&member, own).await.is_err() {
             return;
         }
     }
@@ -95,22 +95,22 @@ async fn wait_for_leader(node: &Node, interval: Duration) {
 }
 
 /// The record of this member. A joining member only gets it from the log.
-async fn own_record(shared: &MemberState) -> Result<Member> {
-    let mut role = shared.signals.role();
+async fn own_record(member: &MemberState) -> Result<Member> {
+    let mut role = member.signals.role();
     loop {
         let now = role.wait_for(|role| *role != MemberRole::Unknown).await.map(|role| *role);
-        match (now, shared.members.get(shared.member_id.get())) {
+        match (now, member.members.get(member.member_id.get())) {
             (Ok(MemberRole::Removed) | Err(_), _) => return Err(Error::Removed),
-            (Ok(_), Some(member)) => return Ok(member),
+            (Ok(_), Some(record)) => return Ok(record),
             // The member was removed in between.
             (Ok(_), None) => {}
         }
     }
 }
 
-async fn propose_with_retry(shared: &Arc<MemberState>, command: &Command) -> Result<()> {
+async fn propose_with_retry(member: &Arc<MemberState>, command: &Command) -> Result<()> {
     loop {
-        match shared.proposals.propose(command.clone()).await {
+        match member.proposals.propose(command.clone()).await {
             Ok(_) => return Ok(()),
             Err(status::STOPPED) => {
                 return Err(Error::DataDir("the member stopped during its start".to_owned()));

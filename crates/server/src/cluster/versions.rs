@@ -10,7 +10,7 @@ use api::internal::peer_response::Response;
 use api::internal::{ClusterVersionSet, MemberStatusRequest};
 use raftlog::Node;
 
-use crate::cluster::calls::PeerClient;
+use crate::cluster::peer_client::PeerClient;
 use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
 use crate::state::MemberState;
@@ -20,11 +20,11 @@ use crate::state::MemberState;
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// Polls the members' versions while this member is the leader.
-pub(crate) async fn watch(shared: Arc<MemberState>, node: Node, calls: PeerClient) {
+pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: PeerClient) {
     let mut leadership = node.leadership();
     loop {
         if leadership.borrow_and_update().is_leader {
-            poll_versions(&shared, &calls).await;
+            poll_versions(&member, &peer_client).await;
         }
         // A new leader polls at once.
         tokio::select! {
@@ -34,15 +34,15 @@ pub(crate) async fn watch(shared: Arc<MemberState>, node: Node, calls: PeerClien
     }
 }
 
-async fn poll_versions(shared: &Arc<MemberState>, calls: &PeerClient) {
-    agree(shared, &ask(shared, calls).await).await;
+async fn poll_versions(member: &Arc<MemberState>, peer_client: &PeerClient) {
+    agree(member, &ask(member, peer_client).await).await;
 }
 
 /// The version of each member; `None` if it does not respond.
-pub(crate) async fn ask(shared: &MemberState, calls: &PeerClient) -> Vec<Option<String>> {
-    let members = shared.members.list();
-    let asked = members.iter().map(|member| async {
-        match calls.ask(member.id, Request::MemberStatus(MemberStatusRequest {})).await {
+pub(crate) async fn ask(member: &MemberState, peer_client: &PeerClient) -> Vec<Option<String>> {
+    let members = member.members.list();
+    let asked = members.iter().map(|peer| async {
+        match peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
             Ok(Response::MemberStatus(status)) => Some(status.version),
             _ => None,
         }
@@ -51,8 +51,8 @@ pub(crate) async fn ask(shared: &MemberState, calls: &PeerClient) -> Vec<Option<
 }
 
 /// The body of `/version`.
-pub(crate) fn json(shared: &MemberState) -> String {
-    let cluster = shared.members.version();
+pub(crate) fn json(member: &MemberState) -> String {
+    let cluster = member.members.version();
     // Versions need no escaping. The fields are in etcd's order for clients that compare the text.
     format!(
         r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":"{}","storage":"{}"}}"#,
@@ -122,13 +122,13 @@ fn decide(current: Option<&str>, downgrade: Option<&str>, members: &[Option<Stri
 }
 
 /// Proposes a new cluster version, if the versions of these members require one.
-pub(crate) async fn agree(shared: &Arc<MemberState>, members: &[Option<String>]) {
-    let current = shared.members.version();
-    let downgrade = shared.members.downgrade();
+pub(crate) async fn agree(member: &Arc<MemberState>, members: &[Option<String>]) {
+    let current = member.members.version();
+    let downgrade = member.members.downgrade();
     let Some(version) = decide(current.as_deref(), downgrade.as_deref(), members) else { return };
     let set = Command::cluster_version_set(&ClusterVersionSet { version: version.clone() });
     // If this fails, the leader tries again soon.
-    if shared.proposals.propose(set).await.is_ok() {
+    if member.proposals.propose(set).await.is_ok() {
         match current {
             None => tracing::info!(cluster_version = version, "set initial cluster version"),
             Some(from) => tracing::info!(from, to = version, "updated cluster version"),

@@ -21,9 +21,9 @@ mod log;
 mod maintenance;
 mod member;
 mod monitoring;
+mod notices;
 #[cfg(test)]
 mod reference;
-mod remark;
 mod startup;
 mod table;
 mod tls;
@@ -43,8 +43,8 @@ use crate::config::Config;
 use crate::config::url::Url;
 use discovery::{HIDDEN, SECRETS};
 pub(crate) use features::{Feature, features};
-pub use remark::StartupNotices;
-use remark::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
+pub use notices::StartupNotices;
+use notices::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
 use table::{Flag, Kind};
 pub use value::bare;
 pub(crate) use value::go_duration;
@@ -83,7 +83,7 @@ fn commit() -> &'static str {
 #[must_use]
 pub fn from_process() -> Launch {
     match environment().and_then(|environment| parse(std::env::args().skip(1), &environment)) {
-        Ok(Parsed::Config(config, remarks)) => Launch::Run(config, remarks),
+        Ok(Parsed::Config(config, notices)) => Launch::Run(config, notices),
         Ok(Parsed::Say(text)) => {
             // Fails if the reader, such as `head`, has read enough.
             drop(writeln!(std::io::stdout(), "{}", text.trim_end()));
@@ -153,7 +153,7 @@ fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -
     if matches.get_flag("version") {
         return Ok(Parsed::Say(version()));
     }
-    configure(&matches, environment).map(|(config, remarks)| Parsed::Config(Box::new(config), remarks))
+    configure(&matches, environment).map(|(config, notices)| Parsed::Config(Box::new(config), notices))
 }
 
 /// Go's flags also accept a single dash: `-name`.
@@ -239,7 +239,7 @@ fn configure(
     matches: &ArgMatches,
     environment: &[(String, String)],
 ) -> Result<(Config, StartupNotices), Refusal> {
-    let mut remarks = StartupNotices::default();
+    let mut notices = StartupNotices::default();
     let (mut config, mut given) = (Config::default(), Given::default());
     for flag in table::all() {
         // The last value of a repeated flag counts, as in Go.
@@ -257,25 +257,25 @@ fn configure(
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
         (config, given, lines) = (contents.config, contents.given, contents.lines);
-        remarks.push(StartupNotice::FromFile(path.into()));
+        notices.push(StartupNotice::FromFile(path.into()));
         for (key, line) in contents.unknown {
-            remarks.push(StartupNotice::UnknownKey { key, line });
+            notices.push(StartupNotice::UnknownKey { key, line });
         }
     } else {
-        apply_variables(&mut config, &mut given, environment, &mut remarks)?;
+        apply_variables(&mut config, &mut given, environment, &mut notices)?;
         if given.contains("listen-client-urls") && !given.contains("advertise-client-urls") {
             return Err(Refusal::startup(
                 "--advertise-client-urls is required when --listen-client-urls is set explicitly",
             ));
         }
     }
-    derive(&mut config, &given, &mut remarks).map_err(Refusal::startup)?;
-    remarks.settings = given.settings;
+    derive(&mut config, &given, &mut notices).map_err(Refusal::startup)?;
+    notices.settings = given.settings;
     config.check().map_err(|error| match from_file {
         Some(path) => Refusal::startup(file::locate(path, &lines, &error.to_string())),
         None => Refusal::startup(error.to_string()),
     })?;
-    Ok((config, remarks))
+    Ok((config, notices))
 }
 
 /// The flags that were given on the command line, by variables or in the file.
@@ -323,7 +323,7 @@ fn apply_variables(
     config: &mut Config,
     given: &mut Given,
     environment: &[(String, String)],
-    remarks: &mut StartupNotices,
+    notices: &mut StartupNotices,
 ) -> Result<(), Refusal> {
     for flag in table::all() {
         let name = variable_name(flag.name);
@@ -337,11 +337,11 @@ fn apply_variables(
         flag.set(config, value)
             .map_err(|why| Refusal::startup(format!("invalid value {value:?} for {name}: {why}")))?;
         given.add(flag, value);
-        remarks.push(StartupNotice::Used { name, value: value.clone() });
+        notices.push(StartupNotice::Used { name, value: value.clone() });
     }
     let known: Vec<String> = table::all().map(|flag| variable_name(flag.name)).collect();
     for (name, _) in environment.iter().filter(|(name, _)| !known.contains(name) && name != CONFIG_FILE) {
-        remarks.push(StartupNotice::Unrecognized(name.clone()));
+        notices.push(StartupNotice::Unrecognized(name.clone()));
     }
     Ok(())
 }
@@ -382,35 +382,35 @@ fn advertise_by_default(config: &mut Config, default: &Config, host: IpAddr) -> 
 ///
 /// # Errors
 /// The default data directory is ambiguous.
-fn derive(config: &mut Config, given: &Given, remarks: &mut StartupNotices) -> Result<(), String> {
+fn derive(config: &mut Config, given: &Given, notices: &mut StartupNotices) -> Result<(), String> {
     if !given.contains("data-dir") || config.data_dir.as_os_str().is_empty() {
         let [typed, named] = [given.typed_name.as_ref().unwrap_or(&config.name), &config.name]
             .map(|name| format!("{name}.etcd"));
         config.data_dir = PathBuf::from(path_in_use(&typed, &named)?);
-        remarks.push(StartupNotice::DefaultDataDir(config.data_dir.clone()));
+        notices.push(StartupNotice::DefaultDataDir(config.data_dir.clone()));
     }
     for name in &given.names {
         if let Some(why) = ignored::reason(name) {
-            remarks.push(StartupNotice::Unneeded { flag: (*name).to_owned(), why });
+            notices.push(StartupNotice::Unneeded { flag: (*name).to_owned(), why });
         }
         if let Some(now) = experimental::new_name(name) {
-            remarks.push(StartupNotice::Renamed { flag: (*name).to_owned(), now });
+            notices.push(StartupNotice::Renamed { flag: (*name).to_owned(), now });
         }
     }
     if config.max_request_bytes > REQUEST_BYTES_RECOMMENDED {
-        remarks.push(StartupNotice::LargeRequests(config.max_request_bytes));
+        notices.push(StartupNotice::LargeRequests(config.max_request_bytes));
     }
     let default = Config::default();
     if let Some(host) = default_host()
         && advertise_by_default(config, &default, host)
     {
-        remarks.push(StartupNotice::DefaultHost(host));
+        notices.push(StartupNotice::DefaultHost(host));
     }
     if config.discovery.is_set() && config.initial_cluster == default.initial_cluster {
         config.initial_cluster.clear();
     }
     if config.name == default.name {
-        remarks.push(StartupNotice::DefaultName);
+        notices.push(StartupNotice::DefaultName);
     } else if config.initial_cluster == default.initial_cluster {
         let members: Vec<String> =
             config.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name)).collect();
@@ -432,11 +432,11 @@ mod tests {
         }
     }
 
-    fn remarks(args: &[&str], environment: &[(&str, &str)]) -> StartupNotices {
+    fn notices(args: &[&str], environment: &[(&str, &str)]) -> StartupNotices {
         let environment: Vec<_> =
             environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         match parse(args.iter().map(|arg| (*arg).to_owned()), &environment).unwrap() {
-            Parsed::Config(_, remarks) => remarks,
+            Parsed::Config(_, notices) => notices,
             Parsed::Say(text) => panic!("{text}"),
         }
     }
@@ -595,7 +595,7 @@ mod tests {
             assert_eq!(config.initial_cluster, "filed=http://localhost:2380");
             // On the command line, --advertise-client-urls would be required.
             assert_eq!(config.advertise_client_urls, ["http://localhost:2379"]);
-            assert!(remarks(&args, &environment).contains(&StartupNotice::FromFile(path.into())));
+            assert!(notices(&args, &environment).contains(&StartupNotice::FromFile(path.into())));
         }
         let missing = run(&["--config-file=/no/such/file"], &[]).unwrap_err();
         assert_eq!(missing, Refusal::startup("open /no/such/file: no such file or directory"));
@@ -604,7 +604,7 @@ mod tests {
 
     #[test]
     fn used_and_unknown_variables_are_logged() {
-        let said = remarks(&[], &[("ETCD_MAX_TXN_OPS", "5"), ("ETCD_NONSENSE", "1")]);
+        let said = notices(&[], &[("ETCD_MAX_TXN_OPS", "5"), ("ETCD_NONSENSE", "1")]);
         assert!(
             said.contains(&StartupNotice::Used {
                 name: "ETCD_MAX_TXN_OPS".to_owned(),
@@ -619,7 +619,7 @@ mod tests {
     #[test]
     fn flags_without_effect_are_accepted_and_logged() {
         let args = ["--max-wals=9", "--unsafe-no-fsync", "--backend-batch-interval=1s"];
-        let said = remarks(&args, &[("ETCD_MAX_SNAPSHOTS", "3")]);
+        let said = notices(&args, &[("ETCD_MAX_SNAPSHOTS", "3")]);
         for flag in ["max-wals", "unsafe-no-fsync", "backend-batch-interval", "max-snapshots"] {
             let why = ignored::reason(flag).unwrap();
             assert!(said.contains(&StartupNotice::Unneeded { flag: flag.to_owned(), why }), "{flag}");
@@ -633,8 +633,8 @@ mod tests {
             flag: name.to_owned(),
             why: ignored::reason(name).expect("the gate is fixed"),
         };
-        assert!(remarks(&["--feature-gates=LeaseCheckpoint=false"], &[]).contains(&gate("LeaseCheckpoint")));
-        let said = remarks(&[], &[("ETCD_FEATURE_GATES", "PriorityRequest=true,LeaseCheckpoint=true")]);
+        assert!(notices(&["--feature-gates=LeaseCheckpoint=false"], &[]).contains(&gate("LeaseCheckpoint")));
+        let said = notices(&[], &[("ETCD_FEATURE_GATES", "PriorityRequest=true,LeaseCheckpoint=true")]);
         assert!(said.contains(&gate("PriorityRequest")) && !said.contains(&gate("LeaseCheckpoint")));
     }
 
@@ -642,7 +642,7 @@ mod tests {
     fn large_request_limits_are_logged() {
         let said = |bytes: usize| {
             let flag = format!("--max-request-bytes={bytes}");
-            remarks(&[&flag], &[]).contains(&StartupNotice::LargeRequests(bytes))
+            notices(&[&flag], &[]).contains(&StartupNotice::LargeRequests(bytes))
         };
         assert!(!said(REQUEST_BYTES_RECOMMENDED) && said(REQUEST_BYTES_RECOMMENDED + 1));
     }
@@ -658,7 +658,7 @@ mod tests {
         assert_eq!(config.corrupt_check_time.as_secs(), 60);
         let now = "--feature-gates=InitialCorruptCheck=true";
         let flag = "experimental-initial-corrupt-check".to_owned();
-        assert!(remarks(&args, &[]).contains(&StartupNotice::Renamed { flag, now }));
+        assert!(notices(&args, &[]).contains(&StartupNotice::Renamed { flag, now }));
         let both = ["--corrupt-check-time=2m", "--experimental-corrupt-check-time=1m"];
         assert_eq!(run(&both, &[]).unwrap().corrupt_check_time.as_secs(), 120);
         assert!(!run(&["--help"], &[]).unwrap_err().text.contains("experimental"));

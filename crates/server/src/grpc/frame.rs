@@ -19,7 +19,7 @@ use prost::Message;
 
 pub(crate) use self::encoding::Encoding;
 pub(crate) use self::partial::Partial;
-use super::tally::Received;
+use super::metrics::Received;
 use super::{Failure, Frames};
 
 /// The size of the prefix of each message.

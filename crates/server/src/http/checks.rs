@@ -59,20 +59,20 @@ impl Check {
         rest.is_empty() || rest.strip_prefix('/') == Some(self.name)
     }
 
-    async fn failure(&self, rpc: &GrpcServer) -> Option<String> {
-        let shared = &rpc.shared;
+    async fn failure(&self, server: &GrpcServer) -> Option<String> {
+        let member = &server.member;
         match self.kind {
-            Kind::DataCorruption => (!shared.alarms.list(AlarmType::Corrupt).is_empty())
+            Kind::DataCorruption => (!member.alarms.list(AlarmType::Corrupt).is_empty())
                 .then(|| "alarm activated: CORRUPT".to_owned()),
             // The index is in memory, so this cannot fail while the member runs.
             Kind::SerializableRead => None,
-            Kind::LinearizableRead => rpc.barrier().await.err().map(|failure| failure.text.into_owned()),
-            Kind::NonLearner => shared.members.is_learner().then(|| "not supported for learner".to_owned()),
+            Kind::LinearizableRead => server.barrier().await.err().map(|failure| failure.text.into_owned()),
+            Kind::NonLearner => member.members.is_learner().then(|| "not supported for learner".to_owned()),
         }
     }
 }
 
-pub(super) async fn serve(rpc: &Arc<GrpcServer>, path: &str, query: &str) -> Response<Body> {
+pub(super) async fn serve(server: &Arc<GrpcServer>, path: &str, query: &str) -> Response<Body> {
     let excluded: Vec<&str> = query.split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();
     let (mut lines, mut failed) = (String::new(), Vec::new());
     let mut known = Vec::new();
@@ -81,8 +81,8 @@ pub(super) async fn serve(rpc: &Arc<GrpcServer>, path: &str, query: &str) -> Res
         if excluded.contains(&check.name) {
             continue;
         }
-        let failure = check.failure(rpc).await;
-        count(&rpc.shared.counters.checked, at, failure.is_none());
+        let failure = check.failure(server).await;
+        count(&server.member.counters.checked, at, failure.is_none());
         match failure {
             None => lines.push_str(&format!("[+]{} ok\n", check.name)),
             Some(why) => {

@@ -31,7 +31,7 @@ use self::requests::Requests;
 use super::{respond, text};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, SMALL_BYTES, blocking};
 use crate::net::CommonName;
-use crate::services::{Answer, GrpcServer};
+use crate::services::{GrpcResponse, GrpcServer};
 
 /// The path of each method, and its gRPC name. Paths of etcd's API are below `/v3/`.
 const PATHS: &[(&str, &str)] = &[
@@ -111,7 +111,7 @@ pub(super) fn path(path: &str) -> Option<&str> {
 }
 
 /// Handles a request to the gateway.
-pub(super) async fn serve(rpc: &Arc<GrpcServer>, request: Request<Incoming>) -> Response<Body> {
+pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) -> Response<Body> {
     let (mut head, body) = request.into_parts();
     let path = path(head.uri.path()).unwrap_or_default();
     let Some(method) = METHODS.get(path) else {
@@ -120,17 +120,17 @@ pub(super) async fn serve(rpc: &Arc<GrpcServer>, request: Request<Incoming>) -> 
     if head.method != Method::POST {
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
-    if rpc.shared.users.enabled() && head.extensions.get::<CommonName>().is_some() {
+    if server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return text(StatusCode::BAD_REQUEST, why);
     }
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let limit = rpc.limits.receive_bytes;
+    let limit = server.limits.receive_bytes;
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit);
     head.headers = metadata(&head.headers);
-    match rpc.call(&call, &head, &mut Messages::made(Box::new(requests), limit)).await {
-        Ok(Answer::One(frame)) => one(rpc, method.output(), frame).await,
-        Ok(Answer::Many(frames)) => many(method.output(), frames).await,
+    match server.call(&call, &head, &mut Messages::made(Box::new(requests), limit)).await {
+        Ok(GrpcResponse::One(frame)) => one(server, method.output(), frame).await,
+        Ok(GrpcResponse::Many(frames)) => many(method.output(), frames).await,
         Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),
         Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
     }
@@ -152,12 +152,12 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// The response of a unary method.
-async fn one(rpc: &Arc<GrpcServer>, message: MessageDescriptor, frame: Bytes) -> Response<Body> {
+async fn one(server: &Arc<GrpcServer>, message: MessageDescriptor, frame: Bytes) -> Response<Body> {
     let (is_small, write) = (frame.len() < SMALL_BYTES, move || json::text(&message, frame));
     let written = if is_small { Ok(write()) } else { blocking(write).await };
     match written.flatten() {
         Ok(text) if is_small => ok(Body::Full(text)),
-        Ok(text) => ok(Body::Plain(Box::new(rpc.budget.leave(text)))),
+        Ok(text) => ok(Body::Plain(Box::new(server.budget.leave(text)))),
         Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
     }
 }

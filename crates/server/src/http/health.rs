@@ -9,9 +9,9 @@ use super::text;
 use crate::grpc::Body;
 use crate::services::GrpcServer;
 
-pub(super) async fn serve(rpc: &Arc<GrpcServer>, query: &str) -> Response<Body> {
-    let reason = unhealthy(rpc, query).await;
-    let counters = &rpc.shared.counters;
+pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
+    let reason = unhealthy(server, query).await;
+    let counters = &server.member.counters;
     if reason.is_empty() { &counters.health_successes } else { &counters.health_failures }.add(1);
     answer(&reason)
 }
@@ -32,10 +32,10 @@ pub(super) fn answer(reason: &str) -> Response<Body> {
 }
 
 /// Returns why the member is not healthy, or an empty string.
-async fn unhealthy(rpc: &Arc<GrpcServer>, query: &str) -> String {
+async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     let parameters: Vec<(&str, &str)> = query.split('&').filter_map(|pair| pair.split_once('=')).collect();
     let excluded = |alarm: &str| parameters.contains(&("exclude", alarm));
-    for alarm in rpc.shared.alarms.list(AlarmType::None) {
+    for alarm in server.member.alarms.list(AlarmType::None) {
         let name = alarm.alarm().as_str_name();
         if !excluded(name) {
             return format!("ALARM {name}");
@@ -44,10 +44,10 @@ async fn unhealthy(rpc: &Arc<GrpcServer>, query: &str) -> String {
     if is_serializable(query) {
         return String::new();
     }
-    if rpc.node.leadership().borrow().leader.is_none() {
+    if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
     }
-    match rpc.barrier().await {
+    match server.barrier().await {
         Ok(()) => String::new(),
         Err(failure) => format!("RANGE ERROR:{}", failure.text),
     }

@@ -20,29 +20,29 @@ use crate::grpc::Body;
 use crate::services::GrpcServer;
 use crate::state::counters::Promotions;
 
-pub(super) async fn serve(rpc: &GrpcServer) -> Response<Body> {
-    let watches = rpc.shared.watches.stats().await.unwrap_or_default();
+pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
+    let watches = server.member.watches.stats().await.unwrap_or_default();
     let mut page = Page::default();
-    let log = rpc.node.metrics();
-    server(&mut page, rpc, &log);
-    applied(&mut page, rpc);
-    health(&mut page, rpc);
-    store(&mut page, rpc, watches);
-    prefixes(&mut page, rpc);
-    compactions(&mut page, rpc);
-    leases(&mut page, rpc);
-    disk(&mut page, rpc, &log);
-    network(&mut page, rpc.shared.member_id.get(), &log);
-    calls::write(&mut page, &rpc.tally, rpc.extensive_metrics);
+    let log = server.node.metrics();
+    server_state(&mut page, server, &log);
+    applied(&mut page, server);
+    health(&mut page, server);
+    store(&mut page, server, watches);
+    prefixes(&mut page, server);
+    compactions(&mut page, server);
+    leases(&mut page, server);
+    disk(&mut page, server, &log);
+    network(&mut page, server.member.member_id.get(), &log);
+    calls::write(&mut page, &server.metrics, server.extensive_metrics);
     process::write(&mut page);
     respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.text)
 }
 
-fn server(page: &mut Page, rpc: &GrpcServer, log: &raftlog::Metrics) {
-    let shared = &rpc.shared;
+fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
+    let member = &server.member;
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (shared.applied.index(), rpc.node.status());
-    let is_learner = shared.members.is_learner();
+    let (applied, raft) = (member.applied.index(), server.node.status());
+    let is_learner = member.members.is_learner();
     let committed = raft.committed.map_or(0, |committed| committed.index);
     page.gauge(
         "etcd_server_has_leader",
@@ -52,9 +52,9 @@ fn server(page: &mut Page, rpc: &GrpcServer, log: &raftlog::Metrics) {
     page.gauge("etcd_server_is_leader", "Whether this member is the leader.", u64::from(raft.is_leader));
     page.gauge("etcd_server_is_learner", "Whether this member is a learner.", u64::from(is_learner));
     page.counter("etcd_server_leader_changes_seen_total", "Leader changes seen.", log.leader_changes);
-    page.labelled("etcd_server_id", "ID of this member.", "server_id", &shared.member_id.to_string());
+    page.labelled("etcd_server_id", "ID of this member.", "server_id", &member.member_id.to_string());
     page.labelled("etcd_server_version", "Version of the server.", "server_version", ETCD_VERSION);
-    if let Some(version) = shared.members.version() {
+    if let Some(version) = member.members.version() {
         let minor = version.rsplit_once('.').map_or(version.as_str(), |(minor, _)| minor);
         page.labelled("etcd_cluster_version", "Cluster version.", "cluster_version", minor);
     }
@@ -64,12 +64,12 @@ fn server(page: &mut Page, rpc: &GrpcServer, log: &raftlog::Metrics) {
     page.counter(
         "etcd_server_proposals_failed_total",
         "Proposed requests that failed or timed out.",
-        shared.proposals.failures.get(),
+        member.proposals.failures.get(),
     );
     page.counter(
         "etcd_server_read_indexes_failed_total",
         "Failed read-index requests.",
-        shared.counters.read_indexes_failed.get(),
+        member.counters.read_indexes_failed.get(),
     );
     page.counter(
         "etcd_server_slow_read_indexes_total",
@@ -82,18 +82,18 @@ fn server(page: &mut Page, rpc: &GrpcServer, log: &raftlog::Metrics) {
         log.late_heartbeats,
     );
     page.about("etcd_server_feature_enabled", "gauge", "Whether a feature gate is enabled.");
-    for Feature { name, stage, enabled } in &shared.features {
+    for Feature { name, stage, enabled } in &member.features {
         let enabled = u64::from(*enabled);
         page.line(format_args!("etcd_server_feature_enabled{{name=\"{name}\",stage=\"{stage}\"}} {enabled}"));
     }
-    promotions(page, &shared.counters.promotions);
+    promotions(page, &member.counters.promotions);
     // Alerts divide the used size by the quota, and extrapolate when it will be reached.
-    let quota = shared.quota.limit().map_or_else(|| "+Inf".to_owned(), |limit| limit.to_string());
+    let quota = member.quota.limit().map_or_else(|| "+Inf".to_owned(), |limit| limit.to_string());
     page.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", quota);
-    page.gauge("etcd_debugging_auth_revision", "Auth revision.", shared.users.rules().revision());
+    page.gauge("etcd_debugging_auth_revision", "Auth revision.", member.users.rules().revision());
     page.gauge("etcd_rs_log_cache_bytes", "Memory used by cached log entries.", log.cache_bytes);
     page.counter("etcd_rs_applied_batches_total", "Applied batches of entries.", log.batches_applied);
-    let hash = format!("{:016x}", shared.applied.hash());
+    let hash = format!("{:016x}", member.applied.hash());
     page.labelled("etcd_rs_applied_hash", "Rolling hash of all applied entries.", "hash", &hash);
 }
 
@@ -113,8 +113,8 @@ fn promotions(page: &mut Page, promotions: &Promotions) {
     }
 }
 
-fn applied(page: &mut Page, rpc: &GrpcServer) {
-    let counters = &rpc.shared.counters;
+fn applied(page: &mut Page, server: &GrpcServer) {
+    let counters = &server.member.counters;
     let name = "etcd_server_apply_duration_seconds";
     page.about(name, "histogram", "Time to apply the batch that contains a request.");
     for ((op, success), times) in counters.applied.get() {
@@ -132,8 +132,8 @@ fn applied(page: &mut Page, rpc: &GrpcServer) {
     );
 }
 
-fn health(page: &mut Page, rpc: &GrpcServer) {
-    let counters = &rpc.shared.counters;
+fn health(page: &mut Page, server: &GrpcServer) {
+    let counters = &server.member.counters;
     page.counter("etcd_server_health_success", "Successful /health checks.", counters.health_successes.get());
     page.counter("etcd_server_health_failures", "Failed /health checks.", counters.health_failures.get());
     page.about("etcd_server_healthcheck", "gauge", "Last result of each health check.");
@@ -151,27 +151,27 @@ fn health(page: &mut Page, rpc: &GrpcServer) {
             ));
         }
     }
-    let alarms = rpc.shared.alarms.list(AlarmType::None);
+    let alarms = server.member.alarms.list(AlarmType::None);
     if !alarms.is_empty() {
         page.about("etcd_debugging_server_alarms", "gauge", "Raised alarms.");
     }
     for alarm in alarms {
-        let (member, kind) = (alarm.member_id, alarm.alarm().as_str_name());
+        let (id, kind) = (alarm.member_id, alarm.alarm().as_str_name());
         page.line(format_args!(
-            "etcd_debugging_server_alarms{{alarm_type=\"{kind}\",server_id=\"{member:x}\"}} 1"
+            "etcd_debugging_server_alarms{{alarm_type=\"{kind}\",server_id=\"{id:x}\"}} 1"
         ));
     }
 }
 
-fn store(page: &mut Page, rpc: &GrpcServer, watches: watch::Stats) {
-    let (reader, counters) = (&rpc.shared.reader, &rpc.shared.counters);
+fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
+    let (reader, counters) = (&server.member.reader, &server.member.counters);
     // Alerts compare the size with the quota, which counts live bytes, and request a defragmentation if less
     // than half of the size is in use. This store does not need to be defragmented, so both metrics report
     // live bytes, and the size of the files has its own metric.
     let live = reader.live_bytes();
     page.gauge("etcd_mvcc_db_total_size_in_bytes", "Live bytes, which count towards the quota.", live);
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Live bytes.", live);
-    let size = rpc.shared.files.get().size().map_or(0, |size| size.total_bytes);
+    let size = server.member.backend.get().size().map_or(0, |size| size.total_bytes);
     page.gauge("etcd_rs_state_bytes", "Size of the state's files, including deleted data.", size);
     page.counter("etcd_mvcc_put_total", "Keys put.", counters.puts.get());
     page.gauge(
@@ -189,19 +189,23 @@ fn store(page: &mut Page, rpc: &GrpcServer, watches: watch::Stats) {
         "Revision of the last compaction.",
         reader.compact_revision(),
     );
-    page.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", rpc.shared.watches.streams());
+    page.gauge(
+        "etcd_debugging_mvcc_watch_stream_total",
+        "Open watch streams.",
+        server.member.watches.streams(),
+    );
     page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watches.watchers);
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Unsynced watchers.", watches.unsynced);
     page.counter("etcd_debugging_mvcc_events_total", "Events sent to watchers.", watches.events_total);
 }
 
 /// The size of the prefixes that `--prefix-metrics` names.
-fn prefixes(page: &mut Page, rpc: &GrpcServer) {
-    if rpc.prefix_metrics.is_empty() {
+fn prefixes(page: &mut Page, server: &GrpcServer) {
+    if server.prefix_metrics.is_empty() {
         return;
     }
-    let view = rpc.shared.reader.read();
-    let usages: Vec<_> = rpc
+    let view = server.member.reader.read();
+    let usages: Vec<_> = server
         .prefix_metrics
         .iter()
         .map(|prefix| {
@@ -219,8 +223,8 @@ fn prefixes(page: &mut Page, rpc: &GrpcServer) {
     }
 }
 
-fn compactions(page: &mut Page, rpc: &GrpcServer) {
-    let times = &rpc.shared.compactions.times;
+fn compactions(page: &mut Page, server: &GrpcServer) {
+    let times = &server.member.compactions.times;
     page.gauge(
         "etcd_debugging_mvcc_db_compaction_last",
         "End of the last compaction, in seconds since 1970.",
@@ -243,8 +247,8 @@ fn compactions(page: &mut Page, rpc: &GrpcServer) {
     );
 }
 
-fn leases(page: &mut Page, rpc: &GrpcServer) {
-    let counters = &rpc.shared.counters;
+fn leases(page: &mut Page, server: &GrpcServer) {
+    let counters = &server.member.counters;
     let granted = counters.leases_granted.get();
     page.counter("etcd_debugging_lease_granted_total", "Leases granted.", granted.count());
     let help = "Time to live of granted leases, in seconds.";
@@ -258,8 +262,8 @@ fn leases(page: &mut Page, rpc: &GrpcServer) {
     );
 }
 
-fn disk(page: &mut Page, rpc: &GrpcServer, log: &raftlog::Metrics) {
-    let times = &rpc.shared.counters.times;
+fn disk(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
+    let times = &server.member.counters.times;
     page.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the raft log.", log.bytes_written);
     for (name, help, histogram) in [
         ("wal_fsync", "Duration of synced writes to the raft log.", &log.fsync),

@@ -18,13 +18,13 @@ const ENCODED: usize = 3;
 
 /// Handles a request for a path below `/v2/`.
 pub(super) async fn serve(
-    rpc: &Arc<GrpcServer>,
+    server: &Arc<GrpcServer>,
     service: &v2::Service,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let received = match read(body, ENCODED * rpc.limits.receive_bytes).await {
-        Ok(body) => V2Client::identify(rpc, &head).await.map(|client| (client, body)),
+    let received = match read(body, ENCODED * server.limits.receive_bytes).await {
+        Ok(body) => V2Client::identify(server, &head).await.map(|client| (client, body)),
         Err(failure) => Err(failure),
     };
     let (client, body) = match received {
@@ -34,7 +34,7 @@ pub(super) async fn serve(
     let response = service.serve(&client, Request::from_parts(head, body)).await;
     response.map(|body| match body {
         v2::Body::Full(bytes) if bytes.len() < SMALL_BYTES => Body::Full(bytes),
-        v2::Body::Full(bytes) => Body::Plain(Box::new(rpc.budget.leave(bytes))),
+        v2::Body::Full(bytes) => Body::Plain(Box::new(server.budget.leave(bytes))),
         v2::Body::Stream(lines) => Body::Plain(client.stream(lines)),
     })
 }

@@ -90,14 +90,14 @@ impl Schedule {
 }
 
 /// Compacts by the schedule until the member stops.
-pub(crate) async fn run(shared: Arc<MemberState>, node: Node, retention: Retention) {
-    let clock = shared.clock;
-    let mut schedule = Schedule::new(retention, clock.now(), shared.reader.revision());
+pub(crate) async fn run(member: Arc<MemberState>, node: Node, retention: Retention) {
+    let clock = member.clock;
+    let mut schedule = Schedule::new(retention, clock.now(), member.reader.revision());
     loop {
         tokio::time::sleep(schedule.interval()).await;
         let leads = node.leadership().borrow().is_leader;
-        if let Some(revision) = schedule.due(clock.now(), shared.reader.revision(), leads) {
-            compact(&shared, &mut schedule, retention, revision).await;
+        if let Some(revision) = schedule.due(clock.now(), member.reader.revision(), leads) {
+            compact(&member, &mut schedule, retention, revision).await;
         }
     }
 }
@@ -118,14 +118,14 @@ macro_rules! say {
     };
 }
 
-async fn compact(shared: &Arc<MemberState>, schedule: &mut Schedule, retention: Retention, revision: i64) {
-    let began = shared.clock.now();
+async fn compact(member: &Arc<MemberState>, schedule: &mut Schedule, retention: Retention, revision: i64) {
+    let began = member.clock.now();
     say!(info, retention, "starting", revision);
     let request = CompactionRequest { revision, physical: false };
-    match shared.proposals.propose(Command::compaction(&request).own("compaction")).await {
+    match member.proposals.propose(Command::compaction(&request).own("compaction")).await {
         // Another compaction to the same revision or a newer one has the same effect.
         Ok(_) | Err(status::COMPACTED) => {
-            let now = shared.clock.now();
+            let now = member.clock.now();
             schedule.done(now, revision);
             say!(info, retention, "completed", revision, took = ?now.saturating_sub(began));
         }
@@ -245,7 +245,7 @@ mod tests {
         for _ in 0..2 {
             server.proposals.propose(Command::put(put.clone().into())).await.unwrap();
         }
-        let reader = &server.membership.shared().reader;
+        let reader = &server.membership.member().reader;
         let mut first = mvcc::RangeOptions::new("k", "");
         first.revision = reader.revision() - 1;
         let mut applied = server.membership.node().applied();

@@ -24,13 +24,13 @@ const DATABASE_PER_FLUSH: u64 = 32;
 ///
 /// # Errors
 /// Fails if the backend does; the member must then stop.
-pub(crate) fn run(shared: &MemberState, running: &Receiver<()>) -> backend::Result<()> {
+pub(crate) fn run(member: &MemberState, running: &Receiver<()>) -> backend::Result<()> {
     let (mut before, mut rewriter) = (0, Rewriter::default());
     while running.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        rewriter.step(shared)?;
-        let backend = shared.files.get();
+        rewriter.step(member)?;
+        let backend = member.backend.get();
         let size = backend.size()?;
-        if is_due(size, before) && !shared.disk.is_scarce() {
+        if is_due(size, before) && !member.disk.is_scarce() {
             backend.flush()?;
         }
         before = size.unflushed_bytes;

@@ -37,7 +37,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Measures the TTL of leases while this member is the leader.
 pub(crate) struct LeaseExpirer {
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     node: Node,
     /// Held only during a step. Lock order: this before the lessor's lock.
     leader_term: Mutex<LeaderTerm>,
@@ -45,9 +45,9 @@ pub(crate) struct LeaseExpirer {
 
 impl LeaseExpirer {
     /// Creates the expirer and takes the first step.
-    pub(crate) fn new(shared: Arc<MemberState>, node: Node, election_timeout: Duration) -> Arc<Self> {
+    pub(crate) fn new(member: Arc<MemberState>, node: Node, election_timeout: Duration) -> Arc<Self> {
         let leader_term = Mutex::new(LeaderTerm { term: 0, extend: election_timeout });
-        let this = Self { shared, node, leader_term };
+        let this = Self { member, node, leader_term };
         this.step();
         Arc::new(this)
     }
@@ -58,7 +58,7 @@ impl LeaseExpirer {
         let mut leader_term = self.leader_term.lock().unwrap_or_else(PoisonError::into_inner);
         // Read under the lock, so that the last step uses the newest leadership.
         let leadership = *self.node.leadership().borrow();
-        leader_term.step(&self.shared, leadership, self.shared.clock.now())
+        leader_term.step(&self.member, leadership, self.member.clock.now())
     }
 
     /// Follows the leadership until the log stops.
@@ -99,14 +99,14 @@ impl LeaderTerm {
     /// predecessors acknowledged; before, the leader may not know a new lease, or still have a revoked one.
     /// It starts only once in a term: if it loses its quorum for a while and is still the leader afterwards,
     /// the leases resume with the remaining TTLs from before.
-    fn step(&mut self, shared: &MemberState, leadership: Leadership, now: Duration) -> Option<u64> {
-        let (lessor, term) = (&shared.lessor, leadership.term);
+    fn step(&mut self, member: &MemberState, leadership: Leadership, now: Duration) -> Option<u64> {
+        let (lessor, term) = (&member.lessor, leadership.term);
         if self.term != term {
             // Another leader may have renewed leases that are expired by this member's clock.
             lessor.demote();
             self.term = term;
         }
-        if !leadership.is_leader || shared.applied.term() != term {
+        if !leadership.is_leader || member.applied.term() != term {
             lessor.pause(now);
             return None;
         }
@@ -119,36 +119,36 @@ impl LeaderTerm {
 
 /// Proposes the revocation of expired leases and the due checkpoints, until the member stops.
 pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
-    let shared = &expirer.shared;
+    let member = &expirer.member;
     loop {
-        let now = shared.clock.now();
+        let now = member.clock.now();
         // Bind the proposals to the term: the next leader may have renewed a lease that expired by this
         // leader's clock.
         let Some(term) = expirer.step() else {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             continue;
         };
-        let expired = shared.lessor.expired(now, EXPIRE_MAX);
+        let expired = member.lessor.expired(now, EXPIRE_MAX);
         if !expired.is_empty() {
             let ids = expired.iter().map(|id| id.get()).collect();
             // If this fails, the lessor returns these leases again later.
-            drop(shared.proposals.propose(Command::lease_expire(&LeaseExpire { ids }).in_term(term)).await);
+            drop(member.proposals.propose(Command::lease_expire(&LeaseExpire { ids }).in_term(term)).await);
             continue;
         }
         let mut checkpoints = Vec::new();
-        shared.checkpointing.send_if_modified(|in_flight| {
-            checkpoints = shared.lessor.checkpoints_due(now, CHECKPOINTS_MAX);
+        member.checkpointing.send_if_modified(|in_flight| {
+            checkpoints = member.lessor.checkpoints_due(now, CHECKPOINTS_MAX);
             in_flight.extend(checkpoints.iter().map(|due| due.id));
             false
         });
         if !checkpoints.is_empty() {
             commit_checkpoints(&expirer, &checkpoints, term).await;
-            shared.checkpointing.send_modify(BTreeSet::clear);
+            member.checkpointing.send_modify(BTreeSet::clear);
             continue;
         }
         let next =
-            shared.lessor.next_expiry().map_or(now + EXPIRY_INTERVAL, |next| next.min(now + EXPIRY_INTERVAL));
-        tokio::time::sleep_until(shared.clock.instant(next.max(now + Duration::from_millis(1)))).await;
+            member.lessor.next_expiry().map_or(now + EXPIRY_INTERVAL, |next| next.min(now + EXPIRY_INTERVAL));
+        tokio::time::sleep_until(member.clock.instant(next.max(now + Duration::from_millis(1)))).await;
     }
 }
 
@@ -163,7 +163,7 @@ async fn commit_checkpoints(expirer: &LeaseExpirer, checkpoints: &[lease::Checkp
         .collect();
     let command = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints }).in_term(term);
     while expirer.node.leadership().borrow().term == term
-        && expirer.shared.proposals.propose(command.clone()).await.is_err_and(|end| end != status::STOPPED)
+        && expirer.member.proposals.propose(command.clone()).await.is_err_and(|end| end != status::STOPPED)
     {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
     }
@@ -173,17 +173,17 @@ async fn commit_checkpoints(expirer: &LeaseExpirer, checkpoints: &[lease::Checkp
 
 /// Renews a lease in the lessor. While its checkpoint is in flight, this fails with `Checkpointed`: the lease lives on,
 /// but the next leader would end it by that checkpoint.
-fn renew_in_lessor(shared: &MemberState, lease: LeaseId) -> lease::Result<i64> {
-    let in_flight = shared.checkpointing.borrow();
-    let ttl = shared.lessor.renew(lease, shared.clock.now())?;
+fn renew_in_lessor(member: &MemberState, lease: LeaseId) -> lease::Result<i64> {
+    let in_flight = member.checkpointing.borrow();
+    let ttl = member.lessor.renew(lease, member.clock.now())?;
     if in_flight.contains(&lease) { Err(lease::Error::Checkpointed(lease)) } else { Ok(ttl) }
 }
 
 /// Renews a lease if that needs no waiting, and returns its TTL in seconds. Only the sole member of a cluster needs
 /// no confirmation.
-pub(crate) fn renew_at_once(shared: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
-    let ttl = node.leads_alone().then(|| renew_in_lessor(shared, lease))?.ok()?;
-    shared.counters.leases_renewed.add(1);
+pub(crate) fn renew_at_once(member: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
+    let ttl = node.leads_alone().then(|| renew_in_lessor(member, lease))?.ok()?;
+    member.counters.leases_renewed.add(1);
     Some(ttl)
 }
 
@@ -191,16 +191,16 @@ pub(crate) fn renew_at_once(shared: &MemberState, node: &Node, lease: LeaseId) -
 ///
 /// This waits for the revocation of an expired lease, and for a checkpoint in flight, for at most `timeout`.
 pub(crate) async fn renew(
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     id: i64,
     timeout: Duration,
 ) -> Result<LeaseKeepAliveResponse, Failure> {
-    let header = Some(shared.header_now());
-    let (mut applied, mut checkpointing) = (node.applied(), shared.checkpointing.subscribe());
+    let header = Some(member.header_now());
+    let (mut applied, mut checkpointing) = (node.applied(), member.checkpointing.subscribe());
     let renewed = async {
         loop {
-            if let [Some(ttl)] = renew_many(shared, node, &[id]).await?[..] {
+            if let [Some(ttl)] = renew_many(member, node, &[id]).await?[..] {
                 return Ok(LeaseKeepAliveResponse { header, id, ttl });
             }
             let changed = tokio::select! {
@@ -216,12 +216,12 @@ pub(crate) async fn renew(
 /// Renews leases, if this member is the primary lessor. Returns the TTL of each: 0 if the lease does not
 /// exist, `None` if it has expired but is not revoked yet, or its checkpoint is in flight.
 pub(crate) async fn renew_many(
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     node: &Node,
     ids: &[i64],
 ) -> Result<Vec<Option<i64>>, Failure> {
     let renew_all = || -> Result<Vec<_>, Status> {
-        let renew = |id: &i64| match renew_in_lessor(shared, LeaseId::new(*id)) {
+        let renew = |id: &i64| match renew_in_lessor(member, LeaseId::new(*id)) {
             Err(lease::Error::NotPrimary) => Err(status::NOT_PRIMARY_LESSOR),
             renewed => Ok(renewed),
         };
@@ -232,7 +232,7 @@ pub(crate) async fn renew_many(
     confirmed(node).await?;
     let mut renewed = renew_all()?;
     // Clear the checkpoint first. Otherwise the next leader would use the old remaining TTL.
-    let is_stored = |id: &LeaseId| !shared.checkpointing.borrow().contains(id);
+    let is_stored = |id: &LeaseId| !member.checkpointing.borrow().contains(id);
     let clear = renewed.iter().filter_map(|renewed| match renewed {
         Err(lease::Error::Checkpointed(id)) if is_stored(id) => {
             Some(LeaseCheckpoint { id: id.get(), remaining_ttl: 0 })
@@ -242,12 +242,12 @@ pub(crate) async fn renew_many(
     let clear: Vec<_> = clear.collect();
     for checkpoints in clear.chunks(CHECKPOINTS_MAX) {
         let request = LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
-        shared.proposals.propose(Command::lease_checkpoint(&request)).await?;
+        member.proposals.propose(Command::lease_checkpoint(&request)).await?;
     }
     if !clear.is_empty() {
         renewed = renew_all()?;
     }
-    shared.counters.leases_renewed.add(renewed.iter().flatten().count() as u64);
+    member.counters.leases_renewed.add(renewed.iter().flatten().count() as u64);
     let ttl = |renewed| match renewed {
         Ok(ttl) => Some(ttl),
         Err(lease::Error::Expired(_) | lease::Error::Checkpointed(_)) => None,
@@ -268,21 +268,21 @@ async fn confirmed(node: &Node) -> Result<(), Status> {
 
 /// The remaining TTL of a lease, if this member is the primary lessor.
 pub(crate) async fn time_to_live(
-    shared: &MemberState,
+    member: &MemberState,
     node: &Node,
     request: &LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Failure> {
-    if !shared.lessor.is_primary() {
+    if !member.lessor.is_primary() {
         return Err(status::NOT_PRIMARY_LESSOR.into());
     }
     confirmed(node).await?;
     let mut response = LeaseTimeToLiveResponse {
-        header: Some(shared.header_now()),
+        header: Some(member.header_now()),
         id: request.id,
         ttl: -1,
         ..Default::default()
     };
-    match shared.lessor.time_to_live(LeaseId::new(request.id), shared.clock.now(), request.keys) {
+    match member.lessor.time_to_live(LeaseId::new(request.id), member.clock.now(), request.keys) {
         Ok(lease) => {
             response.ttl = lease.remaining_ttl;
             response.granted_ttl = lease.granted_ttl;
@@ -321,14 +321,14 @@ mod tests {
 
     /// A member whose leadership and log entries are set by the test.
     struct Member {
-        state: testing::Member,
+        replica: testing::Member,
         leader_term: LeaderTerm,
     }
 
     impl Member {
         fn new() -> Self {
-            let state = testing::Member::new(1, &Arc::default());
-            Self { state, leader_term: LeaderTerm { term: 0, extend: at(1) } }
+            let replica = testing::Member::new(1, &Arc::default());
+            Self { replica, leader_term: LeaderTerm { term: 0, extend: at(1) } }
         }
 
         /// Creates the leader of term 1 from 0 s on, with a lease of 100 s that was renewed at 0 s.
@@ -341,15 +341,15 @@ mod tests {
         }
 
         fn apply(&mut self, term: u64, data: Bytes) {
-            self.state.apply(term, data);
+            self.replica.apply(term, data);
         }
 
         fn step(&mut self, leadership: Leadership, now: Duration) -> Option<u64> {
-            self.leader_term.step(&self.state.shared, leadership, now)
+            self.leader_term.step(&self.replica.state, leadership, now)
         }
 
         fn renew(&self, now: Duration) -> lease::Result<i64> {
-            self.state.shared.lessor.renew(LEASE, now)
+            self.replica.state.lessor.renew(LEASE, now)
         }
     }
 
@@ -383,7 +383,7 @@ mod tests {
             assert!(matches!(member.renew(at(began + 2)), Err(lease::Error::NotPrimary)));
             assert_eq!(member.step(leads(1), at(began + 5)), Some(1));
         }
-        let lessor = &member.state.shared.lessor;
+        let lessor = &member.replica.state.lessor;
         // For 45 seconds in total the lease could not be renewed, so it expires that much later.
         assert!(lessor.expired(at(144), 10).is_empty());
         assert_eq!(lessor.expired(at(145), 10), [LEASE]);
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn a_lease_that_is_being_revoked_can_only_be_renewed_in_another_term() {
         let mut member = Member::leading();
-        assert_eq!(member.state.shared.lessor.expired(at(100), 10), [LEASE]);
+        assert_eq!(member.replica.state.lessor.expired(at(100), 10), [LEASE]);
         assert_eq!(member.step(in_doubt(1), at(101)), None);
         assert_eq!(member.step(leads(1), at(200)), Some(1));
         assert!(matches!(member.renew(at(200)), Err(lease::Error::Expired(_))));
@@ -420,9 +420,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_renewal_that_clears_a_checkpoint_is_counted() {
         let (_dir, server) = with_stale_checkpoint().await;
-        let (shared, node) = (server.membership.shared(), server.membership.node());
-        assert_eq!(renew(shared, node, LEASE.get(), Duration::from_secs(5)).await.unwrap().ttl, 1000);
-        assert_eq!(shared.counters.leases_renewed.get(), 1);
+        let (member, node) = (server.membership.member(), server.membership.node());
+        assert_eq!(renew(member, node, LEASE.get(), Duration::from_secs(5)).await.unwrap().ttl, 1000);
+        assert_eq!(member.counters.leases_renewed.get(), 1);
         server.shutdown().await.unwrap();
     }
 
@@ -432,26 +432,26 @@ mod tests {
     async fn a_renewal_waits_for_a_checkpoint_in_flight_and_clears_it() {
         let dir = tempfile::tempdir().unwrap();
         let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
-        let (shared, node) = (server.membership.shared(), server.membership.node());
+        let (member, node) = (server.membership.member(), server.membership.node());
         let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
         server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
         let other = LeaseGrantRequest { ttl: 500, id: LEASE.get() + 1 };
         server.proposals.propose(Command::lease_grant(&other)).await.unwrap();
-        shared.checkpointing.send_replace([LEASE].into());
-        assert_eq!(renew_at_once(shared, node, LEASE), None);
-        let both = renew_many(shared, node, &[LEASE.get(), other.id]).await.unwrap();
+        member.checkpointing.send_replace([LEASE].into());
+        assert_eq!(renew_at_once(member, node, LEASE), None);
+        let both = renew_many(member, node, &[LEASE.get(), other.id]).await.unwrap();
         assert_eq!(both, [None, Some(500)], "other leases do not wait");
         let checkpoint = async {
             let checkpoints = vec![LeaseCheckpoint { id: LEASE.get(), remaining_ttl: 5 }];
             let checkpoint = Command::lease_checkpoint(&LeaseCheckpointRequest { checkpoints });
             server.proposals.propose(checkpoint).await.unwrap();
-            shared.checkpointing.send_modify(BTreeSet::clear);
+            member.checkpointing.send_modify(BTreeSet::clear);
         };
         let renewal = async {
-            let renewed = renew(shared, node, LEASE.get(), Duration::from_secs(60)).await.unwrap();
-            (renewed.ttl, left_to_the_next_leader(shared), shared.applied.index())
+            let renewed = renew(member, node, LEASE.get(), Duration::from_secs(60)).await.unwrap();
+            (renewed.ttl, left_to_the_next_leader(member), member.applied.index())
         };
-        let before = shared.applied.index();
+        let before = member.applied.index();
         let ((ttl, left, applied), ()) = tokio::join!(biased; renewal, checkpoint);
         assert_eq!((ttl, left), (1000, 1000));
         assert!(applied >= before + 2, "the checkpoint and its removal come before the response");
@@ -462,21 +462,21 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_renewal_that_stands_still_holds_up_neither_expiry_nor_other_renewals() {
         let (_dir, server) = with_stale_checkpoint().await;
-        let (shared, node) = (server.membership.shared(), server.membership.node());
-        let mut stalled = Box::pin(renew(shared, node, LEASE.get(), at(600)));
+        let (member, node) = (server.membership.member(), server.membership.node());
+        let mut stalled = Box::pin(renew(member, node, LEASE.get(), at(600)));
         drop(futures_util::poll!(&mut stalled));
         let short = LeaseGrantRequest { ttl: 1, id: LEASE.get() + 1 };
         server.proposals.propose(Command::lease_grant(&short)).await.unwrap();
         let mut applied = node.applied();
-        let expired = applied.wait_for(|_| shared.lessor.len() == 1);
+        let expired = applied.wait_for(|_| member.lessor.len() == 1);
         tokio::time::timeout(at(60), expired).await.expect("the short lease expires").map(drop).unwrap();
-        assert_eq!(renew(shared, node, LEASE.get(), at(60)).await.unwrap().ttl, 1000);
+        assert_eq!(renew(member, node, LEASE.get(), at(60)).await.unwrap().ttl, 1000);
         drop(stalled);
         server.shutdown().await.unwrap();
     }
 
-    fn left_to_the_next_leader(shared: &MemberState) -> i64 {
-        let next = Lessor::open(&*shared.files.get(), lease::Options::default()).unwrap();
+    fn left_to_the_next_leader(member: &MemberState) -> i64 {
+        let next = Lessor::open(&*member.backend.get(), lease::Options::default()).unwrap();
         next.promote(at(0), at(0));
         next.time_to_live(LEASE, at(0), false).unwrap().remaining_ttl
     }
@@ -486,10 +486,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_leader_proposes_the_checkpoints_that_are_due() {
         let (_dir, server) = with_stale_checkpoint().await;
-        let shared = server.membership.shared();
+        let member = server.membership.member();
         let mut applied = server.membership.node().applied();
         let corrected = async {
-            while left_to_the_next_leader(shared) <= 5 {
+            while left_to_the_next_leader(member) <= 5 {
                 applied.changed().await.unwrap();
             }
         };
@@ -548,14 +548,14 @@ mod tests {
     async fn a_renewal_waiting_for_a_revocation_times_out_under_load() {
         let dir = tempfile::tempdir().unwrap();
         let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
-        let (shared, node) = (server.membership.shared(), server.membership.node());
+        let (member, node) = (server.membership.member(), server.membership.node());
         let grant = LeaseGrantRequest { ttl: 1000, id: LEASE.get() };
         server.proposals.propose(Command::lease_grant(&grant)).await.unwrap();
-        assert_eq!(shared.lessor.expired(shared.clock.now() + at(2000), 10), [LEASE]);
+        assert_eq!(member.lessor.expired(member.clock.now() + at(2000), 10), [LEASE]);
         let ask = Command::alarm(&AlarmRequest::default());
         let others = async { while server.proposals.propose(ask.clone()).await.is_ok() {} };
         let renewed = tokio::select! {
-            renewed = renew(shared, node, LEASE.get(), Duration::from_millis(100)) => renewed,
+            renewed = renew(member, node, LEASE.get(), Duration::from_millis(100)) => renewed,
             () = others => panic!("the member has stopped"),
         };
         assert_eq!(renewed.unwrap_err(), status::TIMEOUT.into());

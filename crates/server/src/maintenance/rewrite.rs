@@ -15,11 +15,11 @@ use crate::state::MemberState;
 ///
 /// # Errors
 /// Fails if the backend does.
-pub(crate) fn tables(shared: &MemberState, _rewriting: OwnedMutexGuard<()>) -> backend::Result<bool> {
-    let backend = shared.files.get();
-    let (size, live) = (backend.size()?, shared.reader.live_bytes());
+pub(crate) fn tables(member: &MemberState, _rewriting: OwnedMutexGuard<()>) -> backend::Result<bool> {
+    let backend = member.backend.get();
+    let (size, live) = (backend.size()?, member.reader.live_bytes());
     // Small records take more space in a file than they count.
-    if !shared.disk.can_rewrite(size, live + live / 2) {
+    if !member.disk.can_rewrite(size, live + live / 2) {
         return Ok(false);
     }
     let before = size.total_bytes;
@@ -43,16 +43,16 @@ pub(super) struct Rewriter {
 
 impl Rewriter {
     /// Pauses or resumes RocksDB's own compactions, and rewrites the tables if that is due.
-    pub(super) fn step(&mut self, shared: &MemberState) -> backend::Result<()> {
-        let backend = shared.files.get();
-        let (size, live) = (backend.size()?, shared.reader.live_bytes());
-        backend.pause_compactions(shared.disk.pauses_compactions(size))?;
-        let compacted = Some(shared.compactions.last_finished());
+    pub(super) fn step(&mut self, member: &MemberState) -> backend::Result<()> {
+        let backend = member.backend.get();
+        let (size, live) = (backend.size()?, member.reader.live_bytes());
+        backend.pause_compactions(member.disk.pauses_compactions(size))?;
+        let compacted = Some(member.compactions.last_finished());
         let is_due = compacted != self.rewritten && size.total_bytes > live + live / 100;
-        if shared.disk.is_short()
+        if member.disk.is_short()
             && is_due
-            && let Ok(rewriting) = Arc::clone(&shared.disk.rewriting).try_lock_owned()
-            && tables(shared, rewriting)?
+            && let Ok(rewriting) = Arc::clone(&member.disk.rewriting).try_lock_owned()
+            && tables(member, rewriting)?
         {
             self.rewritten = compacted;
         }

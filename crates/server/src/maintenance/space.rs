@@ -21,7 +21,7 @@ use api::internal::peer_response::Response;
 use api::internal::{MemberStatusRequest, QuotaAlarm};
 use raftlog::Node;
 
-use crate::cluster::calls::PeerClient;
+use crate::cluster::peer_client::PeerClient;
 use crate::state::MemberState;
 use crate::state::disk::Room;
 
@@ -39,26 +39,26 @@ const WARN_PERCENT: (u64, u64) = (80, 70);
 
 /// Monitors the quota and the disk space of this member.
 pub(crate) struct Space {
-    pub(crate) shared: Arc<MemberState>,
+    pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
-    pub(crate) calls: PeerClient,
+    pub(crate) peer_client: PeerClient,
 }
 
 impl Space {
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(self, disarms: bool) {
         let (mut warning, mut applied) = (Warning::default(), self.node.applied());
-        let mut due = self.shared.clock.now() + INTERVAL;
+        let mut due = self.member.clock.now() + INTERVAL;
         loop {
             let room = self.check_disk().await;
-            if self.shared.clock.now() >= due {
+            if self.member.clock.now() >= due {
                 self.check_quota(&mut warning);
                 if disarms {
                     self.disarm().await;
                 }
-                due = self.shared.clock.now() + INTERVAL;
+                due = self.member.clock.now() + INTERVAL;
             }
-            let is_scarce = self.shared.disk.is_scarce();
+            let is_scarce = self.member.disk.is_scarce();
             let is_near = room.is_some_and(|room| room.spare < Some(NEAR_BYTES)) && !is_scarce;
             // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
             let has_written = async {
@@ -67,12 +67,12 @@ impl Space {
             };
             tokio::select! {
                 () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
-                Ok(()) = has_written, if is_scarce && self.shared.alarms.is_raised(AlarmType::Nospace) => {}
-                () = self.shared.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
-                () = self.shared.signals.quota_exceeded.notified() => {
+                Ok(()) = has_written, if is_scarce && self.member.alarms.is_raised(AlarmType::Nospace) => {}
+                () = self.member.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
+                () = self.member.signals.quota_exceeded.notified() => {
                     // There may be space again, for example after replaying old entries.
-                    if self.shared.quota.exceeded() {
-                        raise_no_space(&self.shared).await;
+                    if self.member.quota.exceeded() {
+                        raise_no_space(&self.member).await;
                     }
                 }
             }
@@ -81,7 +81,7 @@ impl Space {
 
     /// Measures the disk, raises the alarm if necessary, and admits the requests that fit.
     async fn check_disk(&self) -> Option<Room> {
-        let disk = &self.shared.disk;
+        let disk = &self.member.disk;
         let mut room = self.measure().await?;
         if room.shrinks_log {
             if let Err(error) = self.node.shrink_log().await {
@@ -90,15 +90,15 @@ impl Space {
             room = self.measure().await?;
         }
         disk.record(room);
-        if disk.is_scarce() && !self.shared.alarms.is_raised(AlarmType::Nospace) {
+        if disk.is_scarce() && !self.member.alarms.is_raised(AlarmType::Nospace) {
             if !self.is_indispensable().await {
                 disk.admit_all();
                 return Some(room);
             }
             tracing::warn!("less than a majority of the members has enough disk space; raising alarm");
-            let request = QuotaAlarm { member_id: self.shared.member_id.get(), raised: true };
+            let request = QuotaAlarm { member_id: self.member.member_id.get(), raised: true };
             // If this fails, the next check tries again.
-            drop(self.shared.proposals.propose(Command::quota_alarm(&request)).await);
+            drop(self.member.proposals.propose(Command::quota_alarm(&request)).await);
         }
         disk.admit(room);
         Some(room)
@@ -106,8 +106,8 @@ impl Space {
 
     /// The result is `None` if the backend fails or the runtime shuts down.
     async fn measure(&self) -> Option<Room> {
-        let shared = Arc::clone(&self.shared);
-        let measured = tokio::task::spawn_blocking(move || shared.disk.measure(&*shared.files.get())).await;
+        let member = Arc::clone(&self.member);
+        let measured = tokio::task::spawn_blocking(move || member.disk.measure(&*member.backend.get())).await;
         measured
             .ok()?
             .inspect_err(|error| tracing::warn!(%error, "cannot determine the size of the state"))
@@ -118,10 +118,10 @@ impl Space {
     /// respond does not count.
     async fn is_indispensable(&self) -> bool {
         let voters: Vec<_> =
-            self.shared.members.list().into_iter().filter(|member| !member.is_learner).collect();
-        let own = self.shared.member_id.get();
-        let asked = voters.iter().filter(|member| member.id != own).map(|member| async {
-            match self.calls.ask(member.id, Request::MemberStatus(MemberStatusRequest {})).await {
+            self.member.members.list().into_iter().filter(|voter| !voter.is_learner).collect();
+        let own = self.member.member_id.get();
+        let asked = voters.iter().filter(|voter| voter.id != own).map(|voter| async {
+            match self.peer_client.ask(voter.id, Request::MemberStatus(MemberStatusRequest {})).await {
                 Ok(Response::MemberStatus(status)) => !status.disk_scarce,
                 _ => false,
             }
@@ -131,11 +131,11 @@ impl Space {
     }
 
     fn check_quota(&self, warning: &mut Warning) {
-        if let Some(limit) = self.shared.quota.limit()
-            && warning.begins(self.shared.reader.live_bytes(), limit)
+        if let Some(limit) = self.member.quota.limit()
+            && warning.begins(self.member.reader.live_bytes(), limit)
         {
             tracing::warn!(
-                live_bytes = self.shared.reader.live_bytes(),
+                live_bytes = self.member.reader.live_bytes(),
                 quota_backend_bytes = limit,
                 "the quota is nearly exhausted; compact, or delete keys"
             );
@@ -144,41 +144,41 @@ impl Space {
 
     async fn disarm(&self) {
         let leads = self.node.leadership().borrow().is_leader;
-        for member in ended(&self.shared, leads) {
-            let is_own = member == self.shared.member_id.get();
-            if is_own && self.shared.disk.is_scarce() && self.is_indispensable().await {
+        for id in ended(&self.member, leads) {
+            let is_own = id == self.member.member_id.get();
+            if is_own && self.member.disk.is_scarce() && self.is_indispensable().await {
                 continue;
             }
-            let request = QuotaAlarm { member_id: member, raised: false };
+            let request = QuotaAlarm { member_id: id, raised: false };
             // If this fails, the next check tries again.
-            if self.shared.proposals.propose(Command::quota_alarm(&request)).await.is_ok() {
-                tracing::info!(member_id = member, "there is enough space again; disarmed the alarm");
+            if self.member.proposals.propose(Command::quota_alarm(&request)).await.is_ok() {
+                tracing::info!(member_id = id, "there is enough space again; disarmed the alarm");
             }
         }
     }
 }
 
 /// Raises NOSPACE because of this member's quota, unless it is already raised.
-pub(crate) async fn raise_no_space(shared: &MemberState) {
-    let _raising = shared.raising_alarm.lock().await;
-    if shared.alarms.is_raised(AlarmType::Nospace) {
+pub(crate) async fn raise_no_space(member: &MemberState) {
+    let _raising = member.raising_alarm.lock().await;
+    if member.alarms.is_raised(AlarmType::Nospace) {
         return;
     }
     tracing::warn!("message exceeded backend quota; raising alarm");
-    let request = QuotaAlarm { member_id: shared.member_id.get(), raised: true };
+    let request = QuotaAlarm { member_id: member.member_id.get(), raised: true };
     // If this fails, the next write over the quota tries again.
-    drop(shared.proposals.propose(Command::quota_alarm(&request)).await);
+    drop(member.proposals.propose(Command::quota_alarm(&request)).await);
 }
 
 /// The members whose alarms this member should disarm: itself, if its quota has enough space again, and
 /// removed members if it is the leader.
-fn ended(shared: &MemberState, leads: bool) -> Vec<u64> {
-    let mut members = shared.alarms.over_quota();
-    members.retain(|member| {
-        if *member == shared.member_id.get() {
-            shared.quota.has_ample_room()
+fn ended(member: &MemberState, leads: bool) -> Vec<u64> {
+    let mut members = member.alarms.over_quota();
+    members.retain(|id| {
+        if *id == member.member_id.get() {
+            member.quota.has_ample_room()
         } else {
-            leads && shared.members.get(*member).is_none()
+            leads && member.members.get(*id).is_none()
         }
     });
     members

@@ -123,10 +123,10 @@ mod tests {
     /// Whether a request is disputed. Its auth revision is `age` below the current one, and that of the
     /// database is `replayed` below it.
     fn is_disputed(member: &Member, user: &str, command: Command, (age, replayed): (u64, u64)) -> bool {
-        let revision = member.shared.users.rules().revision();
+        let revision = member.state.users.rules().revision();
         let (username, auth_revision) = (user.to_owned(), revision - age);
         let request = Request { username, auth_revision, command: Some(command), ..Default::default() };
-        describe(&member.shared, revision - replayed, &request).is_some()
+        describe(&member.state, revision - replayed, &request).is_some()
     }
 
     #[test]

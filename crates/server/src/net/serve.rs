@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use self::calls::{Accept, Calls};
 use self::connections::Connections;
-use self::memory::{Answer, ConnectionMemory, TOTAL};
+use self::memory::{ConnectionMemory, CountedBody, TOTAL};
 use self::writes::{Hold, JoinedWrites};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -58,7 +58,7 @@ const CALLS_MAX: u32 = 100_000;
 /// calls that are over. h2's defaults are 20 and 1024. A client that cancels all its calls at once, or is
 /// often refused, needs more, and Go's server has no such limits. Also, after a pause a member finds that all
 /// heartbeats of that time were canceled, and must not close the connection of its leader.
-const FORGIVEN_MAX: usize = 10_000;
+const RESET_STREAMS_MAX: usize = 10_000;
 /// The largest header list of a call, or head of a request, from a client, in bytes. Tokens can be long, and
 /// hyper's default for a call is only 16 KiB.
 const HEAD_BYTES: u32 = 64 * 1024;
@@ -157,8 +157,8 @@ impl Port {
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_pending_accept_reset_streams(FORGIVEN_MAX)
-            .max_local_error_reset_streams(FORGIVEN_MAX);
+            .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+            .max_local_error_reset_streams(RESET_STREAMS_MAX);
         Self { http, idle: None, is_grpc: false, connections_max, is_brief: false }
     }
 
@@ -361,7 +361,9 @@ impl<R: Respond> Serving<R> {
             if calls.has_ended() {
                 return Either::Left(ready(Err(Aborted)));
             }
-            Either::Right(answer(request).map(|response| Ok(response.map(|body| Answer::new(body, call)))))
+            Either::Right(
+                answer(request).map(|response| Ok(response.map(|body| CountedBody::new(body, call)))),
+            )
         });
         let mut connection = pin!(port.http.serve_connection(TokioIo::new(io), service).into_owned());
         let closing = async {

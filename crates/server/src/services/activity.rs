@@ -37,11 +37,11 @@ impl Activity {
     }
 
     /// Takes samples for as long as the member runs.
-    pub(crate) async fn record(self: Arc<Self>, tally: Arc<GrpcMetrics>, shared: Arc<MemberState>) {
-        let mut before = [Calls::of(&tally, WRITES), Calls::of(&tally, READS)];
+    pub(crate) async fn record(self: Arc<Self>, metrics: Arc<GrpcMetrics>, member: Arc<MemberState>) {
+        let mut before = [Calls::of(&metrics, WRITES), Calls::of(&metrics, READS)];
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let now = [Calls::of(&tally, WRITES), Calls::of(&tally, READS)];
+            let now = [Calls::of(&metrics, WRITES), Calls::of(&metrics, READS)];
             let [(writes, write_seconds), (reads, read_seconds)] = [0, 1].map(|at| now[at].since(before[at]));
             before = now;
             let mut samples = self.samples();
@@ -54,7 +54,7 @@ impl Activity {
                 reads,
                 write_seconds,
                 read_seconds,
-                bytes: shared.reader.live_bytes().cast_signed(),
+                bytes: member.reader.live_bytes().cast_signed(),
             });
         }
     }
@@ -69,8 +69,8 @@ struct Calls {
 
 impl Calls {
     /// Adds up the calls of some methods of the KV service.
-    fn of(tally: &GrpcMetrics, names: &[&str]) -> Self {
-        let methods = tally.methods().iter().filter(|method| {
+    fn of(metrics: &GrpcMetrics, names: &[&str]) -> Self {
+        let methods = metrics.methods().iter().filter(|method| {
             let (service, name) = method.name();
             service == "etcdserverpb.KV" && names.contains(&name)
         });
@@ -88,21 +88,22 @@ impl Calls {
     }
 }
 
-pub(super) async fn activity(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<ActivityRequest>(raw)?;
-    let members = rpc.shared.members.list();
-    let members = futures_util::future::join_all(members.iter().map(|member| version(rpc, member.id))).await;
+    let members = server.member.members.list();
+    let members =
+        futures_util::future::join_all(members.iter().map(|record| version(server, record.id))).await;
     Ok(frame::message(&ActivityResponse {
-        header: Some(rpc.shared.header_now()),
+        header: Some(server.member.header_now()),
         interval: INTERVAL.as_secs().cast_signed(),
-        samples: rpc.activity.samples().iter().copied().collect(),
+        samples: server.activity.samples().iter().copied().collect(),
         members,
     }))
 }
 
 /// Asks a member for its version, which is empty if there is no answer.
-async fn version(rpc: &GrpcServer, id: u64) -> MemberVersion {
-    let asked = rpc.calls.ask(id, Request::MemberStatus(MemberStatusRequest {}));
+async fn version(server: &GrpcServer, id: u64) -> MemberVersion {
+    let asked = server.peer_client.ask(id, Request::MemberStatus(MemberStatusRequest {}));
     let version = match tokio::time::timeout(MEMBER_TIMEOUT, asked).await {
         Ok(Ok(Response::MemberStatus(status))) => status.version,
         _ => String::new(),

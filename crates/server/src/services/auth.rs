@@ -31,7 +31,7 @@ fn everything() -> Permission {
 type Header = Option<pb::ResponseHeader>;
 
 /// Checks that the caller may make the change, and returns the command for it.
-async fn authorize_write(rpc: &GrpcServer, caller: &Caller, change: Change) -> Result<Command, Failure> {
+async fn authorize_write(server: &GrpcServer, caller: &Caller, change: Change) -> Result<Command, Failure> {
     let name_bytes = match &change {
         Change::UserAdd(user) => user.name.len(),
         Change::RoleAdd(role) => role.name.len(),
@@ -44,105 +44,105 @@ async fn authorize_write(rpc: &GrpcServer, caller: &Caller, change: Change) -> R
             boltdb::KEY_BYTES_MAX
         )));
     }
-    rpc.authorize_write(caller, Command::auth_change(change), |permit| permit.root()).await
+    server.authorize_write(caller, Command::auth_change(change), |permit| permit.root()).await
 }
 
 /// Makes a change. The responses to all changes consist only of the header.
-pub(super) async fn change(rpc: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
-    let command = authorize_write(rpc, caller, change).await?;
-    match rpc.shared.proposals.propose(command).await? {
+pub(super) async fn change(server: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
+    let command = authorize_write(server, caller, change).await?;
+    match server.member.proposals.propose(command).await? {
         Output::Revision(revision) => {
-            Ok(frame::message(&pb::AuthEnableResponse { header: Some(rpc.shared.header(revision)) }))
+            Ok(frame::message(&pb::AuthEnableResponse { header: Some(server.member.header(revision)) }))
         }
         other => Err(kv::mismatched(&other)),
     }
 }
 
-pub(super) async fn user_add(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn user_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let mut request: pb::AuthUserAddRequest = decode(raw)?;
     let password = std::mem::take(&mut request.password);
     // Hashing is slow, so the permissions are checked first.
-    authorize_write(rpc, caller, Change::UserAdd(request.clone())).await?;
+    authorize_write(server, caller, Change::UserAdd(request.clone())).await?;
     let without = request.options.as_ref().is_some_and(|options| options.no_password);
-    request.hashed_password = if without { String::new() } else { hashed(rpc, &password).await? };
-    change(rpc, caller, Change::UserAdd(request)).await
+    request.hashed_password = if without { String::new() } else { hashed(server, &password).await? };
+    change(server, caller, Change::UserAdd(request)).await
 }
 
-pub(super) async fn user_change_password(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn user_change_password(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let mut request: pb::AuthUserChangePasswordRequest = decode(raw)?;
     let password = std::mem::take(&mut request.password);
-    authorize_write(rpc, caller, Change::UserChangePassword(request.clone())).await?;
+    authorize_write(server, caller, Change::UserChangePassword(request.clone())).await?;
     // An empty password keeps the hash that the client sent. If that is empty, too, the user cannot log in.
     if !password.is_empty() {
-        request.hashed_password = hashed(rpc, &password).await?;
+        request.hashed_password = hashed(server, &password).await?;
     }
-    change(rpc, caller, Change::UserChangePassword(request)).await
+    change(server, caller, Change::UserChangePassword(request)).await
 }
 
-async fn hashed(rpc: &GrpcServer, password: &str) -> Result<String, Failure> {
-    Ok(BASE64.encode(rpc.shared.authenticator.hash(password).await?))
+async fn hashed(server: &GrpcServer, password: &str) -> Result<String, Failure> {
+    Ok(BASE64.encode(server.member.authenticator.hash(password).await?))
 }
 
 /// Reads the rules after a barrier, so that they include every acknowledged change. `judge` checks whether
 /// the caller may read them.
 async fn seen(
-    rpc: &GrpcServer,
+    server: &GrpcServer,
     caller: &Caller,
     judge: impl Fn(&Rules, Option<&Identity>) -> ::auth::Result<()>,
 ) -> Result<(Arc<Rules>, Header), Failure> {
     // An invalid token is refused at once, even if there is no leader.
-    rpc.identity(caller).await?;
-    rpc.log_barrier().await?;
-    let (identity, rules) = rpc.identity(caller).await?;
+    server.identity(caller).await?;
+    server.log_barrier().await?;
+    let (identity, rules) = server.identity(caller).await?;
     judge(&rules, identity.as_ref())?;
-    Ok((rules, Some(rpc.shared.header_now())))
+    Ok((rules, Some(server.member.header_now())))
 }
 
-pub(super) async fn auth_status(rpc: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthStatusRequest>(raw)?;
-    let (rules, header) = seen(rpc, caller, |_, _| Ok(())).await?;
+    let (rules, header) = seen(server, caller, |_, _| Ok(())).await?;
     let (enabled, auth_revision) = (rules.enabled(), rules.revision());
     Ok(frame::message(&pb::AuthStatusResponse { header, enabled, auth_revision }))
 }
 
-pub(super) async fn user_get(rpc: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthUserGetRequest = decode(raw)?;
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_user_get(identity, &request.name);
-    let (rules, header) = seen(rpc, caller, judge).await?;
+    let (rules, header) = seen(server, caller, judge).await?;
     let user = rules.user(&request.name).ok_or(status::USER_NOT_FOUND)?;
     Ok(frame::message(&pb::AuthUserGetResponse { header, roles: user.roles().to_vec() }))
 }
 
-pub(super) async fn user_list(rpc: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn user_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthUserListRequest>(raw)?;
-    let (rules, header) = seen(rpc, caller, Rules::check_root).await?;
+    let (rules, header) = seen(server, caller, Rules::check_root).await?;
     let users = rules.users().map(str::to_owned).collect();
     Ok(frame::message(&pb::AuthUserListResponse { header, users }))
 }
 
-pub(super) async fn role_get(rpc: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthRoleGetRequest = decode(raw)?;
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_role_get(identity, &request.role);
-    let (rules, header) = seen(rpc, caller, judge).await?;
+    let (rules, header) = seen(server, caller, judge).await?;
     let role = rules.role(&request.role).ok_or(status::ROLE_NOT_FOUND)?;
     let perm = if request.role == ROOT { vec![everything()] } else { role.permissions().to_vec() };
     Ok(frame::message(&pb::AuthRoleGetResponse { header, perm }))
 }
 
-pub(super) async fn role_list(rpc: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthRoleListRequest>(raw)?;
-    let (rules, header) = seen(rpc, caller, Rules::check_root).await?;
+    let (rules, header) = seen(server, caller, Rules::check_root).await?;
     let roles = rules.roles().map(str::to_owned).collect();
     Ok(frame::message(&pb::AuthRoleListResponse { header, roles }))
 }
 
 /// Issues a token for a user and password. This member verifies the password, and then a proposal announces
 /// the token to all members. If the users were changed in the meantime, the password is verified again.
-pub(super) async fn authenticate(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn authenticate(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthenticateRequest = decode(raw)?;
-    let users = &rpc.shared.users;
+    let users = &server.member.users;
     loop {
-        rpc.barrier().await?;
+        server.barrier().await?;
         // The rules stay in memory while the password waits for verification.
         let rules = Arc::clone(&users.rules());
         if !rules.enabled() {
@@ -153,13 +153,13 @@ pub(super) async fn authenticate(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes)
             return Err(status::AUTH_NO_PASSWORD_USER.into());
         }
         let stored = user.map(::auth::User::password_hash);
-        if !rpc.shared.authenticator.verify(&request.name, stored, &request.password).await? {
+        if !server.member.authenticator.verify(&request.name, stored, &request.password).await? {
             return Err(status::AUTH_FAILED.into());
         }
         let prefix = users.tokens.prefix()?;
         let assign = AuthTokenAssign { username: request.name.clone(), prefix: prefix.clone() };
         let index =
-            match rpc.shared.proposals.propose(Command::auth_change(Change::TokenAssign(assign))).await? {
+            match server.member.proposals.propose(Command::auth_change(Change::TokenAssign(assign))).await? {
                 Output::TokenAssigned { index } => index,
                 other => return Err(kv::mismatched(&other)),
             };
@@ -167,9 +167,9 @@ pub(super) async fn authenticate(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes)
             continue;
         }
         let identity = Identity { username: request.name.as_str().into(), revision: rules.revision() };
-        let token = users.tokens.issue(&prefix, index, &identity, rpc.shared.authenticator.now())?;
+        let token = users.tokens.issue(&prefix, index, &identity, server.member.authenticator.now())?;
         return Ok(frame::message(&pb::AuthenticateResponse {
-            header: Some(rpc.shared.header_now()),
+            header: Some(server.member.header_now()),
             token,
         }));
     }

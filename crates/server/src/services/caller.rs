@@ -42,7 +42,7 @@ impl Caller {
     }
 
     /// The same caller without a deadline, for work that must continue after it.
-    pub(super) fn patient(&self) -> Self {
+    pub(super) fn without_deadline(&self) -> Self {
         Self { until: None, ..self.clone() }
     }
 }
@@ -59,7 +59,7 @@ impl GrpcServer {
     /// disabled, or if the caller has no credentials.
     pub(super) async fn identity(&self, caller: &Caller) -> Result<(Option<Identity>, Arc<Rules>), Failure> {
         self.wait_for_token(caller).await?;
-        let rules = Arc::clone(&self.shared.users.rules());
+        let rules = Arc::clone(&self.member.users.rules());
         Ok((self.identify(caller, &rules)?, rules))
     }
 
@@ -67,10 +67,10 @@ impl GrpcServer {
     /// member may have issued the token just before. The token may also be forged, so this fails after the
     /// request timeout.
     async fn wait_for_token(&self, caller: &Caller) -> Result<(), Failure> {
-        let users = &self.shared.users;
+        let users = &self.member.users;
         let Some(token) = caller.token.as_ref().filter(|_| users.enabled()) else { return Ok(()) };
         if let Some(index) = users.tokens.awaits(token)?
-            && index > self.shared.applied.index()
+            && index > self.member.applied.index()
         {
             // This is rare. The box keeps the future of each call small.
             let applied = tokio::time::timeout(self.limits.request_timeout, self.node.wait_applied(index));
@@ -84,12 +84,12 @@ impl GrpcServer {
         if !rules.enabled() {
             return Ok(None);
         }
-        let users = &self.shared.users;
+        let users = &self.member.users;
         if let Some(token) = &caller.token {
             return Ok(Some(users.tokens.identity(
                 token,
                 rules.revision(),
-                self.shared.authenticator.now(),
+                self.member.authenticator.now(),
             )?));
         }
         let identity =
@@ -99,7 +99,7 @@ impl GrpcServer {
 
     /// Refuses calls that the caller may not make, independently of the request.
     pub(super) async fn authorize_method(&self, needs: Needs, caller: &Caller) -> Result<(), Failure> {
-        if !self.shared.users.enabled() {
+        if !self.member.users.enabled() {
             return Ok(());
         }
         match needs {
@@ -121,7 +121,7 @@ impl GrpcServer {
         loop {
             let outcome = call(raw.clone()).await;
             let is_old = outcome.as_ref().is_err_and(|refusal| *refusal == status::AUTH_OLD_REVISION.into());
-            if !is_old || (caller.token.is_some() && !self.shared.users.tokens.is_simple()) {
+            if !is_old || (caller.token.is_some() && !self.member.users.tokens.is_simple()) {
                 return outcome;
             }
         }
@@ -159,8 +159,8 @@ impl GrpcServer {
         let (identity, said) = self.asked(caller, &ask).await?;
         if said.is_err() {
             // etcd checks the permissions last, so the other refusals take precedence.
-            self.shared.proposals.admit(&command)?;
-            self.shared.alarms.admit_entry(&command.entry())?;
+            self.member.proposals.admit(&command)?;
+            self.member.alarms.admit_entry(&command.entry())?;
         }
         said?;
         Ok(command.by(identity))
@@ -185,14 +185,14 @@ impl GrpcServer {
         caller: &Caller,
         ask: &impl Fn(Permit<'_>) -> ::auth::Result<()>,
     ) -> Result<(Option<Identity>, ::auth::Result<()>), Failure> {
-        let users = &self.shared.users;
+        let users = &self.member.users;
         if !users.enabled() {
             return Ok((None, Ok(())));
         }
         self.wait_for_token(caller).await?;
         let rules = users.rules();
         let identity = self.identify(caller, &rules)?;
-        let said = ask(Permit::new(&rules, identity.as_ref(), &self.shared.lessor));
+        let said = ask(Permit::new(&rules, identity.as_ref(), &self.member.lessor));
         Ok((identity, said))
     }
 }

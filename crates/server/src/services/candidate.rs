@@ -102,7 +102,7 @@ pub(super) struct Candidate {
 }
 
 /// A candidate, and the response of the transaction that created its key.
-pub(super) struct Stood {
+pub(super) struct CreatedCandidate {
     pub(super) candidate: Candidate,
     pub(super) response: TxnResponse,
 }
@@ -118,7 +118,7 @@ impl Candidate {
         value: Bytes,
         lease: i64,
         also: Option<RangeRequest>,
-    ) -> Result<Stood, Failure> {
+    ) -> Result<CreatedCandidate, Failure> {
         let key = key(name, lease);
         let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let with =
@@ -140,7 +140,7 @@ impl Candidate {
             };
             // A key that existed before is deleted only if this call has to wait for its turn.
             let own = response.succeeded.then_some(own);
-            Ok(Stood { candidate: Self { own, key, revision, lease }, response })
+            Ok(CreatedCandidate { candidate: Self { own, key, revision, lease }, response })
         });
         stood.await.map_err(|_| Failure::from(status::STOPPED))?
     }
@@ -195,7 +195,7 @@ impl Drop for Candidate {
         };
         let (key, revision) = (std::mem::take(&mut self.key), self.revision);
         runtime.spawn(async move {
-            let limit = own.rpc().limits.request_timeout;
+            let limit = own.server().limits.request_timeout;
             drop(tokio::time::timeout(limit, remove(&own, key, revision)).await);
         });
     }

@@ -17,66 +17,67 @@ use bytes::Bytes;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode};
-use crate::cluster::{calls, membership};
+use crate::cluster::{membership, peer_client};
 use crate::grpc::{Failure, Framed, frame};
 
-pub(super) async fn member_list(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn member_list(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MemberListRequest = decode(raw)?;
     if request.linearizable {
-        rpc.barrier().await?;
+        server.barrier().await?;
     }
-    Ok(frame::message(&MemberListResponse { header: header(rpc), members: rpc.shared.members.list() }))
+    Ok(frame::message(&MemberListResponse { header: header(server), members: server.member.members.list() }))
 }
 
-pub(super) async fn member_add(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn member_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: MemberAddRequest = decode(raw)?;
     membership::peer_urls(&request.peer_ur_ls)?;
-    rpc.root(caller).await?;
-    let (MembersChanged { member, .. }, members) = changed(rpc, Request::MemberAdd(request)).await?;
-    Ok(frame::message(&MemberAddResponse { header: header(rpc), member, members }))
+    server.root(caller).await?;
+    let (MembersChanged { member, .. }, members) = changed(server, Request::MemberAdd(request)).await?;
+    Ok(frame::message(&MemberAddResponse { header: header(server), member, members }))
 }
 
-pub(super) async fn member_remove(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    let (_, members) = changed(rpc, Request::MemberRemove(decode(raw)?)).await?;
-    Ok(frame::message(&MemberRemoveResponse { header: header(rpc), members }))
+pub(super) async fn member_remove(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+    let (_, members) = changed(server, Request::MemberRemove(decode(raw)?)).await?;
+    Ok(frame::message(&MemberRemoveResponse { header: header(server), members }))
 }
 
-pub(super) async fn member_update(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request = Request::MemberUpdate(decode(raw)?);
     // As in etcd, this waits for a leader until the client's deadline.
-    rpc.waiting(async {
-        let (_, members) = applied(rpc, rpc.calls.ask_leader(&request).await?).await?;
-        Ok(frame::message(&MemberUpdateResponse { header: header(rpc), members }))
-    })
-    .await
+    server
+        .waiting(async {
+            let (_, members) = applied(server, server.peer_client.ask_leader(&request).await?).await?;
+            Ok(frame::message(&MemberUpdateResponse { header: header(server), members }))
+        })
+        .await
 }
 
-pub(super) async fn member_promote(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn member_promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request = Request::MemberPromote(decode(raw)?);
-    let (_, members) = applied(rpc, rpc.calls.ask_leader_in_time(&request).await?).await?;
-    Ok(frame::message(&MemberPromoteResponse { header: header(rpc), members }))
+    let (_, members) = applied(server, server.peer_client.ask_leader_in_time(&request).await?).await?;
+    Ok(frame::message(&MemberPromoteResponse { header: header(server), members }))
 }
 
 /// Responses of the Cluster service have no revision.
-fn header(rpc: &GrpcServer) -> Option<ResponseHeader> {
-    Some(rpc.shared.header(0))
+fn header(server: &GrpcServer) -> Option<ResponseHeader> {
+    Some(server.member.header(0))
 }
 
 /// Asks the leader to add or remove a member. Returns the member list when this member has applied the
 /// change. Without a leader, the cluster has no quorum and the call fails.
-async fn changed(rpc: &GrpcServer, request: Request) -> Result<(MembersChanged, Vec<Member>), Failure> {
-    let mut leadership = rpc.node.leadership();
+async fn changed(server: &GrpcServer, request: Request) -> Result<(MembersChanged, Vec<Member>), Failure> {
+    let mut leadership = server.node.leadership();
     let led = leadership.wait_for(|leadership| leadership.leader.is_some());
-    let led = tokio::time::timeout(rpc.limits.request_timeout, led).await;
+    let led = tokio::time::timeout(server.limits.request_timeout, led).await;
     led.map_err(|_| status::UNHEALTHY)?.map_err(|_| status::STOPPED)?;
-    applied(rpc, rpc.calls.ask_leader(&request).await?).await
+    applied(server, server.peer_client.ask_leader(&request).await?).await
 }
 
 /// Waits until this member has applied the leader's change. Returns the change and the member list.
-async fn applied(rpc: &GrpcServer, answer: Response) -> Result<(MembersChanged, Vec<Member>), Failure> {
-    let Response::MembersChanged(changed) = answer else { return Err(calls::mismatched()) };
+async fn applied(server: &GrpcServer, answer: Response) -> Result<(MembersChanged, Vec<Member>), Failure> {
+    let Response::MembersChanged(changed) = answer else { return Err(peer_client::mismatched()) };
     let applied =
-        tokio::time::timeout(rpc.limits.request_timeout, rpc.node.wait_applied(changed.index)).await;
+        tokio::time::timeout(server.limits.request_timeout, server.node.wait_applied(changed.index)).await;
     applied.map_err(|_| status::TIMEOUT)?.map_err(|_| status::STOPPED)?;
-    Ok((changed, rpc.shared.members.list()))
+    Ok((changed, server.member.members.list()))
 }

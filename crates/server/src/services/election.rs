@@ -16,21 +16,21 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::caller::Caller;
-use super::candidate::{self, Candidate, Stood, created_at, op, pairs};
+use super::candidate::{self, Candidate, CreatedCandidate, created_at, op, pairs};
 use super::loopback::{Ended, LoopbackClient};
 use super::methods::Opened;
 use super::{GrpcServer, decode};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages, frame};
 
-pub(super) async fn campaign(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
-    rpc.waiting(run_for_leader(rpc, caller, decode(raw)?)).await
+pub(super) async fn campaign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+    server.waiting(run_for_leader(server, caller, decode(raw)?)).await
 }
 
-async fn run_for_leader(rpc: &Arc<GrpcServer>, caller: &Caller, request: CampaignRequest) -> Framed {
-    let own = LoopbackClient::new(rpc, caller);
+async fn run_for_leader(server: &Arc<GrpcServer>, caller: &Caller, request: CampaignRequest) -> Framed {
+    let own = LoopbackClient::new(server, caller);
     let lease = candidate::lease(&own, request.lease).await?;
-    let Stood { mut candidate, response } =
+    let CreatedCandidate { mut candidate, response } =
         Candidate::stand(&own, &request.name, request.value.clone(), lease, None).await?;
     let known = pairs(response.responses.first()).first().map(|kv| kv.value.clone());
     if let Err(failure) = win(&own, &request, &mut candidate, known).await {
@@ -61,10 +61,10 @@ async fn win(
     Ok(())
 }
 
-pub(super) async fn proclaim(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn proclaim(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: ProclaimRequest = decode(raw)?;
     let leader = request.leader.ok_or_else(no_leader_key)?;
-    let own = LoopbackClient::new(rpc, caller);
+    let own = LoopbackClient::new(server, caller);
     let lease = candidate::lease(&own, leader.lease).await?;
     let response = say(&own, leader.key, leader.rev, lease, request.value).await?;
     Ok(frame::message(&ProclaimResponse { header: response.header }))
@@ -85,19 +85,19 @@ async fn say(
     if response.succeeded { Ok(response) } else { Err(Failure::unknown("election: not leader")) }
 }
 
-pub(super) async fn leader(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn leader(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: LeaderRequest = decode(raw)?;
-    let found = LoopbackClient::new(rpc, caller).range(&candidate::oldest(&request.name)).await?;
+    let found = LoopbackClient::new(server, caller).range(&candidate::oldest(&request.name)).await?;
     match found.kvs.into_iter().next() {
         Some(kv) => Ok(frame::message(&LeaderResponse { header: found.header, kv: Some(kv) })),
         None => Err(Failure::unknown("election: no leader")),
     }
 }
 
-pub(super) async fn resign(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn resign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: ResignRequest = decode(raw)?;
     let leader = request.leader.ok_or_else(no_leader_key)?;
-    let response = candidate::remove(&LoopbackClient::new(rpc, caller), leader.key, leader.rev).await?;
+    let response = candidate::remove(&LoopbackClient::new(server, caller), leader.key, leader.rev).await?;
     Ok(frame::message(&ResignResponse { header: response.header }))
 }
 
@@ -105,9 +105,9 @@ fn no_leader_key() -> Failure {
     Failure::unknown("\"leader\" field must be provided")
 }
 
-pub(super) async fn observe(rpc: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn observe(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
     let request: LeaderRequest = decode(&messages.only().await?)?;
-    let own = LoopbackClient::new(rpc, caller);
+    let own = LoopbackClient::new(server, caller);
     Ok(Box::new(FutureFrames::new(|listener| Observer { own, name: request.name, listener }.follow())))
 }
 

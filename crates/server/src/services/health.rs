@@ -24,25 +24,25 @@ fn status_of(serves: bool) -> ServingStatus {
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
-pub(super) async fn check(rpc: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn check(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
     let request: HealthCheckRequest = decode(raw)?;
     if request.service.is_empty() {
-        Ok(frame::message(&response(status_of(*rpc.health.borrow()))))
+        Ok(frame::message(&response(status_of(*server.health.borrow()))))
     } else {
         Err(status::HEALTH_UNKNOWN_SERVICE.into())
     }
 }
 
-pub(super) async fn list(rpc: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn list(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
     decode::<HealthListRequest>(raw)?;
-    let statuses = [(String::new(), response(status_of(*rpc.health.borrow())))].into();
+    let statuses = [(String::new(), response(status_of(*server.health.borrow())))].into();
     Ok(frame::message(&HealthListResponse { statuses }))
 }
 
 /// Streams the current status and its changes.
-pub(super) async fn watch(rpc: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn watch(server: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
     let request: HealthCheckRequest = decode(&messages.only().await?)?;
-    let health = request.service.is_empty().then(|| rpc.health.subscribe());
+    let health = request.service.is_empty().then(|| server.health.subscribe());
     Ok(Box::new(FutureFrames::new(|listener| async move {
         follow(health, listener).await;
         Err(status::HEALTH_STREAM_ENDED.into())

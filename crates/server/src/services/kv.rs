@@ -14,13 +14,13 @@ use bytes::Bytes;
 use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
-use super::{Answer, GrpcServer, check, decode, encode, list};
+use super::{GrpcResponse, GrpcServer, check, decode, encode, list};
 use crate::grpc::budget::{self, Share};
 use crate::grpc::{Failure, Framed, blocking, frame};
 use crate::maintenance::space;
 use crate::propose;
 use crate::state::MemberState;
-use crate::state::heat::Heat;
+use crate::state::access_sampler::AccessSampler;
 
 /// With more keys than this, a response is created on a thread for blocking work, so that it does not delay
 /// others.
@@ -37,82 +37,82 @@ const OVERTAKEN_MAX: usize = 8;
 pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Reads a range for a caller that needs the whole response.
-pub(super) async fn range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    match answer_range(rpc, caller, raw, false).await? {
-        Answer::One(frame) => Ok(frame),
-        Answer::Many(_) => unreachable!("no parts were requested"),
+pub(super) async fn range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    match answer_range(server, caller, raw, false).await? {
+        GrpcResponse::One(frame) => Ok(frame),
+        GrpcResponse::Many(_) => unreachable!("no parts were requested"),
     }
 }
 
 /// Reads a range. With `in_parts`, a large response is returned [while it is read](list).
 pub(super) async fn answer_range(
-    rpc: &Arc<GrpcServer>,
+    server: &Arc<GrpcServer>,
     caller: &Caller,
     raw: Bytes,
     in_parts: bool,
-) -> Result<Answer, Failure> {
+) -> Result<GrpcResponse, Failure> {
     let request: RangeRequest = decode(&raw)?;
-    if !request.serializable && rpc.shared.members.is_learner() {
+    if !request.serializable && server.member.members.is_learner() {
         return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
     }
     check::range(&request)?;
     if !request.serializable {
-        rpc.barrier().await?;
+        server.barrier().await?;
     }
-    let right = rpc.authorize_read(caller, |permit| permit.range(&request)).await?;
-    rpc.shared.counters.ranges.add(1);
+    let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
+    server.member.counters.ranges.add(1);
     let options = range_options(&request);
-    let walks = walks_far_back(&rpc.shared.reader, &options);
+    let walks = walks_far_back(&server.member.reader, &options);
     if options.count_only {
         if !walks {
-            return read(&rpc.shared, &options, &right).map(Answer::One);
+            return read(&server.member, &options, &right).map(GrpcResponse::One);
         }
-        let shared = Arc::clone(&rpc.shared);
-        return blocking(move || read(&shared, &options, &right)).await?.map(Answer::One);
+        let member = Arc::clone(&server.member);
+        return blocking(move || read(&member, &options, &right)).await?.map(GrpcResponse::One);
     }
-    let many = walks || has_many_keys(&rpc.shared.reader, &options);
+    let many = walks || has_many_keys(&server.member.reader, &options);
     let past = options.revision > 0;
-    let guess = rpc.budget.guess();
+    let guess = server.budget.guess();
     let bytes = if many {
-        let (reader, options) = (rpc.shared.reader.clone(), options.clone());
+        let (reader, options) = (server.member.reader.clone(), options.clone());
         blocking(move || weigh(&reader, &options, guess)).await?
     } else {
-        weigh(&rpc.shared.reader, &options, guess)
+        weigh(&server.member.reader, &options, guess)
     };
     if !many && !past && bytes < budget::SMALL_BYTES {
-        return read(&rpc.shared, &options, &right).map(Answer::One);
+        return read(&server.member, &options, &right).map(GrpcResponse::One);
     }
     if in_parts && bytes > LIST_BYTES && list::is_possible(&options) {
-        let request = list::Request { rpc: Arc::clone(rpc), options, right, bytes: raw.len() };
+        let request = list::ListRequest { server: Arc::clone(server), options, right, bytes: raw.len() };
         // The box keeps the future of small reads small.
-        return Box::pin(request.begin(bytes)).await.map(Answer::Many);
+        return Box::pin(request.begin(bytes)).await.map(GrpcResponse::Many);
     }
-    let mut share = rpc.budget.reserve(bytes).await;
+    let mut share = server.budget.reserve(bytes).await;
     loop {
         let framed;
         (framed, share) = if many || bytes > LARGE_BYTES {
-            let (shared, options, right) = (Arc::clone(&rpc.shared), options.clone(), right.clone());
-            share.during(move || read(&shared, &options, &right)).await?
+            let (member, options, right) = (Arc::clone(&server.member), options.clone(), right.clone());
+            share.during(move || read(&member, &options, &right)).await?
         } else {
-            (read(&rpc.shared, &options, &right), share)
+            (read(&server.member, &options, &right), share)
         };
         let frame = framed?;
-        if frame.len() <= share.bytes() || share.is_whole(&rpc.budget) {
-            return Ok(Answer::One(share.hold(frame)));
+        if frame.len() <= share.bytes() || share.is_whole(&server.budget) {
+            return Ok(GrpcResponse::One(share.hold(frame)));
         }
         // The response is larger than expected: the data has grown, or its size could not be estimated.
         // Waiting for a larger share while holding this one could deadlock.
         let bytes = 2 * frame.len();
         drop((frame, share));
-        share = rpc.budget.reserve(bytes).await;
+        share = server.budget.reserve(bytes).await;
     }
 }
 
-fn read(shared: &MemberState, options: &RangeOptions, right: &ReadRight) -> Framed {
-    let result = shared.reader.range(options)?;
-    right.recheck(&shared.users.rules())?;
-    let frame = encode::frame(&encode::Range::new(shared.header(result.revision), result))?;
-    shared.heat.read(&options.key, &options.range_end, frame.len());
+fn read(member: &MemberState, options: &RangeOptions, right: &ReadRight) -> Framed {
+    let result = member.reader.range(options)?;
+    right.recheck(&member.users.rules())?;
+    let frame = encode::frame(&encode::Range::new(member.header(result.revision), result))?;
+    member.access_sampler.read(&options.key, &options.range_end, frame.len());
     Ok(frame)
 }
 
@@ -141,15 +141,15 @@ fn weigh(reader: &mvcc::Reader, options: &RangeOptions, guess: usize) -> usize {
 
 /// Reserves memory for what a transaction may compare, read or return as previous pairs. The largest part
 /// counts.
-async fn reserve(rpc: &GrpcServer, request: &TxnRequest) -> Result<Share, Failure> {
-    let (reader, guess) = (rpc.shared.reader.clone(), rpc.budget.guess());
+async fn reserve(server: &GrpcServer, request: &TxnRequest) -> Result<Share, Failure> {
+    let (reader, guess) = (server.member.reader.clone(), server.budget.guess());
     let bytes = if walks_far(&reader, request) {
         let request = request.clone();
         blocking(move || weigh_txn(&reader, &request, guess)).await?
     } else {
         weigh_txn(&reader, request, guess)
     };
-    Ok(rpc.budget.reserve(bytes).await)
+    Ok(server.budget.reserve(bytes).await)
 }
 
 /// Whether estimating the size of a transaction requires reading many keys.
@@ -191,19 +191,19 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
     branch(&request.success).max(branch(&request.failure)).max(compared)
 }
 
-pub(super) async fn put(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: PutRequest = decode(&raw)?;
     let cost = ::state::put_cost(&request.key, &request.value);
-    admit(rpc, cost).await?;
+    admit(server, cost).await?;
     check::put(&request)?;
-    let command = rpc.authorize_write(caller, Command::put(raw), |permit| permit.put(&request)).await?;
+    let command = server.authorize_write(caller, Command::put(raw), |permit| permit.put(&request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
-        share = rpc.budget.reserve(weigh(&rpc.shared.reader, &replaced(&request), 0)).await;
+        share = server.budget.reserve(weigh(&server.member.reader, &replaced(&request), 0)).await;
     }
-    match propose(rpc, cost, command).await? {
+    match propose(server, cost, command).await? {
         Output::Put { revision, prev } => {
-            let header = Some(rpc.shared.header(revision));
+            let header = Some(server.member.header(revision));
             Ok(share.hold(encode::frame(&encode::Put { header, prev })?))
         }
         Output::OverQuota(excess) => Err(Failure::exhausted(excess.to_string())),
@@ -211,46 +211,47 @@ pub(super) async fn put(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> F
     }
 }
 
-pub(super) async fn delete_range(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: DeleteRangeRequest = decode(&raw)?;
     check::delete_range(&request)?;
     let command = Command::delete_range(raw);
-    let command = rpc.authorize_write(caller, command, |permit| permit.delete_range(&request)).await?;
+    let command = server.authorize_write(caller, command, |permit| permit.delete_range(&request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
-        let (reader, deleted) = (rpc.shared.reader.clone(), deleted(&request));
+        let (reader, deleted) = (server.member.reader.clone(), deleted(&request));
         let bytes = if has_many_keys(&reader, &deleted) {
             blocking(move || weigh(&reader, &deleted, 0)).await?
         } else {
             weigh(&reader, &deleted, 0)
         };
-        share = rpc.budget.reserve(bytes).await;
+        share = server.budget.reserve(bytes).await;
     }
-    match rpc.shared.proposals.propose(command).await? {
+    match server.member.proposals.propose(command).await? {
         Output::DeleteRange { revision, deleted, prevs } => {
-            let header = Some(rpc.shared.header(revision));
+            let header = Some(server.member.header(revision));
             Ok(share.hold(encode::frame(&encode::DeleteRange { header, deleted, prevs })?))
         }
         other => Err(mismatched(&other)),
     }
 }
 
-pub(super) async fn txn(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
     let cost = ::state::txn_cost(&request);
-    admit(rpc, cost).await?;
-    check::txn(&request, rpc.limits.txn_ops)?;
+    admit(server, cost).await?;
+    check::txn(&request, server.limits.txn_ops)?;
     let (answer, share) = if check::read_only(&request) {
-        read_txn(rpc, caller, Arc::clone(&request)).await?
+        read_txn(server, caller, Arc::clone(&request)).await?
     } else {
-        let command = rpc.authorize_write(caller, Command::txn(raw), |permit| permit.txn(&request)).await?;
-        let share = reserve(rpc, &request).await?;
-        (propose(rpc, cost, command).await?, share)
+        let command =
+            server.authorize_write(caller, Command::txn(raw), |permit| permit.txn(&request)).await?;
+        let share = reserve(server, &request).await?;
+        (propose(server, cost, command).await?, share)
     };
     match answer {
         Output::Txn(output) => {
-            count_reads(&rpc.shared.heat, &request, &output);
-            let header = rpc.shared.header(output.revision);
+            count_reads(&server.member.access_sampler, &request, &output);
+            let header = server.member.header(output.revision);
             Ok(share.hold(encode::frame(&encode::Txn::new(header, output))?))
         }
         Output::OverQuota(excess) => Err(Failure::exhausted(excess.to_string())),
@@ -260,14 +261,16 @@ pub(super) async fn txn(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> F
 }
 
 /// Counts the ranges of a transaction that were read.
-fn count_reads(heat: &Heat, request: &TxnRequest, output: &TxnOutput) {
+fn count_reads(access_sampler: &AccessSampler, request: &TxnRequest, output: &TxnOutput) {
     let ops = if output.succeeded { &request.success } else { &request.failure };
     for (op, output) in ops.iter().zip(&output.ops) {
         match (&op.request, output) {
             (Some(Op::RequestRange(range)), OpOutput::Range(found)) => {
-                heat.read(&range.key, &range.range_end, found.kvs.iter().map(Bytes::len).sum());
+                access_sampler.read(&range.key, &range.range_end, found.kvs.iter().map(Bytes::len).sum());
             }
-            (Some(Op::RequestTxn(nested)), OpOutput::Txn(output)) => count_reads(heat, nested, output),
+            (Some(Op::RequestTxn(nested)), OpOutput::Txn(output)) => {
+                count_reads(access_sampler, nested, output)
+            }
             _ => {}
         }
     }
@@ -276,43 +279,43 @@ fn count_reads(heat: &Heat, request: &TxnRequest, output: &TxnOutput) {
 /// Runs a read-only transaction without a proposal. If all its ranges are serializable, the barrier is not
 /// needed either.
 async fn read_txn(
-    rpc: &Arc<GrpcServer>,
+    server: &Arc<GrpcServer>,
     caller: &Caller,
     request: Arc<TxnRequest>,
 ) -> Result<(Output, Share), Failure> {
     if !check::serializable(&request) {
-        rpc.barrier().await?;
+        server.barrier().await?;
     }
-    let right = rpc.authorize_read(caller, |permit| permit.txn(&request)).await?;
-    let share = reserve(rpc, &request).await?;
-    rpc.shared.counters.txns.add(1);
+    let right = server.authorize_read(caller, |permit| permit.txn(&request)).await?;
+    let share = reserve(server, &request).await?;
+    server.member.counters.txns.add(1);
     let asks_nothing = *request == TxnRequest::default();
-    let reader = rpc.shared.reader.clone();
+    let reader = server.member.reader.clone();
     // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
     let evaluate = move || ::state::evaluate(&reader, &request, OVERTAKEN_MAX);
     let (evaluated, share) = share.during(evaluate).await?;
     let answer = evaluated?;
     // An empty transaction needs no authentication.
     if !asks_nothing {
-        right.recheck(&rpc.shared.users.rules())?;
+        right.recheck(&server.member.users.rules())?;
     }
     Ok((answer, share))
 }
 
-pub(super) async fn compact(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: CompactionRequest = decode(raw)?;
-    match rpc.shared.proposals.propose(Command::compaction(&request).until(caller.until)).await {
+    match server.member.proposals.propose(Command::compaction(&request).until(caller.until)).await {
         Ok(Output::Compaction { revision, running }) => {
             if request.physical {
-                rpc.shared.compactions.finished(running.revision()).await;
+                server.member.compactions.finished(running.revision()).await;
             }
-            let header = Some(rpc.shared.header(revision));
+            let header = Some(server.member.header(revision));
             Ok(frame::message(&CompactionResponse { header }))
         }
         Ok(other) => Err(mismatched(&other)),
         Err(refusal) => {
             if request.physical && refusal == status::COMPACTED {
-                rpc.shared.compactions.idle().await;
+                server.member.compactions.idle().await;
             }
             Err(refusal.into())
         }
@@ -320,45 +323,45 @@ pub(super) async fn compact(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes)
 }
 
 /// Checks that the data fits into the quota.
-pub(super) async fn admit(rpc: &GrpcServer, cost: u64) -> Result<(), Status> {
-    if rpc.shared.quota.has_room(cost) {
+pub(super) async fn admit(server: &GrpcServer, cost: u64) -> Result<(), Status> {
+    if server.member.quota.has_room(cost) {
         return Ok(());
     }
-    Box::pin(raise_no_space(rpc)).await;
+    Box::pin(raise_no_space(server)).await;
     Err(status::NO_SPACE)
 }
 
 /// Proposes a request that needs space. Applying it fails if there is none, but the entry itself would use up
 /// the rest of a nearly full disk, on any member. So it is refused here.
-pub(super) async fn propose(rpc: &GrpcServer, cost: u64, command: Command) -> ApplyResult {
-    let shared = &rpc.shared;
-    let ticket = (cost > 0).then(|| shared.disk.ticket(cost));
+pub(super) async fn propose(server: &GrpcServer, cost: u64, command: Command) -> ApplyResult {
+    let member = &server.member;
+    let ticket = (cost > 0).then(|| member.disk.ticket(cost));
     if let Some(ticket) = &ticket {
-        let is_full = || shared.alarms.is_raised(AlarmType::Nospace);
+        let is_full = || member.alarms.is_raised(AlarmType::Nospace);
         if !ticket.is_admitted() {
-            let admitted = tokio::time::timeout(rpc.limits.request_timeout, ticket.wait(is_full));
+            let admitted = tokio::time::timeout(server.limits.request_timeout, ticket.wait(is_full));
             Box::pin(admitted).await.map_err(|_| status::TIMEOUT)?;
         }
         if is_full() {
             // Another member may already have acknowledged the end of the alarm.
-            Box::pin(propose::read::barrier(&rpc.node, rpc.limits.request_timeout)).await?;
+            Box::pin(propose::read::barrier(&server.node, server.limits.request_timeout)).await?;
             if is_full() {
                 return Err(status::NO_SPACE);
             }
         }
     }
-    let answer = rpc.shared.proposals.propose(command).await;
+    let answer = server.member.proposals.propose(command).await;
     if answer.as_ref().is_err_and(|refusal| *refusal == status::NO_SPACE) {
         // This is rare. The box keeps the future of each call small.
-        Box::pin(raise_no_space(rpc)).await;
+        Box::pin(raise_no_space(server)).await;
     }
     answer
 }
 
 /// Raises the NOSPACE alarm. As in etcd, this happens before the call fails, so a client that gets the error
 /// can see the alarm.
-async fn raise_no_space(rpc: &GrpcServer) {
-    drop(tokio::time::timeout(rpc.limits.request_timeout, space::raise_no_space(&rpc.shared)).await);
+async fn raise_no_space(server: &GrpcServer) {
+    drop(tokio::time::timeout(server.limits.request_timeout, space::raise_no_space(&server.member)).await);
 }
 
 /// The result of applying does not match the command. This is a bug.

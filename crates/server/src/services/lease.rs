@@ -26,85 +26,88 @@ use prost::Message;
 use super::caller::Caller;
 use super::methods::Opened;
 use super::{GrpcServer, decode, kv, traced};
-use crate::cluster::calls;
+use crate::cluster::peer_client;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, Frames, frame, push_frame};
 use crate::maintenance::leases;
 
-pub(super) async fn grant(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let mut request: LeaseGrantRequest = decode(&raw)?;
-    kv::admit(rpc, LEASE_COST).await?;
+    kv::admit(server, LEASE_COST).await?;
     // Unlike for keys, a caller without credentials is refused before the alarms are checked.
     let any_user = |permit: Permit<'_>| if permit.has_identity() { Ok(()) } else { permit.user() };
-    if rpc.authorize(caller, any_user).await.is_err() {
+    if server.authorize(caller, any_user).await.is_err() {
         // This member may lag behind, so it refuses only after a barrier.
-        rpc.log_barrier().await?;
-        rpc.authorize(caller, any_user).await?;
+        server.log_barrier().await?;
+        server.authorize(caller, any_user).await?;
     }
     if request.id == 0 {
-        request.id = rpc.shared.proposals.next_lease_id();
+        request.id = server.member.proposals.next_lease_id();
     }
-    let command = rpc.authorize_write(caller, Command::lease_grant(&request), |permit| permit.user()).await?;
-    match kv::propose(rpc, LEASE_COST, command).await? {
+    let command =
+        server.authorize_write(caller, Command::lease_grant(&request), |permit| permit.user()).await?;
+    match kv::propose(server, LEASE_COST, command).await? {
         Output::LeaseGrant { revision, id, ttl } => {
-            let header = Some(rpc.shared.header(revision));
+            let header = Some(server.member.header(revision));
             Ok(frame::message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
         }
         other => Err(kv::mismatched(&other)),
     }
 }
 
-pub(super) async fn revoke(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: LeaseRevokeRequest = decode(&raw)?;
     let command = Command::lease_revoke(&request);
     let command =
-        rpc.authorize_write(caller, command, |permit| permit.lease(Access::Write, request.id)).await?;
-    match rpc.shared.proposals.propose(command).await? {
+        server.authorize_write(caller, command, |permit| permit.lease(Access::Write, request.id)).await?;
+    match server.member.proposals.propose(command).await? {
         Output::Revision(revision) => {
-            Ok(frame::message(&LeaseRevokeResponse { header: Some(rpc.shared.header(revision)) }))
+            Ok(frame::message(&LeaseRevokeResponse { header: Some(server.member.header(revision)) }))
         }
         other => Err(kv::mismatched(&other)),
     }
 }
 
-pub(super) async fn time_to_live(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn time_to_live(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: LeaseTimeToLiveRequest = decode(raw)?;
     let with_keys = request.keys;
-    let response = match leases::time_to_live(&rpc.shared, &rpc.node, &request).await {
+    let response = match leases::time_to_live(&server.member, &server.node, &request).await {
         Err(failure) if failure == status::NOT_PRIMARY_LESSOR.into() => {
-            match rpc.calls.ask_leader_in_time(&Request::LeaseTimeToLive(request)).await? {
+            match server.peer_client.ask_leader_in_time(&Request::LeaseTimeToLive(request)).await? {
                 Response::LeaseTimeToLive(response) => {
                     if with_keys {
                         // The leader may have applied more than this member: new keys on the lease, and
                         // revoked permissions.
-                        rpc.barrier().await?;
+                        server.barrier().await?;
                     }
-                    LeaseTimeToLiveResponse { header: Some(rpc.shared.header_now()), ..response }
+                    LeaseTimeToLiveResponse { header: Some(server.member.header_now()), ..response }
                 }
-                _ => return Err(calls::mismatched()),
+                _ => return Err(peer_client::mismatched()),
             }
         }
         known => known?,
     };
     // The caller needs permission for all keys in the response.
-    rpc.authorize(caller, |permit| response.keys.iter().try_for_each(|key| permit.watch(key, &[]))).await?;
-    Ok(within_budget(rpc, &response).await)
+    server
+        .authorize(caller, |permit| response.keys.iter().try_for_each(|key| permit.watch(key, &[])))
+        .await?;
+    Ok(within_budget(server, &response).await)
 }
 
-pub(super) async fn leases(rpc: &GrpcServer, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> Framed {
     decode::<LeaseLeasesRequest>(&raw)?;
-    let leases = rpc.shared.lessor.leases();
+    let leases = server.member.lessor.leases();
     let ask = |permit: Permit<'_>| leases.iter().try_for_each(|id| permit.lease(Access::Read, id.get()));
-    let right = rpc.authorize_read(caller, ask).await?;
-    right.recheck(&rpc.shared.users.rules())?;
+    let right = server.authorize_read(caller, ask).await?;
+    right.recheck(&server.member.users.rules())?;
     let leases = leases.into_iter().map(|id| LeaseStatus { id: id.get() }).collect();
-    Ok(within_budget(rpc, &LeaseLeasesResponse { header: Some(rpc.shared.header_now()), leases }).await)
+    Ok(within_budget(server, &LeaseLeasesResponse { header: Some(server.member.header_now()), leases }).await)
 }
 
 /// Encodes the response when the memory budget has room for it: there may be any number of leases, and of
 /// keys on a lease.
-async fn within_budget(rpc: &GrpcServer, response: &impl Message) -> Bytes {
-    let share = rpc.budget.reserve(response.encoded_len()).await;
+async fn within_budget(server: &GrpcServer, response: &impl Message) -> Bytes {
+    let share = server.budget.reserve(response.encoded_len()).await;
     share.hold(frame::message(response))
 }
 
@@ -114,7 +117,7 @@ async fn within_budget(rpc: &GrpcServer, response: &impl Message) -> Bytes {
 /// while it waits for the leader or for a quorum, and then renews them together. It never stops reading, because h2
 /// closes a connection with too many unread small messages.
 struct KeepAlive {
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     caller: Caller,
     messages: Messages,
     /// Leases that are not renewed yet.
@@ -143,9 +146,9 @@ const REQUESTED_MAX: usize = 100_000;
 /// The maximum number of leases in one request to the leader.
 const RENEW_MAX: usize = 10_000;
 
-pub(super) async fn keep_alive(rpc: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn keep_alive(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
     Ok(Box::new(KeepAlive {
-        rpc: Arc::clone(rpc),
+        server: Arc::clone(server),
         caller: caller.clone(),
         messages: messages.take(),
         requested: VecDeque::new(),
@@ -189,9 +192,9 @@ impl KeepAlive {
                 Some((id, None)) => vec![id],
                 None => {
                     let Some(id) = self.requested.front().copied() else { return Poll::Ready(None) };
-                    if !self.rpc.shared.users.enabled()
+                    if !self.server.member.users.enabled()
                         && let Some(ttl) =
-                            leases::renew_at_once(&self.rpc.shared, &self.rpc.node, LeaseId::new(id))
+                            leases::renew_at_once(&self.server.member, &self.server.node, LeaseId::new(id))
                     {
                         self.requested.pop_front();
                         return Poll::Ready(Some(Ok((id, ttl))));
@@ -199,24 +202,24 @@ impl KeepAlive {
                     self.requested.drain(..self.requested.len().min(RENEW_MAX)).collect()
                 }
             };
-            self.waiting = Some(Box::pin(renew(Arc::clone(&self.rpc), self.caller.clone(), leases)));
+            self.waiting = Some(Box::pin(renew(Arc::clone(&self.server), self.caller.clone(), leases)));
         }
     }
 }
 
 /// Renews the first of these leases, together with all others that the leader can renew at once.
-async fn renew(rpc: Arc<GrpcServer>, caller: Caller, leases: Vec<i64>) -> Result<Vec<Renewed>, Failure> {
+async fn renew(server: Arc<GrpcServer>, caller: Caller, leases: Vec<i64>) -> Result<Vec<Renewed>, Failure> {
     let mut permitted = 0;
     for id in &leases {
         let ask = |permit: Permit<'_>| permit.user().and_then(|()| permit.lease(Access::Write, *id));
-        match rpc.authorize(&caller, ask).await {
+        match server.authorize(&caller, ask).await {
             Ok(()) => permitted += 1,
             Err(failure) if permitted == 0 => return Err(failure),
             // This failure ends the stream after the responses to earlier requests.
             Err(_) => break,
         }
     }
-    let (many, alone) = (|ids| renew_many(&rpc, ids), |id| renew_alone(&rpc, id));
+    let (many, alone) = (|ids| renew_many(&server, ids), |id| renew_alone(&server, id));
     let ttls = renew_together(&leases[..permitted], many, alone).await?;
     Ok(leases.into_iter().zip(ttls.into_iter().chain(iter::repeat(None))).collect())
 }
@@ -244,27 +247,31 @@ where
 
 /// Asks the leader to renew several leases. Returns `None` if the leader does not respond, or is too old to
 /// support this request.
-async fn renew_many(rpc: &GrpcServer, ids: Vec<i64>) -> Option<Vec<i64>> {
+async fn renew_many(server: &GrpcServer, ids: Vec<i64>) -> Option<Vec<i64>> {
     let count = ids.len();
     if count < 2 {
         return None;
     }
-    let leader = rpc.node.leadership().borrow().leader?;
-    match rpc.calls.ask(leader, Request::LeasesKeepAlive(LeasesKeepAlive { ids })).await {
+    let leader = server.node.leadership().borrow().leader?;
+    match server.peer_client.ask(leader, Request::LeasesKeepAlive(LeasesKeepAlive { ids })).await {
         Ok(Response::LeasesKeptAlive(renewed)) if renewed.ttls.len() == count => Some(renewed.ttls),
         _ => None,
     }
 }
 
 /// Renews one lease, on this member or the leader. If the lease is being revoked, this waits for the result.
-async fn renew_alone(rpc: &GrpcServer, id: i64) -> Result<i64, Failure> {
-    match leases::renew(&rpc.shared, &rpc.node, id, rpc.limits.request_timeout).await {
+async fn renew_alone(server: &GrpcServer, id: i64) -> Result<i64, Failure> {
+    match leases::renew(&server.member, &server.node, id, server.limits.request_timeout).await {
         Err(failure) if failure == status::NOT_PRIMARY_LESSOR.into() => {}
         renewed => return renewed.map(|renewed| renewed.ttl),
     }
-    match rpc.calls.ask_leader_in_time(&Request::LeaseKeepAlive(LeaseKeepAliveRequest { id })).await? {
+    match server
+        .peer_client
+        .ask_leader_in_time(&Request::LeaseKeepAlive(LeaseKeepAliveRequest { id }))
+        .await?
+    {
         Response::LeaseKeepAlive(response) => Ok(response.ttl),
-        _ => Err(calls::mismatched()),
+        _ => Err(peer_client::mismatched()),
     }
 }
 
@@ -277,7 +284,7 @@ impl Frames for KeepAlive {
             match self.poll_renewed(cx) {
                 Poll::Ready(Some(Ok((id, ttl)))) => {
                     drop(self.spans.pop_front());
-                    let header = Some(self.rpc.shared.header_now());
+                    let header = Some(self.server.member.header_now());
                     encoded.clear();
                     let response = LeaseKeepAliveResponse { header, id, ttl };
                     response.encode(&mut encoded).expect("a vector grows as needed");

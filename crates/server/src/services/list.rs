@@ -29,8 +29,8 @@ pub(super) fn is_possible(options: &RangeOptions) -> bool {
 }
 
 /// A range that the caller may read.
-pub(super) struct Request {
-    pub(super) rpc: Arc<GrpcServer>,
+pub(super) struct ListRequest {
+    pub(super) server: Arc<GrpcServer>,
     pub(super) options: RangeOptions,
     pub(super) right: ReadRight,
     /// The size of the encoded request, for the log.
@@ -44,12 +44,12 @@ enum Attempt {
     Again(usize),
 }
 
-impl Request {
+impl ListRequest {
     /// Returns when the keys are found. `estimate` is the expected size of the response.
     pub(super) async fn begin(self, mut estimate: usize) -> Result<Box<dyn Frames>, Failure> {
         let this = Arc::new(self);
         loop {
-            let share = this.rpc.budget.reserve(estimate).await;
+            let share = this.server.budget.reserve(estimate).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
             tokio::task::spawn_blocking(move || reading.read(share, |attempt| drop(reply.send(attempt))));
             match attempt.await.map_err(|_| api::status::STOPPED)?? {
@@ -61,8 +61,8 @@ impl Request {
 
     /// Finds the keys, calls `reply`, and then reads the values.
     fn read(&self, mut share: Share, reply: impl FnOnce(Result<Attempt, Failure>)) {
-        let Self { rpc, options, right, .. } = self;
-        let (began, view) = (rpc.shared.clock.now(), rpc.shared.reader.read());
+        let Self { server, options, right, .. } = self;
+        let (began, view) = (server.member.clock.now(), server.member.reader.read());
         let list = match view.list(options) {
             Ok(list) => list,
             // The current revision is a newer one by now.
@@ -71,23 +71,24 @@ impl Request {
             }
             Err(error) => return reply(Err(error.into())),
         };
-        if let Err(refusal) = right.recheck(&rpc.shared.users.rules()) {
+        if let Err(refusal) = right.recheck(&server.member.users.rules()) {
             return reply(Err(refusal));
         }
-        let head = encode::Range { header: Some(rpc.shared.header(view.revision())), ..Default::default() };
+        let head =
+            encode::Range { header: Some(server.member.header(view.revision())), ..Default::default() };
         let tail = encode::Range { more: list.more, count: list.count, ..Default::default() };
         let length = head.encoded_len() + list.lengths().map(field_len).sum::<usize>() + tail.encoded_len();
         if length > SEND_BYTES {
             return reply(Err(Failure::too_large_to_send(length, SEND_BYTES)));
         }
-        if length > share.bytes() && !share.is_whole(&rpc.budget) {
+        if length > share.bytes() && !share.is_whole(&server.budget) {
             // The keys may grow further until the next attempt.
             return reply(Ok(Attempt::Again(2 * length)));
         }
         share.shrink(length);
-        rpc.shared.heat.read(&options.key, &options.range_end, length);
+        server.member.access_sampler.read(&options.key, &options.range_end, length);
 
-        let (budget, (sender, mut queued)) = (Arc::clone(&rpc.budget), mpsc::unbounded_channel());
+        let (budget, (sender, mut queued)) = (Arc::clone(&server.budget), mpsc::unbounded_channel());
         reply(Ok(Attempt::Begun(Box::new(FutureFrames::new(|client| async move {
             let _share = share;
             budget.send_pieces(stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
@@ -96,13 +97,13 @@ impl Request {
         pieces.push(&frame::prefix(length));
         pieces.push(&head.encode_to_vec());
         if let Err(failure) = pieces.push_pairs(&list) {
-            rpc.shared.damage.report(&failure);
+            server.member.damage.report(&failure);
             return drop(pieces.sender.send(Err(failure)));
         }
         pieces.push(&tail.encode_to_vec());
         pieces.send();
-        let took = rpc.shared.clock.now().saturating_sub(began);
-        rpc.log_if_slow(kv::RANGE, took, self.bytes, Ok(length));
+        let took = server.member.clock.now().saturating_sub(began);
+        server.log_if_slow(kv::RANGE, took, self.bytes, Ok(length));
     }
 }
 

@@ -7,20 +7,20 @@ use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::candidate::{self, Candidate, Stood, pairs};
+use super::candidate::{self, Candidate, CreatedCandidate, pairs};
 use super::loopback::LoopbackClient;
 use super::{GrpcServer, decode};
 use crate::grpc::{Failure, Framed, frame};
 
-pub(super) async fn lock(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
-    rpc.waiting(acquire(rpc, caller, decode(raw)?)).await
+pub(super) async fn lock(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+    server.waiting(acquire(server, caller, decode(raw)?)).await
 }
 
-async fn acquire(rpc: &Arc<GrpcServer>, caller: &Caller, request: LockRequest) -> Framed {
-    let own = LoopbackClient::new(rpc, caller);
+async fn acquire(server: &Arc<GrpcServer>, caller: &Caller, request: LockRequest) -> Framed {
+    let own = LoopbackClient::new(server, caller);
     let lease = candidate::lease(&own, request.lease).await?;
     let also = Some(RangeRequest { keys_only: true, ..candidate::oldest(&request.name) });
-    let Stood { mut candidate, response } =
+    let CreatedCandidate { mut candidate, response } =
         Candidate::stand(&own, &request.name, Bytes::new(), lease, also).await?;
     let header = match pairs(response.responses.get(1)).first() {
         Some(owner) if owner.create_revision != candidate.revision => {
@@ -52,8 +52,8 @@ async fn turn(
     }
 }
 
-pub(super) async fn unlock(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn unlock(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: UnlockRequest = decode(raw)?;
-    let response = LoopbackClient::new(rpc, caller).delete(request.key).await?;
+    let response = LoopbackClient::new(server, caller).delete(request.key).await?;
     Ok(frame::message(&UnlockResponse { header: response.header }))
 }

@@ -27,36 +27,36 @@ use crate::watch_hub;
 /// Calls the member's own services with a client's permissions.
 #[derive(Clone)]
 pub(super) struct LoopbackClient {
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     caller: Caller,
 }
 
 impl LoopbackClient {
-    pub(super) fn new(rpc: &Arc<GrpcServer>, caller: &Caller) -> Self {
+    pub(super) fn new(server: &Arc<GrpcServer>, caller: &Caller) -> Self {
         // A key must be deleted even after the client's deadline.
-        Self { rpc: Arc::clone(rpc), caller: caller.patient() }
+        Self { server: Arc::clone(server), caller: caller.without_deadline() }
     }
 
-    pub(super) fn rpc(&self) -> &Arc<GrpcServer> {
-        &self.rpc
+    pub(super) fn server(&self) -> &Arc<GrpcServer> {
+        &self.server
     }
 
     pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
-        answer(Box::pin(self.call(request, |raw| kv::range(&self.rpc, &self.caller, raw))).await)
+        answer(Box::pin(self.call(request, |raw| kv::range(&self.server, &self.caller, raw))).await)
     }
 
     pub(super) async fn txn(&self, request: &TxnRequest) -> Result<TxnResponse, Failure> {
-        answer(Box::pin(self.call(request, |raw| kv::txn(&self.rpc, &self.caller, raw))).await)
+        answer(Box::pin(self.call(request, |raw| kv::txn(&self.server, &self.caller, raw))).await)
     }
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<DeleteRangeResponse, Failure> {
         let request = DeleteRangeRequest { key, ..Default::default() };
-        answer(Box::pin(self.call(&request, |raw| kv::delete_range(&self.rpc, &self.caller, raw))).await)
+        answer(Box::pin(self.call(&request, |raw| kv::delete_range(&self.server, &self.caller, raw))).await)
     }
 
     pub(super) async fn grant(&self, ttl: i64) -> Result<LeaseGrantResponse, Failure> {
         let request = LeaseGrantRequest { id: 0, ttl };
-        answer(Box::pin(self.call(&request, |raw| lease::grant(&self.rpc, &self.caller, raw))).await)
+        answer(Box::pin(self.call(&request, |raw| lease::grant(&self.server, &self.caller, raw))).await)
     }
 
     async fn call<F: Future<Output = Framed>>(
@@ -64,14 +64,14 @@ impl LoopbackClient {
         request: &impl Message,
         call: impl Fn(Bytes) -> F,
     ) -> Framed {
-        self.rpc.retry_on_stale_auth(&self.caller, request.encode_to_vec().into(), call).await
+        self.server.retry_on_stale_auth(&self.caller, request.encode_to_vec().into(), call).await
     }
 
     /// Watches from a revision. If the watch is refused, the first response says so.
     pub(super) async fn watch(&self, key: Bytes, range_end: Bytes, start_revision: i64) -> Events {
-        let stream = self.rpc.shared.watches.open();
+        let stream = self.server.member.watches.open();
         let request = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        match watch::may_watch(&self.rpc, &self.caller, &request).await {
+        match watch::may_watch(&self.server, &self.caller, &request).await {
             Ok(()) => stream.create(request),
             Err(failure) => stream.deny(request, watch::reason(&failure)),
         }
@@ -80,7 +80,7 @@ impl LoopbackClient {
 
     /// Starts a watch that the caller is known to be permitted.
     pub(super) fn watch_permitted(&self, request: WatchCreateRequest) -> Events {
-        let stream = self.rpc.shared.watches.open();
+        let stream = self.server.member.watches.open();
         stream.create(request);
         Events { stream, arrived: VecDeque::new() }
     }

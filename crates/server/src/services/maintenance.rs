@@ -15,41 +15,41 @@ use bytes::Bytes;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode, health, kv};
-use crate::cluster::calls;
 use crate::cluster::downgrade;
+use crate::cluster::peer_client;
 use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking, frame};
 use crate::maintenance::rewrite;
 use crate::state::MemberState;
 
-pub(super) async fn status(rpc: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StatusRequest>(raw)?;
-    let shared = &rpc.shared;
+    let member = &server.member;
     // The applied index is read first, so that it is not greater than the committed index.
-    let (applied, raft) = (shared.applied.index(), rpc.node.status());
-    let size = rpc.shared.files.get().size()?;
-    let live = shared.reader.live_bytes();
+    let (applied, raft) = (member.applied.index(), server.node.status());
+    let size = server.member.backend.get().size()?;
+    let live = member.reader.live_bytes();
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let mut errors = Vec::new();
     if raft.leader.is_none() {
         errors.push(status::NO_LEADER.text().to_owned());
     }
-    errors.extend(shared.alarms.list(AlarmType::None).iter().map(shown));
+    errors.extend(member.alarms.list(AlarmType::None).iter().map(shown));
     Ok(frame::message(&StatusResponse {
-        header: Some(shared.header_now()),
+        header: Some(member.header_now()),
         version: ETCD_VERSION.to_owned(),
         // Clients divide by the size, so it must not be 0.
         db_size: signed(size.total_bytes.max(live).max(1)),
         leader: raft.leader.unwrap_or(0),
         raft_index: raft.committed.map_or(0, |committed| committed.index),
-        raft_term: shared.applied.term(),
+        raft_term: member.applied.term(),
         raft_applied_index: applied,
         errors,
         db_size_in_use: signed(live.max(1)),
-        is_learner: shared.members.is_learner(),
-        storage_version: shared.members.version().unwrap_or_default(),
-        db_size_quota: shared.quota.limit().map_or(-1, signed),
-        downgrade_info: Some(downgrade_info(shared)),
+        is_learner: member.members.is_learner(),
+        storage_version: member.members.version().unwrap_or_default(),
+        db_size_quota: member.quota.limit().map_or(-1, signed),
+        downgrade_info: Some(downgrade_info(member)),
     }))
 }
 
@@ -64,29 +64,29 @@ fn shown(alarm: &AlarmMember) -> String {
     }
 }
 
-fn downgrade_info(shared: &MemberState) -> DowngradeInfo {
-    match shared.members.downgrade() {
+fn downgrade_info(member: &MemberState) -> DowngradeInfo {
+    match member.members.downgrade() {
         Some(target_version) => DowngradeInfo { enabled: true, target_version },
         None => DowngradeInfo::default(),
     }
 }
 
-pub(super) async fn downgrade(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn downgrade(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: DowngradeRequest = decode(raw)?;
-    rpc.root(caller).await?;
-    let timeout = rpc.limits.request_timeout;
-    let response = downgrade::answer(&rpc.shared, &rpc.node, timeout, &request).await?;
+    server.root(caller).await?;
+    let timeout = server.limits.request_timeout;
+    let response = downgrade::answer(&server.member, &server.node, timeout, &request).await?;
     Ok(frame::message(&response))
 }
 
-pub(super) async fn alarm(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: AlarmRequest = decode(raw)?;
     if request.action != i32::from(AlarmAction::Get) {
-        rpc.root(caller).await?;
+        server.root(caller).await?;
     }
-    match rpc.shared.proposals.propose(Command::alarm(&request).until(caller.until)).await? {
+    match server.member.proposals.propose(Command::alarm(&request).until(caller.until)).await? {
         Output::Alarms { revision, alarms } => {
-            let header = Some(rpc.shared.header(revision));
+            let header = Some(server.member.header(revision));
             Ok(frame::message(&AlarmResponse { header, alarms }))
         }
         other => Err(kv::mismatched(&other)),
@@ -94,16 +94,19 @@ pub(super) async fn alarm(rpc: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -
 }
 
 /// Rewrites all tables without deleted data. Unlike in etcd, other requests are served meanwhile.
-pub(super) async fn defragment(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<DefragmentRequest>(raw)?;
     tracing::info!("starting defragment");
-    let shared = Arc::clone(&rpc.shared);
+    let member = Arc::clone(&server.member);
     // A call that waits for its turn must not occupy a thread.
-    let rewriting = Arc::clone(&shared.disk.rewriting).lock_owned().await;
-    let work = blocking(move || rewrite::tables(&shared, rewriting));
-    let work = rpc.shared.clock.time(&rpc.shared.counters.times.defrags, work);
-    let done =
-        if rpc.stop_on_defrag { health::while_not_serving(&rpc.health, work).await } else { work.await };
+    let rewriting = Arc::clone(&member.disk.rewriting).lock_owned().await;
+    let work = blocking(move || rewrite::tables(&member, rewriting));
+    let work = server.member.clock.time(&server.member.counters.times.defrags, work);
+    let done = if server.stop_on_defrag {
+        health::while_not_serving(&server.health, work).await
+    } else {
+        work.await
+    };
     if !done?? {
         tracing::warn!(
             "the disk lacks the space to defragment; delete more keys and compact, or free disk space"
@@ -115,12 +118,12 @@ pub(super) async fn defragment(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -
 }
 
 /// Returns the CRC-32C of all records in all tables except the one with the applied position.
-pub(super) async fn hash(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn hash(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<HashRequest>(raw)?;
-    let backend = rpc.shared.files.get();
+    let backend = server.member.backend.get();
     let work = blocking(move || hash_tables(&*backend));
-    let hash = rpc.shared.clock.time(&rpc.shared.counters.times.hashes, work).await??;
-    Ok(frame::message(&HashResponse { header: Some(rpc.shared.header_now()), hash }))
+    let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await??;
+    Ok(frame::message(&HashResponse { header: Some(server.member.header_now()), hash }))
 }
 
 fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
@@ -136,15 +139,15 @@ fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
     Ok(hash)
 }
 
-pub(super) async fn hash_kv(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn hash_kv(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: HashKvRequest = decode(raw)?;
-    let work = calls::hash_kv(&rpc.shared, &request);
-    Ok(frame::message(&rpc.shared.clock.time(&rpc.shared.counters.times.revision_hashes, work).await?))
+    let work = peer_client::hash_kv(&server.member, &request);
+    Ok(frame::message(&server.member.clock.time(&server.member.counters.times.revision_hashes, work).await?))
 }
 
-pub(super) async fn move_leader(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn move_leader(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MoveLeaderRequest = decode(raw)?;
-    rpc.membership.move_leader(request.target_id).await?;
+    server.membership.move_leader(request.target_id).await?;
     Ok(frame::message(&MoveLeaderResponse { header: None }))
 }
 

@@ -76,7 +76,9 @@ macro_rules! unary {
         Method::new(
             $path,
             Needs::$needs,
-            Handler::Unary(|rpc, caller, raw| Box::pin(async move { $handler(rpc, caller, &raw).await })),
+            Handler::Unary(|server, caller, raw| {
+                Box::pin(async move { $handler(server, caller, &raw).await })
+            }),
         )
     };
 }
@@ -88,8 +90,8 @@ macro_rules! retried {
         Method::new(
             $path,
             Needs::$needs,
-            Handler::Unary(|rpc, caller, raw| {
-                Box::pin(rpc.retry_on_stale_auth(caller, raw, move |raw| $handler(rpc, caller, raw)))
+            Handler::Unary(|server, caller, raw| {
+                Box::pin(server.retry_on_stale_auth(caller, raw, move |raw| $handler(server, caller, raw)))
             }),
         )
     };
@@ -101,8 +103,8 @@ macro_rules! change {
         Method::new(
             $path,
             Needs::Request,
-            Handler::Unary(|rpc, caller, raw| {
-                Box::pin(async move { auth::change(rpc, caller, $change(decode(&raw)?)).await })
+            Handler::Unary(|server, caller, raw| {
+                Box::pin(async move { auth::change(server, caller, $change(decode(&raw)?)).await })
             }),
         )
     };
@@ -114,8 +116,8 @@ macro_rules! stream {
         Method::new(
             $path,
             Needs::$needs,
-            Handler::Stream(|rpc, caller, messages| {
-                Box::pin(async move { $handler(rpc, caller, messages).await })
+            Handler::Stream(|server, caller, messages| {
+                Box::pin(async move { $handler(server, caller, messages).await })
             }),
         )
     };

@@ -20,13 +20,13 @@ use crate::grpc::{Failure, Framed, frame};
 /// The maximum length of a prefix. Snapshots have the format of etcd's database, which limits keys to 32 KiB.
 const PREFIX_MAX: usize = 4096;
 
-pub(super) async fn set(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn set(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: SetQuotaRequest = decode(&raw)?;
     let quota = checked(request.quota.unwrap_or_default())?;
     let command =
-        rpc.authorize_write(caller, Command::prefix_quota_set(&quota), |permit| permit.root()).await?;
-    features::require(&rpc.shared, &rpc.calls, PREFIX_QUOTAS, "quotas by prefix").await?;
-    let header = propose(rpc, command).await?;
+        server.authorize_write(caller, Command::prefix_quota_set(&quota), |permit| permit.root()).await?;
+    features::require(&server.member, &server.peer_client, PREFIX_QUOTAS, "quotas by prefix").await?;
+    let header = propose(server, command).await?;
     Ok(frame::message(&SetQuotaResponse { header: Some(header) }))
 }
 
@@ -45,33 +45,33 @@ fn checked(quota: Quota) -> Result<PrefixQuota, Failure> {
     }
 }
 
-pub(super) async fn remove(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let RemoveQuotaRequest { prefix } = decode(&raw)?;
     let command = Command::prefix_quota_set(&PrefixQuota { prefix: prefix.clone(), bytes: 0, keys: 0 });
-    let command = rpc.authorize_write(caller, command, |permit| permit.root()).await?;
-    rpc.barrier().await?;
+    let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
+    server.barrier().await?;
     // While there are no quotas, a member may not know this command.
-    if !rpc.shared.prefix_quotas.read().contains(&prefix) {
+    if !server.member.prefix_quotas.read().contains(&prefix) {
         let prefix = String::from_utf8_lossy(&prefix);
         return Err(Failure::not_found(format!("etcd-rs: there is no quota for the prefix {prefix:?}")));
     }
-    let header = propose(rpc, command).await?;
+    let header = propose(server, command).await?;
     Ok(frame::message(&RemoveQuotaResponse { header: Some(header) }))
 }
 
-async fn propose(rpc: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
-    match rpc.shared.proposals.propose(command).await? {
-        Output::Revision(revision) => Ok(rpc.shared.header(revision)),
+async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
+    match server.member.proposals.propose(command).await? {
+        Output::Revision(revision) => Ok(server.member.header(revision)),
         other => Err(kv::mismatched(&other)),
     }
 }
 
-pub(super) async fn list(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn list(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<ListQuotasRequest>(raw)?;
-    rpc.barrier().await?;
-    let view = rpc.shared.reader.read();
+    server.barrier().await?;
+    let view = server.member.reader.read();
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let quotas = rpc.shared.prefix_quotas.read();
+    let quotas = server.member.prefix_quotas.read();
     let quotas = quotas.iter().map(|quota| {
         let keys = range(quota);
         let used = view.usage(&keys.key, &keys.range_end);
@@ -84,6 +84,6 @@ pub(super) async fn list(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Fram
         }
     });
     let quotas = quotas.collect();
-    let header = Some(rpc.shared.header(view.revision()));
+    let header = Some(server.member.header(view.revision()));
     Ok(frame::message(&ListQuotasResponse { header, quotas }))
 }

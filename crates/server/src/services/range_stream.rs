@@ -21,18 +21,18 @@ use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Framed, Messages, frame};
 use crate::state::MemberState;
 
-pub(super) async fn open(rpc: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
     let raw = messages.only().await?;
-    rpc.retry_on_stale_auth(caller, raw, move |raw| begin(rpc, caller, raw)).await
+    server.retry_on_stale_auth(caller, raw, move |raw| begin(server, caller, raw)).await
 }
 
-async fn begin(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
+async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
     let request: RangeRequest = decode(&raw)?;
     check::range_stream(&request)?;
-    let (shared, budget) = (Arc::clone(&rpc.shared), Arc::clone(&rpc.budget));
-    let chunk_bytes = rpc.limits.request_bytes;
+    let (member, budget) = (Arc::clone(&server.member), Arc::clone(&server.budget));
+    let chunk_bytes = server.limits.request_bytes;
     if request.sort_target() != SortTarget::Key && !request.count_only {
-        let mut range = Sorted::new(kv::range(rpc, caller, raw).await?);
+        let mut range = Sorted::new(kv::range(server, caller, raw).await?);
         return Ok(Box::new(FutureFrames::new(|client| async move {
             loop {
                 let (chunk, is_last) = range.next_chunk(chunk_bytes);
@@ -44,22 +44,22 @@ async fn begin(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
         })));
     }
     if !request.serializable {
-        rpc.barrier().await?;
+        server.barrier().await?;
     }
-    let right = rpc.authorize_read(caller, |permit| permit.range(&request)).await?;
+    let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     let mut options = range_options(&request);
     options.target = mvcc::Target::Key;
     let range = (options.key.clone(), options.range_end.clone());
-    let chunks = rpc.shared.reader.stream(options, chunk_bytes)?;
+    let chunks = server.member.reader.stream(options, chunk_bytes)?;
     // All chunks are read at the current revision, so one check is enough.
-    right.recheck(&rpc.shared.users.rules())?;
-    Ok(Box::new(FutureFrames::new(|client| send(shared, budget, chunk_bytes, range, chunks, client))))
+    right.recheck(&server.member.users.rules())?;
+    Ok(Box::new(FutureFrames::new(|client| send(member, budget, chunk_bytes, range, chunks, client))))
 }
 
 /// Sends the chunks one by one. Each is read on a thread for blocking work, when the client has received the
 /// previous one and the memory budget has room.
 async fn send(
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     budget: Arc<Budget>,
     chunk_bytes: usize,
     (key, range_end): (Bytes, Bytes),
@@ -70,10 +70,10 @@ async fn send(
     while let Some(chunks) = rest {
         // The data is in memory twice while it is encoded.
         let share = budget.reserve(2 * chunk_bytes).await;
-        let state = Arc::clone(&shared);
+        let state = Arc::clone(&member);
         let (chunk, share) = share.during(move || read(&state, chunks)).await?;
         let (frame, more) = chunk?;
-        shared.heat.read(&key, &range_end, frame.len());
+        member.access_sampler.read(&key, &range_end, frame.len());
         budget.send(share.hold(frame), &client).await?;
         rest = more;
     }
@@ -82,11 +82,11 @@ async fn send(
 
 /// Returns the next chunk, and the rest of the range unless this was the last one.
 fn read(
-    shared: &MemberState,
+    member: &MemberState,
     mut chunks: mvcc::RangeStream,
 ) -> Result<(Bytes, Option<mvcc::RangeStream>), Failure> {
     let chunk = chunks.next_chunk()?;
-    let header = chunk.last.then(|| shared.header(chunk.revision));
+    let header = chunk.last.then(|| member.header(chunk.revision));
     let range = encode::Range { header, kvs: chunk.kvs, more: chunk.more, count: chunk.count };
     Ok((encode::frame(&encode::RangeStream { range: Some(range) })?, (!chunk.last).then_some(chunks)))
 }
@@ -150,13 +150,13 @@ mod tests {
     /// Streams of disconnected clients kept waiting for room in the memory budget, ahead of active clients.
     #[tokio::test]
     async fn dropped_streams_stop_waiting_for_memory() {
-        let shared = parts(1, &Arc::default()).shared;
-        let chunks = shared.reader.stream(RangeOptions::new("a", "b"), MIB).unwrap();
+        let member = parts(1, &Arc::default()).member;
+        let chunks = member.reader.stream(RangeOptions::new("a", "b"), MIB).unwrap();
         let budget = Budget::new(2 * MIB);
         let taken = budget.reserve(2 * MIB).await;
         let waiting = Arc::clone(&budget);
         let range = (Bytes::from("a"), Bytes::from("b"));
-        let mut stream = FutureFrames::new(|client| send(shared, waiting, MIB, range, chunks, client));
+        let mut stream = FutureFrames::new(|client| send(member, waiting, MIB, range, chunks, client));
         // Lets the task run.
         tokio::task::yield_now().await;
         assert!(poll_fn(|cx| stream.poll_frames(cx)).now_or_never().is_none());

@@ -37,13 +37,13 @@ static TURNS: Turns = Turns::new(4);
 /// How long a client may read nothing while others wait.
 const READ_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn open(rpc: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
     messages.only().await?;
-    Ok(Box::new(stream(Arc::clone(&rpc.shared), &TURNS, READ_STALL_TIMEOUT)))
+    Ok(Box::new(stream(Arc::clone(&server.member), &TURNS, READ_STALL_TIMEOUT)))
 }
 
-fn stream(shared: Arc<MemberState>, turns: &'static Turns, stall_timeout: Duration) -> FutureFrames {
-    FutureFrames::new(move |sender| serve(shared, Client { sender, turns, stall_timeout }))
+fn stream(member: Arc<MemberState>, turns: &'static Turns, stall_timeout: Duration) -> FutureFrames {
+    FutureFrames::new(move |sender| serve(member, Client { sender, turns, stall_timeout }))
 }
 
 /// Limits the number of concurrent snapshots.
@@ -70,13 +70,13 @@ impl Turns {
 }
 
 /// Waits for a turn and sends the snapshot.
-async fn serve(shared: Arc<MemberState>, client: Client) -> Result<(), Failure> {
+async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> {
     let turn = client.turns.take().await;
     let sent = blocking(move || {
         let _turn = turn;
-        let began = shared.clock.now();
-        let sent = send(&*shared.files.get(), &client);
-        shared.counters.times.snapshots.add(shared.clock.now().saturating_sub(began));
+        let began = member.clock.now();
+        let sent = send(&*member.backend.get(), &client);
+        member.counters.times.snapshots.add(member.clock.now().saturating_sub(began));
         sent.map_err(Failure::from)
     });
     sent.await?.inspect_err(|failure| {
@@ -195,13 +195,13 @@ mod tests {
     use crate::grpc::Frames as _;
 
     /// A member whose snapshot is larger than the queued pieces.
-    fn member() -> Arc<MemberState> {
+    fn new_member() -> Arc<MemberState> {
         let parts = parts(1, &Arc::default());
         let mut store = parts.machine.into_store();
         let mut txn = store.write();
         txn.put("k".into(), vec![0; 32 * PIECE_BYTES].into(), LeaseId::NONE).unwrap();
         txn.commit().unwrap();
-        parts.shared
+        parts.member
     }
 
     async fn next(stream: &mut FutureFrames) -> Option<Framed> {
@@ -215,8 +215,8 @@ mod tests {
         static TURNS: Turns = Turns::new(2);
         let runtime = Builder::new_current_thread().enable_time().max_blocking_threads(3).build().unwrap();
         runtime.block_on(async {
-            let shared = member();
-            let open = || stream(Arc::clone(&shared), &TURNS, READ_STALL_TIMEOUT);
+            let member = new_member();
+            let open = || stream(Arc::clone(&member), &TURNS, READ_STALL_TIMEOUT);
             let mut stalled: Vec<FutureFrames> = (0..10).map(|_| open()).collect();
             assert!(next(&mut stalled[0]).await.unwrap().is_ok());
             let read = tokio::time::timeout(READ_STALL_TIMEOUT / 2, blocking(|| ()));
@@ -227,10 +227,10 @@ mod tests {
     #[tokio::test]
     async fn stalled_snapshots_are_aborted_while_others_wait() {
         static TURN: Turns = Turns::new(1);
-        let shared = member();
-        let mut stalled = stream(Arc::clone(&shared), &TURN, Duration::from_millis(1));
+        let member = new_member();
+        let mut stalled = stream(Arc::clone(&member), &TURN, Duration::from_millis(1));
         assert!(next(&mut stalled).await.unwrap().is_ok());
-        let mut patient = stream(shared, &TURN, READ_STALL_TIMEOUT);
+        let mut patient = stream(member, &TURN, READ_STALL_TIMEOUT);
         while let Some(piece) = next(&mut patient).await {
             assert!(piece.is_ok());
         }

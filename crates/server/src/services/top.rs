@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::caller::Caller;
 use super::{GrpcServer, decode};
 use crate::grpc::{Framed, blocking, frame};
-use crate::state::heat::{Operation, name};
+use crate::state::access_sampler::{Operation, name};
 
 /// The number of entries in a response, unless the request has another limit.
 const ENTRIES: usize = 100;
@@ -19,12 +19,12 @@ const ENTRIES_MAX: usize = 10_000;
 /// With more watchers, those of a prefix are estimated from this many.
 const WATCHERS_MAX: usize = 10_000;
 
-pub(super) async fn top(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: TopRequest = decode(raw)?;
-    let (ranges, watchers) = rpc.shared.watches.ranges(WATCHERS_MAX).await;
-    let shared = Arc::clone(&rpc.shared);
+    let (ranges, watchers) = server.member.watches.ranges(WATCHERS_MAX).await;
+    let member = Arc::clone(&server.member);
     let entries = blocking(move || {
-        let (operations, window) = shared.heat.recent();
+        let (operations, window) = member.access_sampler.recent();
         let mut entries = Entries::new(&request);
         for operation in &operations {
             entries.add(operation, window.as_secs_f64());
@@ -34,7 +34,7 @@ pub(super) async fn top(rpc: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Frame
         }
         entries.finish()
     });
-    let header = Some(rpc.shared.header_now());
+    let header = Some(server.member.header_now());
     Ok(frame::message(&TopResponse { header, entries: entries.await? }))
 }
 

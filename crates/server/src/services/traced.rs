@@ -18,7 +18,7 @@ use opentelemetry::trace::{Status, TraceContextExt as _};
 use opentelemetry::{Context, KeyValue};
 use prost::Message as _;
 
-use super::{Answer, GrpcServer, check};
+use super::{GrpcResponse, GrpcServer, check};
 use crate::grpc::{Failure, Frames, Messages};
 use crate::spans;
 
@@ -30,9 +30,9 @@ impl GrpcServer {
         path: &str,
         head: &Parts,
         messages: &mut Messages,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<GrpcResponse, Failure> {
         match self.serve_call(path, head, messages).with_context(context.clone()).await {
-            Ok(Answer::Many(frames)) => Ok(Answer::Many(Box::new(Traced { frames, context }))),
+            Ok(GrpcResponse::Many(frames)) => Ok(GrpcResponse::Many(Box::new(Traced { frames, context }))),
             outcome => {
                 end(&context, outcome.as_ref().err());
                 outcome

@@ -19,18 +19,18 @@ const CHILDREN_MAX: usize = 10_000;
 /// The maximum size of the prefixes in a response, unless it has only one: a key may have more than a megabyte.
 const PREFIX_BYTES_MAX: usize = 1024 * 1024;
 
-pub(super) async fn usage(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: UsageRequest = decode(&raw)?;
     if !request.serializable {
-        if rpc.shared.members.is_learner() {
+        if server.member.members.is_learner() {
             return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
         }
-        rpc.barrier().await?;
+        server.barrier().await?;
     }
     let range = RangeOptions::prefix(request.prefix.clone());
-    let right = rpc.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
-    let view = rpc.shared.reader.read();
-    let header = Some(rpc.shared.header(view.revision()));
+    let right = server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
+    let view = server.member.reader.read();
+    let header = Some(server.member.header(view.revision()));
     let response = blocking(move || {
         let total = view.usage(&range.key, &range.range_end);
         let total = to_message(Child { prefix: request.prefix.clone(), is_key: false, usage: total });
@@ -38,7 +38,7 @@ pub(super) async fn usage(rpc: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) ->
         UsageResponse { header, total: Some(total), children, next }
     });
     let response = response.await?;
-    right.recheck(&rpc.shared.users.rules())?;
+    right.recheck(&server.member.users.rules())?;
     Ok(frame::message(&response))
 }
 

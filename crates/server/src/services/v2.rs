@@ -18,7 +18,7 @@ use v2::{Activity, Keyspace, Member, Peer, Position, Refusal};
 
 use super::caller::Caller;
 use super::loopback::LoopbackClient;
-use super::{Answer, GrpcServer};
+use super::{GrpcResponse, GrpcServer};
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Frames, Messages, frame};
 use crate::net::CommonName;
@@ -31,7 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A client of the v2 API.
 #[derive(Clone)]
 pub(crate) struct V2Client {
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     /// What a gRPC call of the same user would begin with.
     head: Arc<Parts>,
 }
@@ -39,42 +39,44 @@ pub(crate) struct V2Client {
 impl V2Client {
     /// Identifies the user of an HTTP request: by name and password as in etcd's v2 API, by a token, or by
     /// the certificate. A wrong password counts as none.
-    pub(crate) async fn identify(rpc: &Arc<GrpcServer>, request: &Parts) -> Result<Self, Failure> {
+    pub(crate) async fn identify(server: &Arc<GrpcServer>, request: &Parts) -> Result<Self, Failure> {
         let mut user = request.extensions.get::<CommonName>().cloned();
         let mut token = None;
-        if let Some(credentials) = request.headers.get(AUTHORIZATION).filter(|_| rpc.shared.users.enabled()) {
+        if let Some(credentials) =
+            request.headers.get(AUTHORIZATION).filter(|_| server.member.users.enabled())
+        {
             match v2::basic_credentials(credentials) {
-                Some((name, password)) => user = verify(rpc, &name, &password).await?,
+                Some((name, password)) => user = verify(server, &name, &password).await?,
                 None => (user, token) = (None, Some(credentials.clone())),
             }
         }
-        Ok(Self::new(rpc, user, token))
+        Ok(Self::new(server, user, token))
     }
 
     /// The member itself, which may do everything.
-    pub(crate) fn root(rpc: &Arc<GrpcServer>) -> Self {
-        Self::new(rpc, Some(CommonName(ROOT.into())), None)
+    pub(crate) fn root(server: &Arc<GrpcServer>) -> Self {
+        Self::new(server, Some(CommonName(ROOT.into())), None)
     }
 
-    fn new(rpc: &Arc<GrpcServer>, user: Option<CommonName>, token: Option<HeaderValue>) -> Self {
+    fn new(server: &Arc<GrpcServer>, user: Option<CommonName>, token: Option<HeaderValue>) -> Self {
         let (mut head, ()) = Request::new(()).into_parts();
         if let Some(user) = user {
             head.extensions.insert(user);
         }
         head.headers = HeaderMap::from_iter(token.map(|token| (AUTHORIZATION, token)));
-        Self { rpc: Arc::clone(rpc), head: Arc::new(head) }
+        Self { server: Arc::clone(server), head: Arc::new(head) }
     }
 
     /// Streams lines to the client until the member stops.
     pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
-        self.rpc.until_stopped(Box::new(Lines(lines)), "v2", false, None)
+        self.server.until_stopped(Box::new(Lines(lines)), "v2", false, None)
     }
 }
 
 /// Deletes directories of the v2 API whose time to live has ended, until the member stops.
-pub(crate) async fn expire_directories(rpc: Arc<GrpcServer>) {
-    let Some(service) = &rpc.v2 else { return };
-    let (mut stopping, member) = (rpc.stopping.clone(), V2Client::root(&rpc));
+pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
+    let Some(service) = &server.v2 else { return };
+    let (mut stopping, member) = (server.stopping.clone(), V2Client::root(&server));
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
@@ -90,10 +92,10 @@ pub(crate) async fn expire_directories(rpc: Arc<GrpcServer>) {
     }
 }
 
-async fn verify(rpc: &GrpcServer, name: &str, password: &str) -> Result<Option<CommonName>, Failure> {
-    let rules = Arc::clone(&rpc.shared.users.rules());
+async fn verify(server: &GrpcServer, name: &str, password: &str) -> Result<Option<CommonName>, Failure> {
+    let rules = Arc::clone(&server.member.users.rules());
     let stored = rules.user(name).filter(|user| !user.no_password()).map(::auth::User::password_hash);
-    Ok(rpc.shared.authenticator.verify(name, stored, password).await?.then(|| CommonName(name.into())))
+    Ok(server.member.authenticator.verify(name, stored, password).await?.then(|| CommonName(name.into())))
 }
 
 impl Keyspace for V2Client {
@@ -103,13 +105,13 @@ impl Keyspace for V2Client {
         request: Q,
     ) -> Result<R, Refusal> {
         let mut request =
-            Messages::made(Box::new(One(Some(frame::message(&request)))), self.rpc.limits.receive_bytes);
+            Messages::made(Box::new(One(Some(frame::message(&request)))), self.server.limits.receive_bytes);
         // The box keeps the futures of the layer small.
-        let call = Box::pin(self.rpc.call(method, &self.head, &mut request));
+        let call = Box::pin(self.server.call(method, &self.head, &mut request));
         match call.await.map_err(refusal)? {
-            Answer::One(frame) => R::decode(frame.slice(PREFIX_BYTES..))
+            GrpcResponse::One(frame) => R::decode(frame.slice(PREFIX_BYTES..))
                 .map_err(|error| refusal(Failure::internal(error.to_string()))),
-            Answer::Many(_) => Err(refusal(Failure::internal("the method is not unary"))),
+            GrpcResponse::Many(_) => Err(refusal(Failure::internal("the method is not unary"))),
         }
     }
 
@@ -132,19 +134,19 @@ impl Member for V2Client {
         range_end: Bytes,
         from: i64,
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
-        let caller = Caller::of(&self.head, &self.rpc.shared.clock);
+        let caller = Caller::of(&self.head, &self.server.member.clock);
         let permitted = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
-        super::watch::may_watch(&self.rpc, &caller, &permitted).await.map_err(refusal)?;
+        super::watch::may_watch(&self.server, &caller, &permitted).await.map_err(refusal)?;
         let (key, range_end) = v2::keys();
         let request = WatchCreateRequest { key, range_end, start_revision: from, prev_kv: true, ..permitted };
-        let events = LoopbackClient::new(&self.rpc, &caller).watch_permitted(request);
+        let events = LoopbackClient::new(&self.server, &caller).watch_permitted(request);
         // An error means that the member is stopping.
         let responses = unfold(events, async |mut events| Some((events.response().await.ok()?, events)));
         Ok(responses.boxed())
     }
 
     fn with_all_permissions(&self) -> Self {
-        Self::root(&self.rpc)
+        Self::root(&self.server)
     }
 
     fn certificate_user(&self) -> Option<String> {
@@ -152,31 +154,36 @@ impl Member for V2Client {
     }
 
     async fn hash(&self, password: &str) -> Result<String, Refusal> {
-        self.rpc.shared.authenticator.hash(password).await.map_err(refusal)
+        self.server.member.authenticator.hash(password).await.map_err(refusal)
     }
 
     async fn verify(&self, user: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
-        self.rpc.shared.authenticator.verify(user, hash.map(str::as_bytes), password).await.map_err(refusal)
+        self.server
+            .member
+            .authenticator
+            .verify(user, hash.map(str::as_bytes), password)
+            .await
+            .map_err(refusal)
     }
 
     fn position(&self) -> Position {
-        let (shared, raft) = (&self.rpc.shared, self.rpc.node.status());
-        let header = shared.header(0);
+        let (member, raft) = (&self.server.member, self.server.node.status());
+        let header = member.header(0);
         Position {
             cluster: header.cluster_id,
             member: header.member_id,
             leader: raft.leader.unwrap_or(0),
-            index: shared.applied.index(),
+            index: member.applied.index(),
             term: raft.term,
         }
     }
 
     fn activity(&self) -> Activity {
-        let peers = self.rpc.node.metrics().peers.into_iter().map(|(id, peer)| {
+        let peers = self.server.node.metrics().peers.into_iter().map(|(id, peer)| {
             let raftlog::Histogram { bounds, counts, sum } = peer.round_trips;
             Peer { id, failures: peer.failures, bounds, counts, sum }
         });
-        Activity { uptime: self.rpc.shared.clock.now(), peers: peers.collect() }
+        Activity { uptime: self.server.member.clock.now(), peers: peers.collect() }
     }
 }
 

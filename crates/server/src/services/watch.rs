@@ -21,7 +21,7 @@ use crate::watch_hub::Stream;
 
 /// A Watch call. Dropping it ends its watchers; hyper does so when the client disconnects.
 struct Call {
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     caller: Caller,
     messages: Messages,
     /// A watch whose permission is being checked. Later requests wait.
@@ -34,22 +34,22 @@ struct Call {
     stream: Stream,
 }
 
-pub(super) async fn open(rpc: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
     Ok(Box::new(Call {
-        rpc: Arc::clone(rpc),
+        server: Arc::clone(server),
         caller: caller.clone(),
         messages: messages.take(),
         creating: None,
         asking: true,
         spans: Vec::new(),
-        stream: rpc.shared.watches.open(),
+        stream: server.member.watches.open(),
     }))
 }
 
 impl Call {
     fn create(&mut self, request: WatchCreateRequest) {
-        if self.rpc.shared.users.enabled() {
-            self.creating = Some(Box::pin(authorize(Arc::clone(&self.rpc), self.caller.clone(), request)));
+        if self.server.member.users.enabled() {
+            self.creating = Some(Box::pin(authorize(Arc::clone(&self.server), self.caller.clone(), request)));
         } else {
             self.start(request);
         }
@@ -94,23 +94,23 @@ impl Call {
 type Creating = Pin<Box<dyn Future<Output = (WatchCreateRequest, Result<(), Failure>)> + Send>>;
 
 async fn authorize(
-    rpc: Arc<GrpcServer>,
+    server: Arc<GrpcServer>,
     caller: Caller,
     request: WatchCreateRequest,
 ) -> (WatchCreateRequest, Result<(), Failure>) {
-    let permission = may_watch(&rpc, &caller, &request).await;
+    let permission = may_watch(&server, &caller, &request).await;
     (request, permission)
 }
 
 /// Checks that the caller may watch these keys. As in etcd, losing the permission later does not end the
 /// watch.
 pub(super) async fn may_watch(
-    rpc: &GrpcServer,
+    server: &GrpcServer,
     caller: &Caller,
     request: &WatchCreateRequest,
 ) -> Result<(), Failure> {
     let (key, range_end) = ::watch::requested_range(request);
-    rpc.authorize(caller, |permit| permit.watch(&key, &range_end)).await
+    server.authorize(caller, |permit| permit.watch(&key, &range_end)).await
 }
 
 /// The cancel reason of a refused watch, formatted like a status in Go.

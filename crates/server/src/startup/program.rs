@@ -14,15 +14,15 @@ pub fn main() -> ExitCode {
     if let Some(launch) = proxy::from_process() {
         return run_proxy(launch);
     }
-    let (config, remarks) = match flags::from_process() {
-        flags::Launch::Run(config, remarks) => (config, remarks),
+    let (config, notices) = match flags::from_process() {
+        flags::Launch::Run(config, notices) => (config, notices),
         flags::Launch::Done(code) => return code,
     };
     if let Err(error) = logging::init(&config) {
         tracing::warn!(error = error.to_string(), "failed to verify flags");
         return ExitCode::FAILURE;
     }
-    remarks.log();
+    notices.log();
     Server::run(*config)
 }
 

@@ -17,13 +17,13 @@ use tracing_subscriber::filter::LevelFilter;
 use super::{Server, Threads, check_files};
 use crate::apply::Applier;
 use crate::cluster::bootstrap::{self, DataDir, Origin};
-use crate::cluster::calls::PeerClient;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::{self, PeerPort};
+use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::versions;
 use crate::config::Config;
@@ -38,7 +38,7 @@ use crate::net::listener::{Listener, Wire};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity, Port, Traffic};
 use crate::services::activity::Activity;
-use crate::services::peers::PeerHandler;
+use crate::services::peer_handler::PeerHandler;
 use crate::services::{self, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::state::MemberState;
@@ -112,12 +112,12 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     let backend = Arc::new(open(&data_dir.state, options)?);
     let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
-    if parts.shared.members.role() == MemberRole::Removed && !config.force_new_cluster {
+    if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
-    let members = &parts.shared.members;
+    let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
-    announce(&config, &data_dir, &parts.shared);
+    announce(&config, &data_dir, &parts.member);
     let (mut server, starting) = open_log(config, dial, ports, data_dir, origin, parts).await?;
     if let Err(error) = starting.finish(&mut server).await {
         drop(server.shutdown().await);
@@ -126,14 +126,14 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     Ok(server)
 }
 
-fn announce(config: &Config, data_dir: &DataDir, shared: &MemberState) {
-    let (local, cluster) = (shared.member_id.to_string(), shared.cluster_id.to_string());
+fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
+    let (local, cluster) = (member.member_id.to_string(), member.cluster_id.to_string());
     if data_dir.initialized {
         tracing::info!(data_dir = %config.data_dir.display(), "server has already been initialized");
         tracing::info!(
             local_member_id = local,
             cluster_id = cluster,
-            current_rev = shared.reader.revision(),
+            current_rev = member.reader.revision(),
             "restarting local member"
         );
     } else {
@@ -152,16 +152,16 @@ async fn open_log(
     origin: Origin,
     parts: Parts,
 ) -> Result<(Server, Starting)> {
-    let Parts { machine, shared, compactor } = parts;
+    let Parts { machine, member, compactor } = parts;
     let Ports { mut peers, clients, metrics, connections_max } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
-    let hub = hub(&config, &shared);
-    let applier = Applier::new(machine, Arc::clone(&shared)).warn_above(config.warning_apply_duration);
-    let answers = PeerHandler::new(Arc::clone(&shared));
-    let mut log = log_config(&config, &data_dir, &shared);
+    let hub = hub(&config, &member);
+    let applier = Applier::new(machine, Arc::clone(&member)).warn_above(config.warning_apply_duration);
+    let peer_handler = PeerHandler::new(Arc::clone(&member));
+    let mut log = log_config(&config, &data_dir, &member);
     log.bootstrap = origin.founders();
     log.dial = dial;
-    log.answer = Some(Arc::clone(&answers) as Arc<dyn raftlog::RequestHandler>);
+    log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
     let node = Node::open(log, applier).await?;
     // Record the log's location before the log is used.
     let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());
@@ -183,13 +183,13 @@ async fn open_log(
     // As in etcd, tokens become invalid when the member restarts. So tokens assigned by entries that are
     // already in the log are rejected, whether these are committed or not.
     let last = node.status().last.map_or(0, |last| last.index);
-    shared.users.tokens.begin_after(last);
-    shared.proposals.connect(node.clone());
-    let membership = Membership::new(&config, Arc::clone(&shared), node.clone());
-    answers.connect(Arc::clone(&membership));
-    let founders = founders(&config, &origin, &shared);
-    peers.serve(peer::Source {
-        shared: Arc::clone(&shared),
+    member.users.tokens.begin_after(last);
+    member.proposals.connect(node.clone());
+    let membership = Membership::new(&config, Arc::clone(&member), node.clone());
+    peer_handler.connect(Arc::clone(&membership));
+    let founders = founders(&config, &origin, &member);
+    peers.serve(peer::PeerSource {
+        member: Arc::clone(&member),
         node: node.clone(),
         log: node.peer_service(),
         replayed: node.status().committed.map(|committed| committed.index),
@@ -199,19 +199,19 @@ async fn open_log(
     let initialized = data_dir.initialized;
     let (failed, failures) = mpsc::unbounded_channel();
     let (stopping, stop) = watch::channel(false);
-    let (alive, calls) = mpsc::channel(1);
+    let (alive, open_calls) = mpsc::channel(1);
     let server = Server {
         addresses: Vec::new(),
         node: node.clone(),
-        watches: shared.watches.clone(),
-        proposals: Arc::clone(&shared.proposals),
-        compactions: shared.compactions.clone(),
+        watches: member.watches.clone(),
+        proposals: Arc::clone(&member.proposals),
+        compactions: member.compactions.clone(),
         membership: Arc::clone(&membership),
-        answers,
-        role: shared.signals.role(),
-        fenced: shared.fenced.subscribe(),
-        damage: shared.damage.found(),
-        calls,
+        peer_handler,
+        role: member.signals.role(),
+        fenced: member.fenced.subscribe(),
+        damage: member.damage.found(),
+        open_calls,
         stopping,
         serving: Vec::new(),
         peers,
@@ -221,14 +221,14 @@ async fn open_log(
         tracer: None,
         data_dir,
     };
-    let calls = PeerClient::new(node.clone(), config.request_timeout());
-    let member = Joined { config, shared, node, membership, calls };
+    let peer_client = PeerClient::new(node.clone(), config.request_timeout());
+    let joined = Joined { config, member, node, membership, peer_client };
     let serving = Serving { clients, metrics, connections_max, stop, alive };
-    Ok((server, Starting { member, founders, initialized, hub, compactor, failed, serving }))
+    Ok((server, Starting { joined, founders, initialized, hub, compactor, failed, serving }))
 }
 
-fn log_config(config: &Config, data_dir: &DataDir, shared: &MemberState) -> raftlog::Config {
-    let mut log = raftlog::Config::new(shared.member_id.get(), shared.cluster_id.get(), &data_dir.member);
+fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raftlog::Config {
+    let mut log = raftlog::Config::new(member.member_id.get(), member.cluster_id.get(), &data_dir.member);
     log.log_dir.clone_from(&config.wal_dir);
     log.advertised_urls.clone_from(&config.initial_advertise_peer_urls);
     log.heartbeat = config.heartbeat_interval;
@@ -240,36 +240,36 @@ fn log_config(config: &Config, data_dir: &DataDir, shared: &MemberState) -> raft
     log.keep_entries = config.snapshot_catchup_entries;
     log.cache_bytes = LOG_CACHE_BYTES;
     if config.force_new_cluster {
-        let own = shared.members.get(shared.member_id.get()).unwrap_or_else(|| own_record(config, shared));
+        let own = member.members.get(member.member_id.get()).unwrap_or_else(|| own_record(config, member));
         let keep = MembersKeep { member: Some(own), mark: life::random() };
         log.force_new_cluster = Some(Command::members_keep(&keep).entry());
     }
     log
 }
 
-fn hub(config: &Config, shared: &MemberState) -> ::watch::Hub {
-    let identity = ::watch::Identity { cluster_id: shared.cluster_id, member_id: shared.member_id };
+fn hub(config: &Config, member: &MemberState) -> ::watch::Hub {
+    let identity = ::watch::Identity { cluster_id: member.cluster_id, member_id: member.member_id };
     let mut options = ::watch::Options::new(identity);
     options.fragment_bytes = config.max_request_bytes.saturating_add(RECEIVE_OVERHEAD_BYTES);
-    ::watch::Hub::new(shared.reader.clone(), options)
+    ::watch::Hub::new(member.reader.clone(), options)
 }
 
 /// The initial members of a new cluster; none if this member joins an existing one.
-fn founders(config: &Config, origin: &Origin, shared: &MemberState) -> Vec<Member> {
+fn founders(config: &Config, origin: &Origin, member: &MemberState) -> Vec<Member> {
     if origin.joined {
         return Vec::new();
     }
     if origin.members.is_empty() {
         // Data directories of older versions do not contain the initial members.
-        return vec![own_record(config, shared)];
+        return vec![own_record(config, member)];
     }
     origin.members.iter().cloned().map(Member::from).collect()
 }
 
 /// The record of this member according to its flags.
-fn own_record(config: &Config, shared: &MemberState) -> Member {
+fn own_record(config: &Config, member: &MemberState) -> Member {
     Member {
-        id: shared.member_id.get(),
+        id: member.member_id.get(),
         name: config.name.clone(),
         peer_ur_ls: config.initial_advertise_peer_urls.clone(),
         ..Member::default()
@@ -278,7 +278,7 @@ fn own_record(config: &Config, shared: &MemberState) -> Member {
 
 /// A member whose log is open, but which does not serve clients yet.
 struct Starting {
-    member: Joined,
+    joined: Joined,
     /// The initial members, if this member bootstraps a new cluster.
     founders: Vec<Member>,
     /// Whether the data directory was used before.
@@ -293,10 +293,10 @@ struct Starting {
 /// The components of a member that use the log.
 struct Joined {
     config: Arc<Config>,
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     node: Node,
     membership: Arc<Membership>,
-    calls: PeerClient,
+    peer_client: PeerClient,
 }
 
 /// The listeners and the state needed to serve clients.
@@ -315,24 +315,24 @@ impl Starting {
     /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
     /// down.
     async fn finish(self, server: &mut Server) -> Result<()> {
-        let Self { member, founders, initialized, hub, compactor, failed, serving } = self;
-        member.start_threads(&mut server.threads, hub, compactor, failed)?;
+        let Self { joined, founders, initialized, hub, compactor, failed, serving } = self;
+        joined.start_threads(&mut server.threads, hub, compactor, failed)?;
         let Serving { clients, metrics, connections_max, stop, alive } = serving;
-        server.tracer = Tracer::start(&member.config.tracing)?;
-        let rpc = member.rpc(server, stop.clone(), alive);
+        server.tracer = Tracer::start(&joined.config.tracing)?;
+        let grpc_server = joined.grpc_server(server, stop.clone(), alive);
         // Serve metrics and health first, because the member may wait long for others.
         for listener in metrics {
             tracing::info!(address = listener.to_string(), "serving metrics");
-            let rpc = Arc::clone(&rpc);
-            let answer = move |request| crate::http::serve_metrics(Arc::clone(&rpc), request);
+            let grpc_server = Arc::clone(&grpc_server);
+            let answer = move |request| crate::http::serve_metrics(Arc::clone(&grpc_server), request);
             server.serving.push(tokio::spawn(serve::metrics(listener, answer, stop.clone())));
         }
-        member.get_ready(server, founders, initialized).await?;
-        member.start_tasks(server)?;
-        server.background.spawn(services::expire_directories(Arc::clone(&rpc)));
+        joined.get_ready(server, founders, initialized).await?;
+        joined.start_tasks(server)?;
+        server.background.spawn(services::expire_directories(Arc::clone(&grpc_server)));
         tracing::info!("ready to serve client requests");
         for (listener, traffic) in clients {
-            member.serve(server, listener, traffic, &rpc, connections_max, &stop)?;
+            joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
         }
         Ok(())
     }
@@ -347,19 +347,19 @@ impl Joined {
         compactor: Worker,
         failed: mpsc::UnboundedSender<Error>,
     ) -> Result<()> {
-        let (shared, failures) = (Arc::clone(&self.shared), failed.clone());
+        let (member, failures) = (Arc::clone(&self.member), failed.clone());
         let interval = self.config.watch_progress_notify_interval;
         threads.start("watch-hub", move || {
-            if let Err(error) = Watches::run(shared.watch_source(), hub, interval) {
+            if let Err(error) = Watches::run(member.watch_source(), hub, interval) {
                 // The send fails only if the member is already stopping.
                 drop(failures.send(error.into()));
             }
         })?;
-        let (shared, failures) = (Arc::clone(&self.shared), failed.clone());
+        let (member, failures) = (Arc::clone(&self.member), failed.clone());
         let (flusher, running) = std::sync::mpsc::channel();
         threads.flusher = Some(flusher);
         threads.start("flusher", move || {
-            if let Err(error) = flush::run(&shared, &running) {
+            if let Err(error) = flush::run(&member, &running) {
                 drop(failures.send(error.into()));
             }
         })?;
@@ -372,29 +372,30 @@ impl Joined {
 
     /// Registers the member in its cluster. Returns when it may serve clients.
     async fn get_ready(&self, server: &mut Server, founders: Vec<Member>, initialized: bool) -> Result<()> {
-        let Self { config, shared, node, membership, calls } = self;
-        server.background.spawn(leader_log::follow(shared.member_id.get(), node.leadership()));
-        let proposals = Arc::clone(&shared.proposals);
+        let Self { config, member, node, membership, peer_client } = self;
+        server.background.spawn(leader_log::follow(member.member_id.get(), node.leadership()));
+        let proposals = Arc::clone(&member.proposals);
         server.background.spawn(async move {
             loop {
                 tokio::time::sleep(EXPIRE_INTERVAL).await;
                 proposals.expire();
             }
         });
-        let checker = Checker { shared: Arc::clone(shared), node: node.clone(), calls: calls.clone() };
+        let checker =
+            Checker { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
         checker.start(config, &mut server.background);
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
         server.background.spawn(Arc::clone(membership).reconcile());
         let ready = async {
-            publish::publish(config, shared, node, founders).await?;
+            publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {
                 checker.check_initially().await?;
             }
             Ok(())
         };
         // A diverged member may never become ready.
-        let mut fenced = shared.fenced.subscribe();
+        let mut fenced = member.fenced.subscribe();
         tokio::select! {
             biased;
             Ok(why) = fenced.wait_for(Option::is_some) => Err(Error::Diverged(why.clone().unwrap_or_default())),
@@ -404,53 +405,54 @@ impl Joined {
 
     /// Starts the background tasks.
     fn start_tasks(&self, server: &mut Server) -> Result<()> {
-        let Self { config, shared, node, calls, .. } = self;
+        let Self { config, member, node, peer_client, .. } = self;
         let tasks = &mut server.background;
-        let swept = Arc::clone(shared);
+        let swept = Arc::clone(member);
         tasks.spawn(async move { swept.authenticator.sweep(&swept.users.tokens).await });
-        tasks.spawn(publish::repeat_after_upgrades(Arc::clone(shared)));
-        tasks.spawn(versions::watch(Arc::clone(shared), node.clone(), calls.clone()));
+        tasks.spawn(publish::repeat_after_upgrades(Arc::clone(member)));
+        tasks.spawn(versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
         if let Some(retention) = config.auto_compaction.retention()? {
-            tasks.spawn(auto_compaction::run(Arc::clone(shared), node.clone(), retention));
+            tasks.spawn(auto_compaction::run(Arc::clone(member), node.clone(), retention));
         }
         if !config.downgrade_check_time.is_zero() {
             let interval = config.downgrade_check_time;
-            tasks.spawn(downgrade::watch(Arc::clone(shared), node.clone(), calls.clone(), interval));
+            tasks.spawn(downgrade::watch(Arc::clone(member), node.clone(), peer_client.clone(), interval));
         }
-        let space = Space { shared: Arc::clone(shared), node: node.clone(), calls: calls.clone() };
+        let space =
+            Space { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
         tasks.spawn(space.watch(config.quota_auto_disarm));
         // `new` takes the first step, so that a leader can renew leases when the first client connects.
-        let expirer = LeaseExpirer::new(Arc::clone(shared), node.clone(), config.election_timeout);
+        let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);
         tasks.spawn(Arc::clone(&expirer).follow());
         tasks.spawn(leases::expire(expirer));
         Ok(())
     }
 
     /// Creates the handler for client requests.
-    fn rpc(
+    fn grpc_server(
         &self,
         server: &mut Server,
         stopping: watch::Receiver<bool>,
         alive: mpsc::Sender<()>,
     ) -> Arc<GrpcServer> {
-        let Self { config, shared, node, membership, calls } = self;
+        let Self { config, member, node, membership, peer_client } = self;
         let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
         server.background.spawn(counting);
         let budget = Budget::new(config.answer_bytes_max);
-        let (tally, activity) = (Arc::new(GrpcMetrics::new(shared.clock)), Arc::<Activity>::default());
-        let recorded = Arc::clone(&activity).record(Arc::clone(&tally), Arc::clone(shared));
+        let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
+        let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.background.spawn(recorded);
         Arc::new(GrpcServer {
-            tally,
+            metrics,
             activity,
             extensive_metrics: config.extensive_metrics,
             prefix_metrics: config.prefix_metrics.clone(),
             tracer: server.tracer.clone(),
             // As in etcd, the log level includes it.
             pprof: config.enable_pprof || config.log_level >= LevelFilter::DEBUG,
-            shared: Arc::clone(shared),
+            member: Arc::clone(member),
             node: node.clone(),
-            calls: calls.clone(),
+            peer_client: peer_client.clone(),
             membership: Arc::clone(membership),
             limits: limits(config),
             gateway: config.enable_grpc_gateway,
@@ -474,7 +476,7 @@ impl Joined {
         server: &mut Server,
         listener: Listener,
         traffic: Traffic,
-        rpc: &Arc<GrpcServer>,
+        grpc_server: &Arc<GrpcServer>,
         connections_max: usize,
         stop: &watch::Receiver<bool>,
     ) -> Result<()> {
@@ -490,8 +492,8 @@ impl Joined {
             tracing::info!(traffic = traffic.name(), address, "serving client traffic securely");
         }
         server.addresses.extend(listener.address()?);
-        let rpc = Arc::clone(rpc);
-        let answer = move |request| crate::http::answer(traffic, Arc::clone(&rpc), request);
+        let grpc_server = Arc::clone(grpc_server);
+        let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
         let port = Port::clients(&self.config, traffic, connections_max);
         server.serving.push(tokio::spawn(port.serve(listener, answer, stop.clone())));
         Ok(())

@@ -13,20 +13,20 @@ use crate::config::flags;
 use crate::error::Result;
 use crate::propose::Proposals;
 use crate::state::Identity;
+use crate::state::access_sampler::AccessSampler;
 use crate::state::authenticator::{self, Authenticator};
 use crate::state::compactor::{self, Worker};
 use crate::state::counters::Counters;
 use crate::state::damage::Damage;
 use crate::state::disk::Disk;
-use crate::state::heat::Heat;
 use crate::state::signals::Signals;
-use crate::state::{AppliedPosition, Files, MemberState};
+use crate::state::{AppliedPosition, CurrentBackend, MemberState};
 use crate::watch_hub::Watches;
 
 /// The components of a member before it runs.
 pub(crate) struct Parts {
     pub(crate) machine: StateMachine,
-    pub(crate) shared: Arc<MemberState>,
+    pub(crate) member: Arc<MemberState>,
     pub(crate) compactor: Worker,
 }
 
@@ -53,7 +53,7 @@ impl Parts {
             config.max_request_bytes,
             config.request_timeout(),
         ));
-        let shared = Arc::new(MemberState {
+        let member = Arc::new(MemberState {
             replicated: Arc::clone(machine.state()),
             signals: Signals::new(machine.state().members.role()),
             clock,
@@ -70,11 +70,11 @@ impl Parts {
             data_dir: config.data_dir.clone(),
             damage: Damage::default(),
             counters: Counters::default(),
-            heat: Heat::new(clock),
+            access_sampler: AccessSampler::new(clock),
             features: flags::features(config),
-            files: Files::new(backend),
+            backend: CurrentBackend::new(backend),
         });
-        Ok(Self { machine, shared, compactor })
+        Ok(Self { machine, member, compactor })
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     fn applier(parts: Parts) -> Applier {
-        Applier::new(parts.machine, parts.shared)
+        Applier::new(parts.machine, parts.member)
     }
 
     /// Entry 0 is empty, like the log's own entries. Every third entry grants a lease; the others put a key
@@ -136,8 +136,8 @@ mod tests {
 
     /// A summary of the state: applied index, rolling hash, revision, number of leases.
     fn summary(parts: &Parts) -> (u64, u64, i64, usize) {
-        let shared = &parts.shared;
-        (shared.applied.index(), shared.applied.hash(), shared.reader.revision(), shared.lessor.len())
+        let member = &parts.member;
+        (member.applied.index(), member.applied.hash(), member.reader.revision(), member.lessor.len())
     }
 
     /// etcd #13766: a member of etcd 3.5 could persist the applied index of an entry before the entry's data,
@@ -176,12 +176,12 @@ mod tests {
 
     /// The state as visible to clients and other members.
     fn state(
-        shared: &MemberState,
+        member: &MemberState,
     ) -> (u64, u64, i64, usize, mvcc::KvHash, Vec<api::etcdserverpb::AlarmMember>) {
-        let reader = &shared.reader;
+        let reader = &member.reader;
         let hash = reader.hash_kv(0).unwrap();
-        let alarms = shared.alarms.list(api::etcdserverpb::AlarmType::None);
-        (shared.applied.index(), shared.applied.hash(), reader.revision(), shared.lessor.len(), hash, alarms)
+        let alarms = member.alarms.list(api::etcdserverpb::AlarmType::None);
+        (member.applied.index(), member.applied.hash(), reader.revision(), member.lessor.len(), hash, alarms)
     }
 
     /// Like [`entry`], but also with alarms, keys attached to leases, and compactions.
@@ -213,13 +213,13 @@ mod tests {
         let backend = Arc::new(MemBackend::new());
         let entries: Vec<Entry> = (0..5).map(entry_of_many_kinds).collect();
         applier(parts(&backend)).apply(&entries).unwrap();
-        assert_eq!(parts(&backend).shared.lessor.keys(LeaseId::new(3)).unwrap(), ["leased-4"]);
+        assert_eq!(parts(&backend).member.lessor.keys(LeaseId::new(3)).unwrap(), ["leased-4"]);
         let mut tx = backend.begin();
         tx.delete(Table::Lease, &3_i64.to_be_bytes());
         backend.commit(tx).unwrap();
-        let shared = parts(&backend).shared;
-        assert!(shared.lessor.is_empty());
-        let found = shared.reader.read().range(&mvcc::RangeOptions::new("leased-4", "")).unwrap();
+        let member = parts(&backend).member;
+        assert!(member.lessor.is_empty());
+        let found = member.reader.read().range(&mvcc::RangeOptions::new("leased-4", "")).unwrap();
         assert_eq!(found.kvs.len(), 1);
     }
 
@@ -227,7 +227,7 @@ mod tests {
     fn installs(open: impl Fn(&str) -> Arc<dyn Backend>, dir: &std::path::Path) {
         let entries: Vec<Entry> = (0..120).map(entry_of_many_kinds).collect();
         let (ahead, behind) = (parts_on(open("ahead")), parts_on(open("behind")));
-        let shared = [Arc::clone(&ahead.shared), Arc::clone(&behind.shared)];
+        let member = [Arc::clone(&ahead.member), Arc::clone(&behind.member)];
         let (mut ahead, mut behind) = (applier(ahead), applier(behind));
         let (mut to, mut reached) = (0, 0);
         for (round, step) in [30, 1, 20, 33].into_iter().enumerate() {
@@ -240,24 +240,24 @@ mod tests {
             let snapshot = dir.join(format!("snapshot-{round}"));
             fs::create_dir(&snapshot).unwrap();
             ahead.snapshot(&snapshot).unwrap();
-            let held = shared[1].reader.read();
+            let held = member[1].reader.read();
             let before = held.range(&mvcc::RangeOptions::new("", "\0"));
             let applied = behind.install(&snapshot).unwrap();
             assert_eq!(applied, ahead.applied());
             assert_eq!(behind.flush().unwrap(), applied, "it is durable");
-            assert_eq!(state(&shared[1]), state(&shared[0]), "installed at {to}");
+            assert_eq!(state(&member[1]), state(&member[0]), "installed at {to}");
             assert_eq!(held.range(&mvcc::RangeOptions::new("", "\0")).ok(), before.ok());
             // Applying the next entry keeps both equal.
             behind.apply(&entries[to..=to]).unwrap();
             ahead.apply(&entries[to..=to]).unwrap();
             to += 1;
             reached = to;
-            assert_eq!(state(&shared[1]), state(&shared[0]), "applied up to {to}");
+            assert_eq!(state(&member[1]), state(&member[0]), "applied up to {to}");
         }
         let lease = LeaseId::new(3);
-        assert_eq!(shared[1].lessor.keys(lease), shared[0].lessor.keys(lease));
-        assert!(shared[0].lessor.keys(lease).unwrap().len() > 3, "keys are attached");
-        assert!(shared[0].reader.compact_revision() > 0, "there are compactions");
+        assert_eq!(member[1].lessor.keys(lease), member[0].lessor.keys(lease));
+        assert!(member[0].lessor.keys(lease).unwrap().len() > 3, "keys are attached");
+        assert!(member[0].reader.compact_revision() > 0, "there are compactions");
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
             Arc::new(backend::DiskBackend::open(dir.path().join(name), options).unwrap())
         };
         installs(open, dir.path());
-        let found = ["ahead", "behind"].map(|name| state(&parts_on(open(name)).shared));
+        let found = ["ahead", "behind"].map(|name| state(&parts_on(open(name)).member));
         assert_eq!(found[0], found[1], "a restart loads the same state");
     }
 
@@ -282,7 +282,7 @@ mod tests {
     fn the_installing_flag_is_set_while_a_snapshot_is_installed() {
         let dir = tempfile::tempdir().unwrap();
         let [ahead, behind] = [(); 2].map(|()| parts(&Arc::new(MemBackend::new())));
-        let shared = Arc::clone(&behind.shared);
+        let member = Arc::clone(&behind.member);
         let (mut ahead, mut behind) = (applier(ahead), applier(behind));
         ahead.apply(&[entry(0), entry(1)]).unwrap();
         let snapshot = dir.path().join("snapshot");
@@ -294,7 +294,7 @@ mod tests {
         fs::remove_file(&file).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, file.as_path(), rustix::fs::Mode::RWXU).unwrap();
 
-        let installing = || shared.counters.installing.load(Ordering::Relaxed);
+        let installing = || member.counters.installing.load(Ordering::Relaxed);
         assert!(!installing());
         thread::scope(|scope| {
             let installed = scope.spawn(|| behind.install(&snapshot).unwrap());

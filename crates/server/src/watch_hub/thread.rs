@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use watch::{Hub, Outbox, StreamId};
 
-use super::Source;
+use super::HubSource;
 use super::inbox::{Message, Request};
 use super::outbox::StreamOutbox;
 
@@ -24,7 +24,7 @@ const SYNC_STRETCHES: usize = 4;
 
 /// The state of the thread.
 pub(super) struct Thread<'a> {
-    source: Source<'a>,
+    source: HubSource<'a>,
     hub: Hub,
     pub(super) streams: HashMap<u64, Open>,
     /// The default interval of progress notifications.
@@ -47,7 +47,7 @@ pub(super) struct Open {
 }
 
 impl<'a> Thread<'a> {
-    pub(super) fn new(source: Source<'a>, hub: Hub, progress_interval: Duration) -> Self {
+    pub(super) fn new(source: HubSource<'a>, hub: Hub, progress_interval: Duration) -> Self {
         Self {
             source,
             hub,
@@ -216,18 +216,18 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
-    fn member() -> (Store, Arc<MemberState>) {
+    fn new_member() -> (Store, Arc<MemberState>) {
         let parts = parts(1, &Arc::default());
-        (parts.machine.into_store(), parts.shared)
+        (parts.machine.into_store(), parts.member)
     }
 
-    fn hub(shared: &MemberState) -> Hub {
-        let identity = watch::Identity { cluster_id: shared.cluster_id, member_id: shared.member_id };
-        Hub::new(shared.reader.clone(), watch::Options::new(identity))
+    fn hub(member: &MemberState) -> Hub {
+        let identity = watch::Identity { cluster_id: member.cluster_id, member_id: member.member_id };
+        Hub::new(member.reader.clone(), watch::Options::new(identity))
     }
 
-    fn thread(shared: &MemberState, progress_interval: Duration) -> Thread<'_> {
-        Thread::new(shared.watch_source(), hub(shared), progress_interval)
+    fn thread(member: &MemberState, progress_interval: Duration) -> Thread<'_> {
+        Thread::new(member.watch_source(), hub(member), progress_interval)
     }
 
     /// Processes the inbox until there is nothing more to do. Returns whether commits had been dropped.
@@ -240,8 +240,8 @@ mod tests {
         behind
     }
 
-    fn watch(shared: &MemberState, progress_notify: bool) -> Stream {
-        let stream = shared.watches.open();
+    fn watch(member: &MemberState, progress_notify: bool) -> Stream {
+        let stream = member.watches.open();
         stream.create(WatchCreateRequest { key: "k".into(), progress_notify, ..Default::default() });
         stream
     }
@@ -267,17 +267,17 @@ mod tests {
 
     #[test]
     fn a_slow_hub_uses_bounded_memory_and_loses_no_event() {
-        let (mut store, shared) = member();
-        let mut thread = thread(&shared, LONG);
-        let stream = watch(&shared, false);
+        let (mut store, member) = new_member();
+        let mut thread = thread(&member, LONG);
+        let stream = watch(&member, false);
         assert!(!settle(&mut thread));
         let value = Bytes::from(vec![0; 1024 * 1024]);
         let mut dropped = false;
         let mut seen = Vec::new();
         for n in 0..50 {
-            shared.watches.publish(put(&mut store, value.clone()));
-            assert!(shared.watches.hub_handle.inbox().commit_bytes <= INBOX_BYTES);
-            assert!(!shared.watches.hub_handle.inbox().is_idle(1));
+            member.watches.publish(put(&mut store, value.clone()));
+            assert!(member.watches.hub_handle.inbox().commit_bytes <= INBOX_BYTES);
+            assert!(!member.watches.hub_handle.inbox().is_idle(1));
             // The hub only gets a turn after 40 commits, and more arrive before the next one.
             if n % 40 == 39 {
                 dropped |= settle(&mut thread);
@@ -298,14 +298,14 @@ mod tests {
     /// After the last watcher had gone, its outbox of a mebibyte was kept until enough had been written.
     #[test]
     fn without_streams_commits_are_batched_but_a_closed_stream_is_handled_at_once() {
-        let (mut store, shared) = member();
-        let mut thread = thread(&shared, LONG);
-        let stream = watch(&shared, false);
+        let (mut store, member) = new_member();
+        let mut thread = thread(&member, LONG);
+        let stream = watch(&member, false);
         settle(&mut thread);
-        shared.watches.publish(put(&mut store, "v".into()));
-        assert!(shared.watches.hub_handle.inbox().is_idle(0));
+        member.watches.publish(put(&mut store, "v".into()));
+        assert!(member.watches.hub_handle.inbox().is_idle(0));
         drop(stream);
-        assert!(!shared.watches.hub_handle.inbox().is_idle(0));
+        assert!(!member.watches.hub_handle.inbox().is_idle(0));
         settle(&mut thread);
         assert!(thread.streams.is_empty());
     }
@@ -314,34 +314,34 @@ mod tests {
     /// did not return.
     #[test]
     fn all_streams_end_when_the_hub_stops() {
-        let (_store, shared) = member();
-        let early = shared.watches.open();
-        shared.watches.stop();
-        Watches::run(shared.watch_source(), hub(&shared), LONG).unwrap();
+        let (_store, member) = new_member();
+        let early = member.watches.open();
+        member.watches.stop();
+        Watches::run(member.watch_source(), hub(&member), LONG).unwrap();
         let cx = Context::from_waker(Waker::noop());
-        for stream in [early, shared.watches.open()] {
+        for stream in [early, member.watches.open()] {
             assert_eq!(stream.poll_take(&cx), Poll::Ready(None));
         }
-        assert!(matches!(shared.watches.stats().now_or_never(), Some(None)));
+        assert!(matches!(member.watches.stats().now_or_never(), Some(None)));
     }
 
     /// The delay counted each stream once per commit. So ten streams and four commits counted as forty
     /// streams, and further commits were delayed.
     #[test]
     fn commits_are_delayed_for_many_streams_but_not_for_many_commits() {
-        let (mut store, shared) = member();
-        let mut thread = thread(&shared, LONG);
-        let _few: Vec<_> = (0..10).map(|_| watch(&shared, false)).collect();
+        let (mut store, member) = new_member();
+        let mut thread = thread(&member, LONG);
+        let _few: Vec<_> = (0..10).map(|_| watch(&member, false)).collect();
         settle(&mut thread);
         for _ in 0..4 {
-            shared.watches.publish(put(&mut store, "v".into()));
+            member.watches.publish(put(&mut store, "v".into()));
         }
         settle(&mut thread);
         assert_eq!(thread.next_wave, Duration::ZERO);
-        let _more: Vec<_> = (10..WAVE_STREAMS).map(|_| watch(&shared, false)).collect();
+        let _more: Vec<_> = (10..WAVE_STREAMS).map(|_| watch(&member, false)).collect();
         settle(&mut thread);
         assert_eq!(thread.next_wave, Duration::ZERO);
-        shared.watches.publish(put(&mut store, "v".into()));
+        member.watches.publish(put(&mut store, "v".into()));
         settle(&mut thread);
         assert!(thread.next_wave > Duration::ZERO);
     }
@@ -349,14 +349,14 @@ mod tests {
     #[test]
     fn delayed_commits_share_a_response_and_no_request_overtakes_them() {
         for (streams, expected) in [(1, &[1, 1, 1, 1, 0][..]), (WAVE_STREAMS, &[1, 3, 0])] {
-            let (mut store, shared) = member();
-            let mut thread = thread(&shared, LONG);
-            let streams: Vec<_> = (0..streams).map(|_| watch(&shared, false)).collect();
+            let (mut store, member) = new_member();
+            let mut thread = thread(&member, LONG);
+            let streams: Vec<_> = (0..streams).map(|_| watch(&member, false)).collect();
             settle(&mut thread);
             assert!(responses(&streams[0])[0].created);
-            shared.watches.publish(put(&mut store, "v".into()));
+            member.watches.publish(put(&mut store, "v".into()));
             settle(&mut thread);
-            (0..3).for_each(|_| shared.watches.publish(put(&mut store, "v".into())));
+            (0..3).for_each(|_| member.watches.publish(put(&mut store, "v".into())));
             streams[0].cancel(0);
             settle(&mut thread);
             let events: Vec<_> =
@@ -369,12 +369,12 @@ mod tests {
     /// seen, or none.
     #[test]
     fn responses_contain_the_current_term() {
-        let (_store, shared) = member();
-        let mut thread = thread(&shared, LONG);
+        let (_store, member) = new_member();
+        let mut thread = thread(&member, LONG);
         let mut meta = AppliedMeta::default();
         meta.advance(&Entry::new(9, 0, Bytes::new()), [1, 0, 0]);
-        shared.applied.restart(&meta);
-        let stream = watch(&shared, false);
+        member.applied.restart(&meta);
+        let stream = watch(&member, false);
         settle(&mut thread);
         assert_eq!(responses(&stream)[0].header.unwrap().raft_term, 9);
     }
@@ -393,12 +393,12 @@ mod tests {
     /// them.
     #[test]
     fn requests_are_not_read_while_many_are_queued() {
-        let (_store, shared) = member();
-        let mut thread = thread(&shared, LONG);
+        let (_store, member) = new_member();
+        let mut thread = thread(&member, LONG);
         let task = Arc::new(Task::default());
         let waker = Waker::from(Arc::clone(&task));
         let cx = Context::from_waker(&waker);
-        let stream = shared.watches.open();
+        let stream = member.watches.open();
         for _ in 0..3 {
             let mut asked = 0;
             while stream.poll_room(&cx).is_ready() {
@@ -416,9 +416,9 @@ mod tests {
 
     #[test]
     fn only_watchers_that_requested_progress_notifications_get_them() {
-        let (_store, shared) = member();
-        let mut thread = thread(&shared, Duration::ZERO);
-        let (curious, quiet) = (watch(&shared, true), watch(&shared, false));
+        let (_store, member) = new_member();
+        let mut thread = thread(&member, Duration::ZERO);
+        let (curious, quiet) = (watch(&member, true), watch(&member, false));
         let told = |stream| responses(stream).iter().filter(|response| !response.created).count();
         for _ in 0..3 {
             settle(&mut thread);

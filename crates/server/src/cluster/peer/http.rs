@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
-use super::{Answers, Serving, Source};
+use super::{PeerSource, PortState, ServedMember};
 use crate::cluster::bootstrap::MemberRecord;
 use crate::net::guard::HEAD_TIMEOUT;
 
@@ -27,9 +27,9 @@ pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles a request from another member.
-pub(super) async fn answer(answers: Arc<Answers>, request: Request<Incoming>) -> Response<Body> {
-    let Some(Serving { source, .. }) = answers.serving.get() else {
-        if let Some((id, members)) = answers.founding.get()
+pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming>) -> Response<Body> {
+    let Some(ServedMember { source, .. }) = port_state.serving.get() else {
+        if let Some((id, members)) = port_state.founding.get()
             && request.uri().path() == "/members"
         {
             return of_cluster(*id, json_line(members));
@@ -42,7 +42,7 @@ pub(super) async fn answer(answers: Arc<Answers>, request: Request<Incoming>) ->
     }
     let about_cluster = path.starts_with("/members") || path.starts_with("/downgrade/");
     let response = route(source, request).await;
-    if about_cluster { of_cluster(source.shared.cluster_id, response) } else { response }
+    if about_cluster { of_cluster(source.member.cluster_id, response) } else { response }
 }
 
 /// Adds the cluster id to a response.
@@ -53,7 +53,7 @@ fn of_cluster(id: ClusterId, mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-async fn route(source: &Source, request: Request<Incoming>) -> Response<Body> {
+async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path();
     if !matches!(path, "/members" | "/members/hashkv" | "/version" | "/raft/probing" | "/downgrade/enabled") {
         return text(StatusCode::NOT_FOUND, "404 page not found\n");
@@ -66,14 +66,14 @@ async fn route(source: &Source, request: Request<Incoming>) -> Response<Body> {
     match path {
         "/members" => members(source).await,
         "/members/hashkv" => hash_kv(source, request).await,
-        "/version" => json(crate::cluster::versions::json(&source.shared)),
+        "/version" => json(crate::cluster::versions::json(&source.member)),
         "/raft/probing" => text(StatusCode::OK, probing()),
         _ => downgrade_enabled(source).await,
     }
 }
 
 /// Returns the members in the replicated state. If it does not contain any yet, returns the initial members.
-async fn members(source: &Source) -> Response<Body> {
+async fn members(source: &PeerSource) -> Response<Body> {
     // The calling member may have lost its data, and must learn that it was already part of the cluster. So
     // wait until all entries from before the restart are applied.
     if let Some(replayed) = source.replayed
@@ -82,7 +82,7 @@ async fn members(source: &Source) -> Response<Body> {
         // Do not respond with an incomplete list, from which the caller could conclude that it is new.
         return text(StatusCode::SERVICE_UNAVAILABLE, "this member is stopping\n");
     }
-    let known: Vec<MemberRecord> = source.shared.members.list().into_iter().map(MemberRecord::from).collect();
+    let known: Vec<MemberRecord> = source.member.members.list().into_iter().map(MemberRecord::from).collect();
     let members = if known.is_empty() { &source.initial } else { &known };
     json_line(members)
 }
@@ -106,9 +106,9 @@ struct HashKvHeader {
     revision: i64,
 }
 
-async fn hash_kv(source: &Source, request: Request<Incoming>) -> Response<Body> {
+async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let cluster = source.shared.cluster_id.to_string();
+    let cluster = source.member.cluster_id.to_string();
     if head.headers.get(CLUSTER_ID).is_some_and(|asked| asked.as_bytes() != cluster.as_bytes()) {
         return text(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n");
     }
@@ -119,10 +119,10 @@ async fn hash_kv(source: &Source, request: Request<Incoming>) -> Response<Body> 
     let Ok(request) = serde_json::from_slice::<HashKvRequest>(&body.to_bytes()) else {
         return text(StatusCode::BAD_REQUEST, "error unmarshalling request\n");
     };
-    let reader = source.shared.reader.clone();
+    let reader = source.member.reader.clone();
     match tokio::task::spawn_blocking(move || reader.hash_kv(request.revision)).await {
         Ok(Ok(found)) => json_line(&HashKvResponse {
-            header: HashKvHeader { revision: source.shared.reader.revision() },
+            header: HashKvHeader { revision: source.member.reader.revision() },
             hash: found.hash,
             compact_revision: found.compact_revision,
             hash_revision: found.hash_revision,
@@ -133,9 +133,9 @@ async fn hash_kv(source: &Source, request: Request<Incoming>) -> Response<Body> 
 }
 
 /// Whether a downgrade is enabled, after a linearizable read.
-async fn downgrade_enabled(source: &Source) -> Response<Body> {
+async fn downgrade_enabled(source: &PeerSource) -> Response<Body> {
     match crate::propose::read::barrier(&source.node, source.request_timeout).await {
-        Ok(()) => text(StatusCode::OK, source.shared.members.downgrade().is_some().to_string()),
+        Ok(()) => text(StatusCode::OK, source.member.members.downgrade().is_some().to_string()),
         Err(status) => {
             text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed linearized read: {}\n", status.text()))
         }

@@ -2,7 +2,7 @@
 
 use super::Page;
 use crate::counter::Counter;
-use crate::grpc::tally::{CODES, GrpcMetrics, Method};
+use crate::grpc::metrics::{CODES, GrpcMetrics, Method};
 
 /// Returns the labels of a method, followed by a comma.
 fn labels(method: &Method) -> String {
@@ -12,7 +12,7 @@ fn labels(method: &Method) -> String {
 
 /// Writes the metrics of all methods and status codes, including those that are 0: a rate needs an earlier
 /// value.
-pub(super) fn write(page: &mut Page, tally: &GrpcMetrics, extensive: bool) {
+pub(super) fn write(page: &mut Page, metrics: &GrpcMetrics, extensive: bool) {
     type Value = fn(&Method) -> u64;
     let numbers: [(&str, &str, Value); 3] = [
         ("started_total", "RPCs started on the server.", |method| method.started.get()),
@@ -21,7 +21,7 @@ pub(super) fn write(page: &mut Page, tally: &GrpcMetrics, extensive: bool) {
     ];
     for (name, help, value) in numbers {
         page.about(&format!("grpc_server_{name}"), "counter", help);
-        for method in tally.methods() {
+        for method in metrics.methods() {
             let labels = labels(method);
             let labels = labels.trim_end_matches(',');
             page.line(format_args!("grpc_server_{name}{{{labels}}} {}", value(method)));
@@ -32,7 +32,7 @@ pub(super) fn write(page: &mut Page, tally: &GrpcMetrics, extensive: bool) {
         "counter",
         "RPCs completed on the server, regardless of success.",
     );
-    for method in tally.methods() {
+    for method in metrics.methods() {
         let labels = labels(method);
         let labels = labels.trim_end_matches(',');
         for (code, count) in CODES.iter().zip(&method.handled) {
@@ -43,12 +43,12 @@ pub(super) fn write(page: &mut Page, tally: &GrpcMetrics, extensive: bool) {
     if extensive {
         let name = "grpc_server_handling_seconds";
         page.about(name, "histogram", "Response latency (seconds) of RPCs handled by the server.");
-        for method in tally.methods() {
+        for method in metrics.methods() {
             page.series(name, &labels(method), &method.took.get());
         }
     }
     let sum =
-        |of: fn(&Method) -> &Counter| tally.methods().iter().map(|method| of(method).get()).sum::<u64>();
+        |of: fn(&Method) -> &Counter| metrics.methods().iter().map(|method| of(method).get()).sum::<u64>();
     page.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "Bytes received from grpc clients.",

@@ -6,7 +6,7 @@
 //! much, while many share the limit, and clients that read their responses always find room.
 //!
 //! ```text
-//! request ──► its head ──► Answer ──► Piece ──► JoinedWrites ──► socket
+//! request ──► its head ──► CountedBody ──► Piece ──► JoinedWrites ──► socket
 //!             └─ until the response ends ──┘                     └─ released
 //! ```
 //!
@@ -145,18 +145,18 @@ impl Drop for Reservation {
 
 /// A response body whose bytes are counted until they are sent.
 #[derive(Debug)]
-pub(super) struct Answer<B> {
+pub(super) struct CountedBody<B> {
     body: B,
     call: Reservation,
 }
 
-impl<B> Answer<B> {
+impl<B> CountedBody<B> {
     pub(super) fn new(body: B, call: Reservation) -> Self {
         Self { body, call }
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Answer<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for CountedBody<B> {
     type Data = Piece;
     type Error = B::Error;
 

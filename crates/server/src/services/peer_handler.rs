@@ -11,8 +11,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use prost::Message as _;
 
-use crate::cluster::calls::hash_kv;
 use crate::cluster::membership::Membership;
+use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
 use crate::maintenance::leases;
@@ -32,15 +32,15 @@ pub(crate) struct PeerHandler {
 
 #[derive(Clone, Debug)]
 struct Source {
-    shared: Arc<MemberState>,
+    member: Arc<MemberState>,
     membership: Option<Arc<Membership>>,
 }
 
 impl PeerHandler {
     /// Creates a handler that already knows the removed members. It refuses requests until it is connected.
-    pub(crate) fn new(shared: Arc<MemberState>) -> Arc<Self> {
-        let life_of = Arc::downgrade(&shared);
-        Arc::new(Self { source: RwLock::new(Some(Source { shared, membership: None })), life_of })
+    pub(crate) fn new(member: Arc<MemberState>) -> Arc<Self> {
+        let life_of = Arc::downgrade(&member);
+        Arc::new(Self { source: RwLock::new(Some(Source { member, membership: None })), life_of })
     }
 
     /// Begins to handle requests.
@@ -64,53 +64,53 @@ impl raftlog::RequestHandler for PeerHandler {
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let source = self.source();
         async move {
-            let Some(Source { shared, membership: Some(membership) }) = source else {
+            let Some(Source { member, membership: Some(membership) }) = source else {
                 return Err(NOT_RUNNING.to_owned());
             };
             let request = PeerRequest::decode(request).map_err(|error| error.to_string())?;
             let request = request.request.ok_or("unknown request: this member may be older")?;
-            let response = answer(&shared, &membership, request).await;
+            let response = answer(&member, &membership, request).await;
             let response = response.unwrap_or_else(|failure| Response::Refusal(failure.into()));
             Ok(PeerResponse { response: Some(response) }.encode_to_vec().into())
         }
         .boxed()
     }
 
-    fn is_removed(&self, member: u64) -> bool {
+    fn is_removed(&self, id: u64) -> bool {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
         // A member that joins replays old removals. Its leader may have returned since, with --force-new-cluster.
-        source.as_ref().is_some_and(|Source { shared, .. }| {
-            shared.members.is_removed(member) && *shared.signals.role().borrow() != MemberRole::Unknown
+        source.as_ref().is_some_and(|Source { member, .. }| {
+            member.members.is_removed(id) && *member.signals.role().borrow() != MemberRole::Unknown
         })
     }
 
     fn incarnation(&self, stored: Option<u64>, new: u64) -> Result<u64, String> {
-        let Source { shared, .. } = self.source().ok_or(NOT_RUNNING)?;
-        shared.life.match_log(stored, new, shared.applied.index())
+        let Source { member, .. } = self.source().ok_or(NOT_RUNNING)?;
+        member.life.match_log(stored, new, member.applied.index())
     }
 
     fn introduction(&self) -> Bytes {
-        self.life_of.upgrade().map_or_else(Bytes::new, |shared| shared.life.introduction(&shared.members))
+        self.life_of.upgrade().map_or_else(Bytes::new, |member| member.life.introduction(&member.members))
     }
 
     fn admit(&self, from: u64, introduction: &[u8]) -> Result<(), String> {
-        let shared = self.life_of.upgrade().ok_or(NOT_RUNNING)?;
-        shared.life.admit(&shared.members, from, introduction)
+        let member = self.life_of.upgrade().ok_or(NOT_RUNNING)?;
+        member.life.admit(&member.members, from, introduction)
     }
 
     fn beacon(&self) -> Bytes {
-        self.source().map_or_else(Bytes::new, |source| source.shared.applied.beacon().encode())
+        self.source().map_or_else(Bytes::new, |source| source.member.applied.beacon().encode())
     }
 
     fn heard(&self, _from: u64, beacon: Bytes) {
         if let Some(source) = self.source() {
-            divergence::check_heartbeat(&source.shared, beacon);
+            divergence::check_heartbeat(&source.member, beacon);
         }
     }
 }
 
 async fn answer(
-    shared: &Arc<MemberState>,
+    member: &Arc<MemberState>,
     membership: &Membership,
     request: Request,
 ) -> Result<Response, Failure> {
@@ -120,29 +120,29 @@ async fn answer(
         Request::MemberUpdate(request) => membership.update(request).await.map(Response::MembersChanged),
         Request::MemberPromote(request) => membership.promote(request.id).await.map(Response::MembersChanged),
         Request::LeaseKeepAlive(request) => {
-            leases::renew(shared, membership.node(), request.id, membership.timeout())
+            leases::renew(member, membership.node(), request.id, membership.timeout())
                 .await
                 .map(Response::LeaseKeepAlive)
         }
         Request::LeasesKeepAlive(request) => {
-            let ttls = leases::renew_many(shared, membership.node(), &request.ids).await?;
+            let ttls = leases::renew_many(member, membership.node(), &request.ids).await?;
             let ttls = ttls.into_iter().map(|ttl| ttl.unwrap_or(-1)).collect();
             Ok(Response::LeasesKeptAlive(LeasesKeptAlive { ttls }))
         }
         Request::LeaseTimeToLive(request) => {
-            leases::time_to_live(shared, membership.node(), &request).await.map(Response::LeaseTimeToLive)
+            leases::time_to_live(member, membership.node(), &request).await.map(Response::LeaseTimeToLive)
         }
-        Request::HashKv(request) => hash_kv(shared, &request).await.map(Response::HashKv),
-        Request::MemberStatus(_) => Ok(Response::MemberStatus(member_status(shared))),
-        Request::Diverged(diverged) => Ok(Response::Fenced(divergence::told(shared, diverged).await)),
+        Request::HashKv(request) => hash_kv(member, &request).await.map(Response::HashKv),
+        Request::MemberStatus(_) => Ok(Response::MemberStatus(member_status(member))),
+        Request::Diverged(diverged) => Ok(Response::Fenced(divergence::told(member, diverged).await)),
     }
 }
 
-fn member_status(shared: &MemberState) -> MemberStatus {
+fn member_status(member: &MemberState) -> MemberStatus {
     MemberStatus {
         version: versions::own(),
-        hashes: shared.applied.hashes().records(),
-        disk_scarce: shared.disk.is_scarce(),
+        hashes: member.applied.hashes().records(),
+        disk_scarce: member.disk.is_scarce(),
         features: FEATURES,
     }
 }
@@ -164,7 +164,7 @@ mod tests {
             let members = (1..=3).map(|id| Member { id, ..Member::default() }).collect();
             joined.apply(1, Command::members_found(&MembersFound { members }).entry());
             joined.apply(1, Command::member_remove(&MemberRemove { id: 1 }).entry());
-            PeerHandler::new(joined.shared).is_removed(1)
+            PeerHandler::new(joined.state).is_removed(1)
         };
         assert!(refuses_the_leader(2));
         assert!(!refuses_the_leader(4), "the next entries may be those of --force-new-cluster");

@@ -114,14 +114,14 @@ pub(crate) fn mismatched() -> Failure {
 
 /// The hash of this member's keyspace.
 pub(crate) async fn hash_kv(
-    shared: &MemberState,
+    member: &MemberState,
     request: &HashKvRequest,
 ) -> Result<HashKvResponse, Failure> {
-    let (reader, revision) = (shared.reader.clone(), request.revision);
+    let (reader, revision) = (member.reader.clone(), request.revision);
     let found = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
     let found = found.await.map_err(|_| status::STOPPED)??;
     Ok(HashKvResponse {
-        header: Some(shared.header_now()),
+        header: Some(member.header_now()),
         hash: found.hash,
         compact_revision: found.compact_revision,
         hash_revision: found.hash_revision,

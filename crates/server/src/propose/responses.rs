@@ -26,13 +26,13 @@ impl Proposals {
     /// from the time `began` on.
     pub(crate) fn applied(
         self: &Arc<Self>,
-        answers: Vec<(u64, ApplyResult)>,
+        responses: Vec<(u64, ApplyResult)>,
         entries: usize,
         began: Duration,
     ) {
-        let mut senders = Vec::with_capacity(answers.len());
+        let mut senders = Vec::with_capacity(responses.len());
         let mut waiting = self.waiting();
-        for (id, answer) in answers {
+        for (id, answer) in responses {
             if let Some(waiter) = waiting.waiters.take(id) {
                 if let Some(traced) = &waiter.traced {
                     traced.committed(self.clock.now().saturating_sub(began));

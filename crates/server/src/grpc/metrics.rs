@@ -131,7 +131,7 @@ impl GrpcMetrics {
         let path = path.strip_prefix('/')?;
         let at = self.methods.binary_search_by(|method| method.path.as_str().cmp(path)).ok()?;
         self.methods[at].started.add(1);
-        Some(Call { tally: self, at, began: self.clock.now(), is_over: false })
+        Some(Call { metrics: self, at, began: self.clock.now(), is_over: false })
     }
 
     /// Counts the end of a call, and returns its duration.
@@ -145,7 +145,7 @@ impl GrpcMetrics {
 
 /// A call in progress. If it is dropped before it ends, it counts as canceled.
 pub(crate) struct Call<'a> {
-    tally: &'a Arc<GrpcMetrics>,
+    metrics: &'a Arc<GrpcMetrics>,
     at: usize,
     began: Duration,
     is_over: bool,
@@ -154,14 +154,14 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     /// Returns a counter for received messages if the method is a stream.
     pub(crate) fn counter(&self) -> Option<Received> {
-        let is_stream = self.tally.methods[self.at].kind != "unary";
-        is_stream.then(|| Received { tally: Arc::clone(self.tally), at: self.at })
+        let is_stream = self.metrics.methods[self.at].kind != "unary";
+        is_stream.then(|| Received { metrics: Arc::clone(self.metrics), at: self.at })
     }
 
     /// Counts the end of a unary call, and returns its duration.
     pub(crate) fn end(mut self, received: usize, answer: &Framed) -> Duration {
         self.is_over = true;
-        let method = &self.tally.methods[self.at];
+        let method = &self.metrics.methods[self.at];
         method.bytes_received.add(received as u64);
         let code = match answer {
             Ok(frame) => {
@@ -170,39 +170,39 @@ impl Call<'_> {
             }
             Err(failure) => failure.code,
         };
-        self.tally.end(self.at, self.began, code)
+        self.metrics.end(self.at, self.began, code)
     }
 
     /// Wraps a response that is sent in parts, so that its messages and its end are counted.
     /// `received` is the size of the request, if the method is unary.
     pub(crate) fn stream(mut self, received: usize, frames: Box<dyn Frames>) -> Box<dyn Frames> {
         self.is_over = true;
-        let method = &self.tally.methods[self.at];
+        let method = &self.metrics.methods[self.at];
         if method.kind == "unary" {
             method.bytes_received.add(received as u64);
         }
-        let tally = Arc::clone(self.tally);
-        Box::new(Sent { frames, rest: 0, tally, at: self.at, began: self.began, is_over: false })
+        let metrics = Arc::clone(self.metrics);
+        Box::new(Sent { frames, rest: 0, metrics, at: self.at, began: self.began, is_over: false })
     }
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
         if !self.is_over {
-            self.tally.end(self.at, self.began, Code::Canceled);
+            self.metrics.end(self.at, self.began, Code::Canceled);
         }
     }
 }
 
 /// Counts the received messages of a stream.
 pub(crate) struct Received {
-    tally: Arc<GrpcMetrics>,
+    metrics: Arc<GrpcMetrics>,
     at: usize,
 }
 
 impl Received {
     pub(crate) fn add(&self, bytes: usize) {
-        let method = &self.tally.methods[self.at];
+        let method = &self.metrics.methods[self.at];
         method.received.add(1);
         method.bytes_received.add(bytes as u64);
     }
@@ -213,7 +213,7 @@ struct Sent {
     frames: Box<dyn Frames>,
     /// How many bytes of the last message are still to come.
     rest: usize,
-    tally: Arc<GrpcMetrics>,
+    metrics: Arc<GrpcMetrics>,
     at: usize,
     began: Duration,
     is_over: bool,
@@ -225,14 +225,14 @@ impl Frames for Sent {
         match &next {
             Some(Ok(frames)) => {
                 let messages = count(frames, &mut self.rest);
-                let method = &self.tally.methods[self.at];
+                let method = &self.metrics.methods[self.at];
                 method.sent.add(messages as u64);
                 method.bytes_sent.add((frames.len() - messages * PREFIX_BYTES) as u64);
             }
             end => {
                 self.is_over = true;
                 let code = end.as_ref().and_then(|end| end.as_ref().err()).map_or(Code::Ok, |end| end.code);
-                self.tally.end(self.at, self.began, code);
+                self.metrics.end(self.at, self.began, code);
             }
         }
         Poll::Ready(next)
@@ -242,7 +242,7 @@ impl Frames for Sent {
 impl Drop for Sent {
     fn drop(&mut self) {
         if !self.is_over {
-            self.tally.end(self.at, self.began, Code::Canceled);
+            self.metrics.end(self.at, self.began, Code::Canceled);
         }
     }
 }
@@ -267,13 +267,14 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_their_status_code() {
-        let tally = Arc::new(GrpcMetrics::new(Clock::start()));
-        let put = || tally.begin("/etcdserverpb.KV/Put").unwrap();
+        let metrics = Arc::new(GrpcMetrics::new(Clock::start()));
+        let put = || metrics.begin("/etcdserverpb.KV/Put").unwrap();
         put().end(10, &Ok(Bytes::from_static(&[0; PREFIX_BYTES + 20])));
         put().end(10, &Err(api::status::LEASE_NOT_FOUND.into()));
         drop(put());
-        assert!(tally.begin("/etcdserverpb.KV/Nothing").is_none());
-        let put = tally.methods().iter().find(|method| method.name() == ("etcdserverpb.KV", "Put")).unwrap();
+        assert!(metrics.begin("/etcdserverpb.KV/Nothing").is_none());
+        let put =
+            metrics.methods().iter().find(|method| method.name() == ("etcdserverpb.KV", "Put")).unwrap();
         let ends: Vec<(&str, u64)> = CODES.into_iter().zip(put.handled.iter().map(Counter::get)).collect();
         assert_eq!(
             ends[..6],

@@ -1,4 +1,4 @@
-//! What heats the store: a sample of the last reads and writes on this member.
+//! A sample of the last reads and writes on this member, which shows the busiest keys.
 //!
 //! While there are few operations, each is kept for some seconds. When too many are kept, a random half of
 //! them is dropped, and from then on each is kept with half the probability and counts double. So memory and
@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// The last reads and writes on a member.
 #[derive(Debug)]
-pub(crate) struct Heat {
+pub(crate) struct AccessSampler {
     clock: Clock,
     /// One operation in two to the power of this is kept. Changed only under the lock of `recent`.
     halvings: AtomicU32,
@@ -51,7 +51,7 @@ pub(crate) struct Operation {
     pub(crate) times: f64,
 }
 
-impl Heat {
+impl AccessSampler {
     pub(crate) fn new(clock: Clock) -> Self {
         Self { clock, halvings: AtomicU32::new(0), recent: Mutex::default() }
     }
@@ -158,14 +158,14 @@ mod tests {
 
     #[test]
     fn rates_stay_correct_when_operations_are_sampled() {
-        let heat = Heat::new(Clock::start());
+        let sampler = AccessSampler::new(Clock::start());
         for number in 0..1_000_000 {
             match number % 10 {
-                0 => heat.read(b"hot/", b"hot0", 100),
-                _ => heat.wrote(format!("key-{number}").as_bytes(), 10),
+                0 => sampler.read(b"hot/", b"hot0", 100),
+                _ => sampler.wrote(format!("key-{number}").as_bytes(), 10),
             }
         }
-        let (operations, _) = heat.recent();
+        let (operations, _) = sampler.recent();
         assert!((SAMPLES_MAX / 4..=SAMPLES_MAX).contains(&operations.len()), "{}", operations.len());
         let times = |name: &[u8]| -> f64 {
             operations.iter().filter(|one| one.name.starts_with(name)).map(|one| one.times).sum()
@@ -177,9 +177,9 @@ mod tests {
 
     #[test]
     fn long_keys_are_cut_and_count_as_prefixes() {
-        let heat = Heat::new(Clock::start());
-        heat.wrote(&[b'k'; 5000], 7);
-        let (operations, _) = heat.recent();
+        let sampler = AccessSampler::new(Clock::start());
+        sampler.wrote(&[b'k'; 5000], 7);
+        let (operations, _) = sampler.recent();
         let expected = Operation {
             name: vec![b'k'; NAME_BYTES_MAX].into(),
             is_key: false,

@@ -43,21 +43,21 @@ pub(super) enum StartupNotice {
 }
 
 impl StartupNotices {
-    pub(super) fn push(&mut self, remark: StartupNotice) {
-        self.notices.push(remark);
+    pub(super) fn push(&mut self, notice: StartupNotice) {
+        self.notices.push(notice);
     }
 
     /// Logs the start of the server, and then the notices, with etcd's messages where it has them.
     pub fn log(&self) {
         startup::log_start(&self.settings);
-        for remark in &self.notices {
-            remark.log();
+        for notice in &self.notices {
+            notice.log();
         }
     }
 
     #[cfg(test)]
-    pub(super) fn contains(&self, remark: &StartupNotice) -> bool {
-        self.notices.contains(remark)
+    pub(super) fn contains(&self, notice: &StartupNotice) -> bool {
+        self.notices.contains(notice)
     }
 }
 
@@ -121,12 +121,12 @@ mod tests {
         let environment: Vec<_> =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let arguments = arguments.iter().map(|argument| (*argument).to_owned());
-        let Ok(Parsed::Config(_, remarks)) = parse(arguments, &environment) else {
+        let Ok(Parsed::Config(_, notices)) = parse(arguments, &environment) else {
             panic!("the arguments are valid")
         };
         let file = Arc::new(tempfile::tempfile().unwrap());
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(Arc::clone(&file)).finish();
-        tracing::subscriber::with_default(subscriber, || remarks.log());
+        tracing::subscriber::with_default(subscriber, || notices.log());
         let (mut written, mut log) = (&*file, String::new());
         written.rewind().unwrap();
         written.read_to_string(&mut log).unwrap();

@@ -21,8 +21,8 @@ pub struct Client {
 /// handles are dropped.
 #[derive(Debug, Default)]
 struct Streams {
-    watch: OnceLock<mpsc::UnboundedSender<worker::Command>>,
-    keep_alive: OnceLock<mpsc::UnboundedSender<keeper::Command>>,
+    watch: OnceLock<mpsc::UnboundedSender<worker::WatchCommand>>,
+    keep_alive: OnceLock<mpsc::UnboundedSender<keeper::KeeperCommand>>,
 }
 
 impl Client {
@@ -55,11 +55,11 @@ impl Client {
         self.core.options.endpoints()
     }
 
-    pub(crate) fn watch_commands(&self) -> &mpsc::UnboundedSender<worker::Command> {
+    pub(crate) fn watch_commands(&self) -> &mpsc::UnboundedSender<worker::WatchCommand> {
         self.streams.watch.get_or_init(|| worker::spawn(self.core.clone()))
     }
 
-    pub(crate) fn keep_alive_commands(&self) -> &mpsc::UnboundedSender<keeper::Command> {
+    pub(crate) fn keep_alive_commands(&self) -> &mpsc::UnboundedSender<keeper::KeeperCommand> {
         self.streams.keep_alive.get_or_init(|| keeper::spawn(self.core.clone()))
     }
 }

@@ -14,10 +14,10 @@ type Opening<T> = Pin<Box<dyn Future<Output = Result<Response<Streaming<T>>, Sta
 /// The responses of one stream. Records in the connection whether the stream works.
 pub(crate) struct Incoming<'c, T> {
     connection: &'c Connection,
-    state: State<T>,
+    state: StreamState<T>,
 }
 
-enum State<T> {
+enum StreamState<T> {
     Opening(Opening<T>),
     Open(Box<Streaming<T>>),
 }
@@ -28,7 +28,7 @@ impl<'c, T> Incoming<'c, T> {
         connection: &'c Connection,
         opening: impl Future<Output = Result<Response<Streaming<T>>, Status>> + Send + 'static,
     ) -> Self {
-        Self { connection, state: State::Opening(Box::pin(opening)) }
+        Self { connection, state: StreamState::Opening(Box::pin(opening)) }
     }
 
     /// The next response, or the status with which the stream ended. Cancel-safe: dropping the future loses
@@ -43,12 +43,12 @@ impl<'c, T> Incoming<'c, T> {
     async fn message(&mut self) -> Result<Option<T>, Status> {
         loop {
             match &mut self.state {
-                State::Opening(opening) => {
+                StreamState::Opening(opening) => {
                     let opened = opening.await?;
                     self.connection.mark_up();
-                    self.state = State::Open(Box::new(opened.into_inner()));
+                    self.state = StreamState::Open(Box::new(opened.into_inner()));
                 }
-                State::Open(answers) => return answers.message().await,
+                StreamState::Open(answers) => return answers.message().await,
             }
         }
     }

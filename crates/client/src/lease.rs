@@ -29,7 +29,7 @@ use api::etcdserverpb::{
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
-use crate::lease::keeper::{Command, KeeperKey};
+use crate::lease::keeper::{KeeperCommand, KeeperKey};
 use crate::retry::{Repeat, unary};
 use crate::{Client, Error, Result};
 
@@ -63,7 +63,7 @@ impl Client {
         let key = KeeperKey(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
         let (sender, answers) = mpsc::channel(UNREAD_MAX);
         // If the task has ended, the sender is dropped, which ends the keeper.
-        commands.send(Command::Keep { key, id, answers: sender }).unwrap_or(());
+        commands.send(KeeperCommand::Keep { key, id, answers: sender }).unwrap_or(());
         LeaseKeeper { key, id, answers, ended: false, commands }
     }
 
@@ -114,7 +114,7 @@ pub struct LeaseKeeper {
     answers: mpsc::Receiver<Result<LeaseKeepAliveResponse>>,
     /// Whether the last item was returned.
     ended: bool,
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<KeeperCommand>,
 }
 
 impl LeaseKeeper {
@@ -152,6 +152,6 @@ impl Stream for LeaseKeeper {
 impl Drop for LeaseKeeper {
     fn drop(&mut self) {
         // Fails if the task has ended, which then renews nothing.
-        self.commands.send(Command::Release { key: self.key, id: self.id }).unwrap_or(());
+        self.commands.send(KeeperCommand::Release { key: self.key, id: self.id }).unwrap_or(());
     }
 }

@@ -34,7 +34,7 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 use crate::kv::{Call, from_key_range, prefix_range};
-use crate::watch::worker::{Command, WatchKey};
+use crate::watch::worker::{WatchCommand, WatchKey};
 use crate::{Client, Error, Result};
 
 impl Client {
@@ -46,7 +46,7 @@ impl Client {
 
     /// Like [`WatchStream::request_progress`], for callers that no longer own the streams.
     pub fn request_watch_progress(&self) {
-        self.watch_commands().send(Command::Progress).unwrap_or(());
+        self.watch_commands().send(WatchCommand::Progress).unwrap_or(());
     }
 }
 
@@ -140,7 +140,7 @@ async fn create(watch: Watch<'_>) -> Result<WatchStream> {
     let key = WatchKey(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
     let (sender, events) = mpsc::unbounded_channel();
     commands
-        .send(Command::Create { key, request: watch.request, events: sender })
+        .send(WatchCommand::Create { key, request: watch.request, events: sender })
         .map_err(|_| Error::Closed)?;
     // From here on, dropping the stream cancels the watch, also if this future is dropped.
     let mut stream = WatchStream { key, events, commands, created: ResponseHeader::default() };
@@ -159,7 +159,7 @@ async fn create(watch: Watch<'_>) -> Result<WatchStream> {
 pub struct WatchStream {
     key: WatchKey,
     events: mpsc::UnboundedReceiver<Result<WatchResponse>>,
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<WatchCommand>,
     created: ResponseHeader,
 }
 
@@ -182,7 +182,7 @@ impl WatchStream {
     /// does not answer.
     pub fn request_progress(&self) {
         // If the worker has ended, this stream contains an error to be read.
-        self.commands.send(Command::Progress).unwrap_or(());
+        self.commands.send(WatchCommand::Progress).unwrap_or(());
     }
 }
 
@@ -197,6 +197,6 @@ impl Stream for WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         // Fails if the worker has ended, which then has nothing to cancel.
-        self.commands.send(Command::Cancel { key: self.key }).unwrap_or(());
+        self.commands.send(WatchCommand::Cancel { key: self.key }).unwrap_or(());
     }
 }

@@ -25,13 +25,13 @@ use crate::output::{err_line, out};
 #[command(version, about = "Reads and writes keys of etcd's v2 API.")]
 struct Line {
     #[command(flatten)]
-    globals: Globals,
+    globals: V2Globals,
     #[command(subcommand)]
-    command: Command,
+    command: V2Command,
 }
 
 #[derive(Debug, Args)]
-struct Globals {
+struct V2Globals {
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "simple")]
     output: Output,
@@ -87,7 +87,7 @@ enum Output {
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum V2Command {
     /// Print the value of a key
     Get {
         key: String,
@@ -253,13 +253,13 @@ pub(crate) async fn run(args: Vec<Vec<u8>>) -> Outcome {
     let endpoints = Endpoints::new(&line.globals).await?;
     let output = line.globals.output;
     match line.command {
-        Command::Watch { key, watch, forever } => {
+        V2Command::Watch { key, watch, forever } => {
             watch::print(&endpoints, &key, &watch, forever, output).await
         }
-        Command::ExecWatch { key, watch, command } => {
+        V2Command::ExecWatch { key, watch, command } => {
             watch::execute(&endpoints, &key, &watch, &command).await
         }
-        Command::ClusterHealth { forever } => health::check(&endpoints, forever).await,
+        V2Command::ClusterHealth { forever } => health::check(&endpoints, forever).await,
         command => {
             let limit = line.globals.total_timeout;
             let answered = tokio::time::timeout(limit, short(&endpoints, command, output)).await;
@@ -286,7 +286,7 @@ fn with_two_dashes(words: impl Iterator<Item = String>) -> impl Iterator<Item = 
     })
 }
 
-async fn short(endpoints: &Endpoints, command: Command, output: Output) -> Outcome {
+async fn short(endpoints: &Endpoints, command: V2Command, output: Output) -> Outcome {
     let put = async |key: &str, value: Option<String>, query: Form, ttl: Ttl| {
         let mut body = Form::default();
         if let Some(value) = value {
@@ -304,7 +304,7 @@ async fn short(endpoints: &Endpoints, command: Command, output: Output) -> Outco
         if output == Output::Simple { Ok(()) } else { response.print(output) }
     };
     match command {
-        Command::Get { key, read } => {
+        V2Command::Get { key, read } => {
             let response = endpoints.keys("GET", &key, &read.form(false), &Form::default()).await?;
             if response.node.dir {
                 err_line(format!("{}: is a directory", response.node.key));
@@ -312,33 +312,33 @@ async fn short(endpoints: &Endpoints, command: Command, output: Output) -> Outco
             }
             response.print(output)
         }
-        Command::Ls { key, recursive, p, read } => {
+        V2Command::Ls { key, recursive, p, read } => {
             let response = endpoints.keys("GET", &key, &read.form(recursive), &Form::default()).await?;
             if output == Output::Simple { response.list(p) } else { response.print(output) }
         }
-        Command::Set { key, value, ttl, swap_with_value, swap_with_index } => {
+        V2Command::Set { key, value, ttl, swap_with_value, swap_with_index } => {
             let query = condition(swap_with_value, swap_with_index);
             put(&key, Some(value_or_stdin(value)?), query, ttl).await?.print(output)
         }
-        Command::Mk { key, value, ttl, in_order: false } => {
+        V2Command::Mk { key, value, ttl, in_order: false } => {
             let query = Form::new(&[("prevExist", "false")]);
             put(&key, Some(value_or_stdin(value)?), query, ttl).await?.print(output)
         }
-        Command::Mk { key, value, ttl, in_order: true } => {
+        V2Command::Mk { key, value, ttl, in_order: true } => {
             let mut body = Form::new(&[("value", &value_or_stdin(value)?)]);
             if ttl.ttl > 0 {
                 body.add("ttl", &ttl.ttl.to_string());
             }
             endpoints.keys("POST", &key, &Form::default(), &body).await?.print(output)
         }
-        Command::Update { key, value, ttl } => {
+        V2Command::Update { key, value, ttl } => {
             let query = Form::new(&[("prevExist", "true")]);
             put(&key, Some(value_or_stdin(value)?), query, ttl).await?.print(output)
         }
-        Command::Mkdir { key, ttl } => directory(&key, Some("false"), ttl).await,
-        Command::Setdir { key, ttl } => directory(&key, None, ttl).await,
-        Command::Updatedir { key, ttl } => directory(&key, Some("true"), ttl).await,
-        Command::Rm { key, dir, recursive, with_value, with_index } => {
+        V2Command::Mkdir { key, ttl } => directory(&key, Some("false"), ttl).await,
+        V2Command::Setdir { key, ttl } => directory(&key, None, ttl).await,
+        V2Command::Updatedir { key, ttl } => directory(&key, Some("true"), ttl).await,
+        V2Command::Rm { key, dir, recursive, with_value, with_index } => {
             let mut query = condition(with_value, with_index);
             [("dir", dir), ("recursive", recursive)]
                 .iter()
@@ -346,8 +346,8 @@ async fn short(endpoints: &Endpoints, command: Command, output: Output) -> Outco
                 .for_each(|(name, _)| query.add(name, "true"));
             removed(endpoints, &key, &query, output).await
         }
-        Command::Rmdir { key } => removed(endpoints, &key, &Form::new(&[("dir", "true")]), output).await,
-        Command::Watch { .. } | Command::ExecWatch { .. } | Command::ClusterHealth { .. } => Ok(()),
+        V2Command::Rmdir { key } => removed(endpoints, &key, &Form::new(&[("dir", "true")]), output).await,
+        V2Command::Watch { .. } | V2Command::ExecWatch { .. } | V2Command::ClusterHealth { .. } => Ok(()),
     }
 }
 
@@ -397,16 +397,16 @@ mod tests {
         let line = parse("-output json set -ttl 5 a b --endpoints=http://a:1,http://b:2");
         assert_eq!(line.globals.output, Output::Json);
         assert_eq!(line.globals.endpoints, ["http://a:1", "http://b:2"]);
-        let Command::Set { key, value, ttl, .. } = line.command else { panic!("{line:?}") };
+        let V2Command::Set { key, value, ttl, .. } = line.command else { panic!("{line:?}") };
         assert_eq!((&*key, value.as_deref(), ttl.ttl), ("a", Some("b"), 5));
-        let Command::Set { value, .. } = parse("set -- a -ttl").command else { panic!() };
+        let V2Command::Set { value, .. } = parse("set -- a -ttl").command else { panic!() };
         assert_eq!(value.as_deref(), Some("-ttl"));
     }
 
     #[test]
     fn a_command_to_run_keeps_its_flags() {
         for line in ["exec-watch -r a sh -ec x", "exec-watch -recursive a -- sh -ec x"] {
-            let Command::ExecWatch { key, watch, command } = parse(line).command else { panic!() };
+            let V2Command::ExecWatch { key, watch, command } = parse(line).command else { panic!() };
             assert!(key == "a" && watch.recursive);
             assert_eq!(command, ["sh", "-ec", "x"], "{line}");
         }

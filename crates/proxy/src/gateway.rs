@@ -37,7 +37,7 @@ impl Gateway {
         let addresses = listened(&options.listen_addr).await.map_err(|_| {
             Error::option(format!("failed to validate listen address: {}", options.listen_addr))
         })?;
-        let members = Members::find(&options).await?;
+        let members = Endpoints::find(&options).await?;
         members.check_against(&addresses, &options.listen_addr).await?;
         let failed = |source| Error::Listen { address: options.listen_addr.clone(), source };
         let listener = TcpListener::bind(&*addresses).await.map_err(failed)?;
@@ -63,7 +63,7 @@ impl Gateway {
     }
 }
 
-async fn serve(listener: TcpListener, members: Arc<Members>) {
+async fn serve(listener: TcpListener, members: Arc<Endpoints>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -74,7 +74,7 @@ async fn serve(listener: TcpListener, members: Arc<Members>) {
 }
 
 /// Forwards a connection until both sides have closed it, or one is broken.
-async fn forward(mut client: TcpStream, members: Arc<Members>) {
+async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     let Some(mut member) = members.connect().await else { return };
     tune(&member);
     if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut member).await {
@@ -83,7 +83,7 @@ async fn forward(mut client: TcpStream, members: Arc<Members>) {
 }
 
 /// Tries the members again that could not be reached.
-async fn retry(members: Arc<Members>, delay: Duration) {
+async fn retry(members: Arc<Endpoints>, delay: Duration) {
     loop {
         tokio::time::sleep(delay).await;
         for member in members.members.iter().filter(|member| !member.is_active()) {
@@ -100,7 +100,7 @@ async fn retry(members: Arc<Members>, delay: Duration) {
 }
 
 /// The members, of which those that could not be reached are skipped.
-struct Members {
+struct Endpoints {
     members: Vec<Member>,
     /// The number of connections so far.
     turn: AtomicUsize,
@@ -115,7 +115,7 @@ struct Member {
     is_active: AtomicBool,
 }
 
-impl Members {
+impl Endpoints {
     async fn find(options: &GatewayOptions) -> Result<Self> {
         let found = discovery::discover(&options.cluster, options.trusted_ca_file.as_deref()).await?;
         let mut members: Vec<Member> = found
@@ -193,7 +193,7 @@ impl Members {
     }
 }
 
-impl fmt::Display for Members {
+impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses: Vec<&str> = self.members.iter().map(|member| member.address.as_str()).collect();
         f.write_str(&addresses.join(","))
@@ -292,15 +292,15 @@ mod tests {
         assert_eq!(answer, "back");
     }
 
-    fn members(all: &[(u16, u16)]) -> Members {
+    fn members(all: &[(u16, u16)]) -> Endpoints {
         let members = (0..).zip(all).map(|(index, (priority, weight))| {
             let index: u16 = index;
             Member::new(format!("m{index}:1"), *priority, *weight)
         });
-        Members { members: members.collect(), turn: AtomicUsize::new(0) }
+        Endpoints { members: members.collect(), turn: AtomicUsize::new(0) }
     }
 
-    fn picks(members: &Members, count: usize) -> Vec<usize> {
+    fn picks(members: &Endpoints, count: usize) -> Vec<usize> {
         let mut picks = vec![0; members.members.len()];
         for _ in 0..count {
             let picked = members.pick().unwrap();

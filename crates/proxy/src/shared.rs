@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 32 * 1024;
 /// A question that was asked longer ago is asked again.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-type Answer = Result<Bytes, Status>;
+type SharedResponse = Result<Bytes, Status>;
 
 /// Answers by question.
 pub(crate) struct Shared<K> {
@@ -30,7 +30,7 @@ pub(crate) struct Shared<K> {
 struct Entry {
     since: Instant,
     /// Ends if all clients that wait for it have gone.
-    call: WeakShared<BoxFuture<'static, Answer>>,
+    call: WeakShared<BoxFuture<'static, SharedResponse>>,
     answer: Option<Bytes>,
 }
 
@@ -59,8 +59,8 @@ impl<K: Clone + Eq + Hash> Shared<K> {
     pub(crate) async fn get(
         &self,
         key: K,
-        call: impl Future<Output = Answer> + Send + 'static,
-    ) -> (Answer, bool) {
+        call: impl Future<Output = SharedResponse> + Send + 'static,
+    ) -> (SharedResponse, bool) {
         let now = Instant::now();
         let (call, is_shared) = {
             let mut entries = self.entries();
@@ -107,7 +107,7 @@ mod tests {
 
     impl Member {
         /// Answers after a second with the number of the call.
-        fn call(&self) -> impl Future<Output = Answer> + Send + 'static {
+        fn call(&self) -> impl Future<Output = SharedResponse> + Send + 'static {
             let calls = self.0.clone();
             async move {
                 let call = calls.fetch_add(1, Ordering::Relaxed);

@@ -75,7 +75,8 @@ impl Tracer {
 
     /// Starts the span of a call, below the client's. Returns `None` if the call is not sampled.
     pub(crate) fn call(&self, path: &str, headers: &HeaderMap) -> Option<Context> {
-        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
+        let parent =
+            TraceContextPropagator::new().extract_with_context(&Context::new(), &TraceHeaders(headers));
         if !self.samples && !parent.span().span_context().is_sampled() {
             return None;
         }
@@ -97,9 +98,9 @@ impl Tracer {
 }
 
 /// Reads the trace context from the headers of a call.
-struct Headers<'a>(&'a HeaderMap);
+struct TraceHeaders<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for TraceHeaders<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key)?.to_str().ok()
     }

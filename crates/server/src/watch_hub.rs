@@ -24,7 +24,7 @@ use mvcc::Commit;
 use tokio::sync::oneshot;
 use watch::{Hub, Stats};
 
-use self::inbox::{HubHandle, IDLE_COMMITS, Message, Ranges};
+use self::inbox::{HubHandle, IDLE_COMMITS, Message, WatchedRanges};
 pub(crate) use self::outbox::Stream;
 use self::outbox::StreamOutbox;
 use self::thread::Thread;
@@ -90,9 +90,9 @@ impl Watches {
     }
 
     /// The ranges of at most `max` watchers, and the number of all; none if the hub has stopped.
-    pub(crate) async fn ranges(&self, max: usize) -> Ranges {
+    pub(crate) async fn ranges(&self, max: usize) -> WatchedRanges {
         let (sender, ranges) = oneshot::channel();
-        self.hub_handle.send(Message::Ranges(max, sender));
+        self.hub_handle.send(Message::WatchedRanges(max, sender));
         ranges.await.unwrap_or_default()
     }
 

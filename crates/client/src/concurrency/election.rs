@@ -106,7 +106,7 @@ impl Client {
     /// Observes the election with this name.
     #[must_use]
     pub fn observe(&self, name: impl Into<Bytes>) -> Observer {
-        Observer { client: self.clone(), name: name.into(), state: State::Reading }
+        Observer { client: self.clone(), name: name.into(), state: ElectionState::Reading }
     }
 }
 
@@ -115,11 +115,11 @@ impl Client {
 pub struct Observer {
     client: Client,
     name: Bytes,
-    state: State,
+    state: ElectionState,
 }
 
 #[derive(Debug)]
-enum State {
+enum ElectionState {
     /// The current leader must be read.
     Reading,
     /// There is no leader; the next key will be the leader's.
@@ -148,17 +148,21 @@ impl Observer {
     /// Any of [`Error`].
     pub async fn next(&mut self) -> Result<RangeResponse> {
         loop {
-            let step = match std::mem::replace(&mut self.state, State::Reading) {
-                State::Reading => self.read().await,
-                State::Waiting(events) => self.first(events).await,
-                State::Found { leader, revision, count } => self.follow(leader, revision, count).await,
-                State::Following { events, pending, count } => self.next_event(events, pending, count).await,
+            let step = match std::mem::replace(&mut self.state, ElectionState::Reading) {
+                ElectionState::Reading => self.read().await,
+                ElectionState::Waiting(events) => self.first(events).await,
+                ElectionState::Found { leader, revision, count } => {
+                    self.follow(leader, revision, count).await
+                }
+                ElectionState::Following { events, pending, count } => {
+                    self.next_event(events, pending, count).await
+                }
             };
             match step {
                 Ok(Some(answer)) => return Ok(answer),
                 Ok(None) => {}
                 // The events were compacted, so read the leader again.
-                Err(error) if error.compact_revision().is_some() => self.state = State::Reading,
+                Err(error) if error.compact_revision().is_some() => self.state = ElectionState::Reading,
                 Err(error) => return Err(error),
             }
         }
@@ -169,10 +173,10 @@ impl Observer {
         let revision = found.header.map_or(0, |header| header.revision);
         let Some(kv) = found.kvs.into_iter().next() else {
             let events = self.client.watch(prefix(&self.name)).prefix().start_revision(revision);
-            self.state = State::Waiting(events.await?);
+            self.state = ElectionState::Waiting(events.await?);
             return Ok(None);
         };
-        self.state = State::Found { leader: kv.key.clone(), revision, count: found.count };
+        self.state = ElectionState::Found { leader: kv.key.clone(), revision, count: found.count };
         Ok(Some(range_response(found.header, kv, 0)))
     }
 
@@ -180,17 +184,17 @@ impl Observer {
         let response = events.next().await.ok_or(Error::Closed)??;
         let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
         let Some(kv) = put.and_then(|event| event.kv) else {
-            self.state = State::Waiting(events);
+            self.state = ElectionState::Waiting(events);
             return Ok(None);
         };
         let header = response.header.map(|header| ResponseHeader { revision: kv.mod_revision, ..header });
-        self.state = State::Found { leader: kv.key.clone(), revision: kv.mod_revision, count: 0 };
+        self.state = ElectionState::Found { leader: kv.key.clone(), revision: kv.mod_revision, count: 0 };
         Ok(Some(range_response(header, kv, 0)))
     }
 
     async fn follow(&mut self, leader: Bytes, revision: i64, count: i64) -> Result<Option<RangeResponse>> {
         let events = self.client.watch(leader).start_revision(revision + 1).await?;
-        self.state = State::Following { events, pending: std::collections::VecDeque::new(), count };
+        self.state = ElectionState::Following { events, pending: std::collections::VecDeque::new(), count };
         Ok(None)
     }
 
@@ -212,7 +216,7 @@ impl Observer {
             // Without its key the session no longer leads.
             Some(None) => Ok(None),
             event => {
-                self.state = State::Following { events, pending, count };
+                self.state = ElectionState::Following { events, pending, count };
                 Ok(event.flatten())
             }
         }

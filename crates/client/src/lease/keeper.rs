@@ -38,13 +38,13 @@ type Answers = mpsc::Sender<Result<LeaseKeepAliveResponse>>;
 
 /// Commands from the handles to the task.
 #[derive(Debug)]
-pub(crate) enum Command {
+pub(crate) enum KeeperCommand {
     Keep { key: KeeperKey, id: LeaseId, answers: Answers },
     Release { key: KeeperKey, id: LeaseId },
 }
 
 /// Starts the task. It ends when all senders are dropped.
-pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<Command> {
+pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<KeeperCommand> {
     let (sender, commands) = mpsc::unbounded_channel();
     let limit = core.options.connect_timeout;
     let first_wait = match limit.is_zero() {
@@ -52,18 +52,18 @@ pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<Command> {
         false => limit.saturating_add(Duration::from_secs(1)).min(TTL_MAX),
     };
     let kept = Kept::new(first_wait, core.pool.has_others());
-    tokio::spawn(Worker { core, commands, kept }.run());
+    tokio::spawn(KeeperWorker { core, commands, kept }.run());
     sender
 }
 
-struct Worker {
+struct KeeperWorker {
     core: Arc<Core>,
-    commands: mpsc::UnboundedReceiver<Command>,
+    commands: mpsc::UnboundedReceiver<KeeperCommand>,
     kept: Kept,
 }
 
 /// How a session, the lifetime of one stream, ended.
-enum Ending {
+enum KeeperEnding {
     /// There are no more leases to keep alive.
     Idle,
     /// All handles were dropped.
@@ -71,7 +71,7 @@ enum Ending {
     Broken(Status),
 }
 
-impl Worker {
+impl KeeperWorker {
     async fn run(mut self) {
         let mut backoff = Backoff::new();
         loop {
@@ -82,14 +82,14 @@ impl Worker {
                 }
             }
             match self.session(&mut backoff).await {
-                Ending::Idle => {}
-                Ending::Abandoned => return,
-                Ending::Broken(status) => self.recover(status, &mut backoff).await,
+                KeeperEnding::Idle => {}
+                KeeperEnding::Abandoned => return,
+                KeeperEnding::Broken(status) => self.recover(status, &mut backoff).await,
             }
         }
     }
 
-    async fn session(&mut self, backoff: &mut Backoff) -> Ending {
+    async fn session(&mut self, backoff: &mut Backoff) -> KeeperEnding {
         let core = self.core.clone();
         let connection = core.pool.pick();
         let (requests, outgoing) = mpsc::unbounded_channel();
@@ -102,9 +102,11 @@ impl Worker {
                 Next::Due(due) => due,
                 Next::Silence => {
                     connection.mark_down();
-                    return Ending::Broken(Status::unavailable("the server does not answer keep-alives"));
+                    return KeeperEnding::Broken(Status::unavailable(
+                        "the server does not answer keep-alives",
+                    ));
                 }
-                Next::Nothing => return Ending::Idle,
+                Next::Nothing => return KeeperEnding::Idle,
             };
             tokio::select! {
                 answer = incoming.next() => match answer {
@@ -112,11 +114,11 @@ impl Worker {
                         *backoff = Backoff::new();
                         self.kept.answered(answer);
                     }
-                    Err(status) => return Ending::Broken(status),
+                    Err(status) => return KeeperEnding::Broken(status),
                 },
                 command = self.commands.recv() => match command {
                     Some(command) => self.kept.obey(command, Instant::now()),
-                    None => return Ending::Abandoned,
+                    None => return KeeperEnding::Abandoned,
                 },
                 () = tokio::time::sleep_until(due) => {}
             }
@@ -219,9 +221,9 @@ impl Kept {
         self.leases.is_empty()
     }
 
-    fn obey(&mut self, command: Command, now: Instant) {
+    fn obey(&mut self, command: KeeperCommand, now: Instant) {
         match command {
-            Command::Keep { key, id, answers } => {
+            KeeperCommand::Keep { key, id, answers } => {
                 let first_wait = self.first_wait;
                 let lease = self.leases.entry(id).or_insert_with(|| Lease {
                     keepers: Vec::new(),
@@ -234,7 +236,7 @@ impl Kept {
                 lease.keepers.push((key, answers));
                 self.due.insert((lease.due, id));
             }
-            Command::Release { key, id } => self.release(key, id),
+            KeeperCommand::Release { key, id } => self.release(key, id),
         }
     }
 

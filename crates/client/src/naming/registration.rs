@@ -52,7 +52,7 @@ impl<'s> IntoFuture for Register<'s> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let record = Record {
+            let record = RegisteredKey {
                 client: self.service.client.clone(),
                 key: (self.service.prefix() + &self.endpoint.address).into(),
                 value: encode(&self.endpoint).into(),
@@ -97,14 +97,14 @@ impl Registration {
 }
 
 /// The key of an address.
-struct Record {
+struct RegisteredKey {
     client: Client,
     key: Bytes,
     value: Bytes,
     ttl: i64,
 }
 
-impl Record {
+impl RegisteredKey {
     /// Writes the key with a new lease.
     async fn write(&self) -> Result<Session> {
         let session = self.client.session(self.ttl).await?;

@@ -23,7 +23,7 @@ impl Session {
     /// # Errors
     /// Any of [`Error`]; [`Error::BarrierFull`] if `count` others have entered and not all have left.
     pub async fn double_barrier(&self, name: impl AsRef<[u8]>, count: usize) -> Result<DoubleBarrier<'_>> {
-        let keys = Keys::new(name.as_ref());
+        let keys = BarrierKeys::new(name.as_ref());
         if !keys.read(self.client(), 0).await?.has_room(count) {
             return Err(Error::BarrierFull);
         }
@@ -46,7 +46,7 @@ impl Session {
 #[derive(Debug)]
 pub struct DoubleBarrier<'s> {
     session: &'s Session,
-    keys: Keys,
+    keys: BarrierKeys,
     candidate: Candidate,
     /// The revision at which the expected number was complete. Younger keys belong to the next round.
     started: i64,
@@ -65,21 +65,21 @@ impl DoubleBarrier<'_> {
 
 /// The keys of a double barrier.
 #[derive(Debug)]
-struct Keys {
+struct BarrierKeys {
     ready: Bytes,
     /// The name below which each session has a key.
     waiters: Bytes,
 }
 
 /// The keys at one revision.
-struct State {
+struct BarrierState {
     /// The mod revision of `NAME/ready`; 0 if it does not exist.
     ready: i64,
     /// The keys of the sessions, oldest first.
     waiters: Vec<KeyValue>,
 }
 
-impl State {
+impl BarrierState {
     /// Whether another session may enter. None may while sessions that were let in have not all left. A
     /// program that crashed may leave `NAME/ready` behind, but no older key of a session.
     fn has_room(&self, count: usize) -> bool {
@@ -88,7 +88,7 @@ impl State {
     }
 }
 
-impl Keys {
+impl BarrierKeys {
     fn new(name: &[u8]) -> Self {
         Self { ready: [name, b"/ready"].concat().into(), waiters: [name, b"/waiters"].concat().into() }
     }
@@ -99,12 +99,12 @@ impl Keys {
     }
 
     /// Reads the keys at a revision (0: the latest).
-    async fn read(&self, client: &Client, revision: i64) -> Result<State> {
+    async fn read(&self, client: &Client, revision: i64) -> Result<BarrierState> {
         let ready = Get::new(self.ready.clone()).revision(revision);
         let waiters = Get::new(self.prefix()).prefix().keys_only().revision(revision);
         let waiters = waiters.sort(SortTarget::Create, SortOrder::Ascend);
         let [ready, waiters] = ranges(client.txn(Txn::new().then([ready, waiters])).await?);
-        Ok(State { ready: ready.kvs.first().map_or(0, |kv| kv.mod_revision), waiters: waiters.kvs })
+        Ok(BarrierState { ready: ready.kvs.first().map_or(0, |kv| kv.mod_revision), waiters: waiters.kvs })
     }
 
     /// Waits until the expected number is complete, and returns the revision at which it was.

@@ -79,13 +79,13 @@ impl Client {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        let mut state = State::default();
+        let mut state = AccessSets::default();
         loop {
             let state_of_attempt = Arc::new(Mutex::new(state));
             let stm = Stm { client: self.clone(), isolation, state: state_of_attempt, first: Arc::default() };
             let outcome = code(stm.clone()).await;
             if stm.state().is_compacted {
-                state = State::default();
+                state = AccessSets::default();
                 continue;
             }
             let value = outcome?;
@@ -103,14 +103,14 @@ pub struct Stm {
     client: Client,
     isolation: Isolation,
     /// Locked only for single reads and writes.
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<AccessSets>>,
     /// Held by the first read while others wait, if all must be of its revision.
     first: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What a transaction has read and written so far.
 #[derive(Debug, Default)]
-struct State {
+struct AccessSets {
     /// The revision of all reads; 0 before the first one.
     revision: i64,
     reads: BTreeMap<Bytes, Option<KeyValue>>,
@@ -128,7 +128,7 @@ enum Write {
 }
 
 impl Stm {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AccessSets> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -186,7 +186,7 @@ impl Stm {
     async fn fetch(&self, mut keys: Vec<Bytes>) -> Result<()> {
         let first = self.first.lock().await;
         let revision = {
-            let State { revision, reads, prefetched, .. } = &mut *self.state();
+            let AccessSets { revision, reads, prefetched, .. } = &mut *self.state();
             keys.retain(|key| match prefetched.remove(key) {
                 Some(kv) => {
                     reads.insert(key.clone(), kv);
@@ -223,7 +223,7 @@ impl Stm {
     }
 
     /// Sends the writes. If another client has changed what was read, returns the state for the next attempt.
-    async fn commit(&self) -> Result<Option<State>> {
+    async fn commit(&self) -> Result<Option<AccessSets>> {
         let (keys, txn) = {
             let state = self.state();
             let keys: Vec<Bytes> = state.reads.keys().cloned().collect();
@@ -237,11 +237,11 @@ impl Stm {
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let prefetched = keys.into_iter().zip(values(response)).collect();
-        Ok(Some(State { revision, prefetched, ..State::default() }))
+        Ok(Some(AccessSets { revision, prefetched, ..AccessSets::default() }))
     }
 }
 
-impl State {
+impl AccessSets {
     /// What must be true for the writes to take effect.
     fn conflicts(&self, isolation: Isolation) -> Vec<Compare> {
         if isolation == Isolation::ReadCommitted {

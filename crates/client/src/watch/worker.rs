@@ -45,7 +45,7 @@ pub(crate) struct WatchKey(pub(crate) u64);
 
 /// Commands from the handles to the task.
 #[derive(Debug)]
-pub(crate) enum Command {
+pub(crate) enum WatchCommand {
     Create {
         key: WatchKey,
         request: WatchCreateRequest,
@@ -58,15 +58,15 @@ pub(crate) enum Command {
 }
 
 /// Starts the task. It ends when all senders are dropped.
-pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<Command> {
+pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<WatchCommand> {
     let (sender, commands) = mpsc::unbounded_channel();
-    tokio::spawn(Worker::new(core, commands).run());
+    tokio::spawn(WatchWorker::new(core, commands).run());
     sender
 }
 
-struct Worker {
+struct WatchWorker {
     core: Arc<Core>,
-    commands: mpsc::UnboundedReceiver<Command>,
+    commands: mpsc::UnboundedReceiver<WatchCommand>,
     /// The active watches, in order of creation.
     watches: BTreeMap<WatchKey, Watched>,
     /// Whether the current token is new and not accepted yet. If it is refused, another login will not help.
@@ -87,7 +87,7 @@ struct Watched {
 }
 
 /// The lifetime of one stream.
-struct Session {
+struct StreamSession {
     requests: mpsc::UnboundedSender<WatchRequest>,
     /// The watches requested but not confirmed yet, oldest first. Includes those that were cancelled
     /// meanwhile.
@@ -100,7 +100,7 @@ struct Session {
 }
 
 /// How a session ended.
-enum Ending {
+enum WatchEnding {
     /// There are no more watches.
     Idle,
     /// All handles were dropped.
@@ -109,8 +109,8 @@ enum Ending {
     Broken(Status),
 }
 
-impl Worker {
-    fn new(core: Arc<Core>, commands: mpsc::UnboundedReceiver<Command>) -> Self {
+impl WatchWorker {
+    fn new(core: Arc<Core>, commands: mpsc::UnboundedReceiver<WatchCommand>) -> Self {
         let confirm_timeout = core.options.connect_timeout;
         Self { core, commands, watches: BTreeMap::new(), logged_in: false, confirm_timeout }
     }
@@ -125,18 +125,18 @@ impl Worker {
                 }
             }
             match self.session(&mut backoff).await {
-                Ending::Idle => {}
-                Ending::Abandoned => return,
-                Ending::Broken(status) => self.recover(status, &mut backoff).await,
+                WatchEnding::Idle => {}
+                WatchEnding::Abandoned => return,
+                WatchEnding::Broken(status) => self.recover(status, &mut backoff).await,
             }
         }
     }
 
-    async fn session(&mut self, backoff: &mut Backoff) -> Ending {
+    async fn session(&mut self, backoff: &mut Backoff) -> WatchEnding {
         let core = self.core.clone();
         let connection = core.pool.pick();
         let (requests, outgoing) = mpsc::unbounded_channel();
-        let mut session = Session::new(requests);
+        let mut session = StreamSession::new(requests);
         for (key, watched) in &mut self.watches {
             watched.pieces.clear();
             session.create(*key, watched.request.clone());
@@ -152,33 +152,33 @@ impl Worker {
                     // This concerns all requests on the stream, because the token was sent when it was
                     // opened.
                     Ok(response) if self.refuses_token(&response) => {
-                        return Ending::Broken(Status::unauthenticated(response.cancel_reason));
+                        return WatchEnding::Broken(Status::unauthenticated(response.cancel_reason));
                     }
                     Ok(response) => {
                         *backoff = Backoff::new();
                         self.hand_on(response, &mut session);
                     }
-                    Err(status) => return Ending::Broken(status),
+                    Err(status) => return WatchEnding::Broken(status),
                 },
                 command = self.commands.recv() => match command {
                     Some(command) => self.obey(command, Some(&mut session)),
-                    None => return Ending::Abandoned,
+                    None => return WatchEnding::Abandoned,
                 },
                 () = tokio::time::sleep_until(limit.unwrap_or(session.heard)), if limit.is_some() => {
                     connection.mark_down();
                     if core.pool.all_down() {
                         self.be_more_patient();
                     }
-                    return Ending::Broken(Status::unavailable("the server does not confirm watches"));
+                    return WatchEnding::Broken(Status::unavailable("the server does not confirm watches"));
                 }
             }
         }
-        Ending::Idle
+        WatchEnding::Idle
     }
 
     /// When to try another server if this one stays silent. `None` if no confirmation is pending, or if there
     /// is no other endpoint.
-    fn silence_ends(&self, session: &Session) -> Option<Instant> {
+    fn silence_ends(&self, session: &StreamSession) -> Option<Instant> {
         let counts =
             !session.unconfirmed.is_empty() && !self.confirm_timeout.is_zero() && self.core.pool.has_others();
         if counts { session.heard.checked_add(self.confirm_timeout) } else { None }
@@ -235,21 +235,21 @@ impl Worker {
         });
     }
 
-    fn obey(&mut self, command: Command, session: Option<&mut Session>) {
+    fn obey(&mut self, command: WatchCommand, session: Option<&mut StreamSession>) {
         match command {
-            Command::Create { key, request, events } => {
+            WatchCommand::Create { key, request, events } => {
                 if let Some(session) = session {
                     session.create(key, request.clone());
                 }
                 self.watches.insert(key, Watched { request, events, confirmed: false, pieces: Vec::new() });
             }
-            Command::Cancel { key } => {
+            WatchCommand::Cancel { key } => {
                 self.watches.remove(&key);
                 if let Some(session) = session {
                     session.cancel_key(key);
                 }
             }
-            Command::Progress => {
+            WatchCommand::Progress => {
                 if let Some(session) = session {
                     session.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                 }
@@ -262,7 +262,7 @@ impl Worker {
         response.created && response.canceled && asks_for_login(&response.cancel_reason) && self.may_log_in()
     }
 
-    fn hand_on(&mut self, response: WatchResponse, session: &mut Session) {
+    fn hand_on(&mut self, response: WatchResponse, session: &mut StreamSession) {
         session.heard = Instant::now();
         if response.created {
             self.created(response, session);
@@ -279,7 +279,7 @@ impl Worker {
         }
     }
 
-    fn created(&mut self, response: WatchResponse, session: &mut Session) {
+    fn created(&mut self, response: WatchResponse, session: &mut StreamSession) {
         let Some(key) = session.unconfirmed.pop_front() else { return };
         let number = response.watch_id;
         self.logged_in = false;
@@ -299,7 +299,7 @@ impl Worker {
         }
     }
 
-    fn canceled(&mut self, key: WatchKey, response: WatchResponse, session: &mut Session) {
+    fn canceled(&mut self, key: WatchKey, response: WatchResponse, session: &mut StreamSession) {
         let number = response.watch_id;
         session.numbers.remove(&number);
         if response.compact_revision != 0 {
@@ -350,7 +350,7 @@ fn next_revision(response: &WatchResponse) -> i64 {
     response.header.as_ref().map_or(0, |header| header.revision) + 1
 }
 
-impl Session {
+impl StreamSession {
     fn new(requests: mpsc::UnboundedSender<WatchRequest>) -> Self {
         Self { requests, unconfirmed: VecDeque::new(), numbers: HashMap::new(), heard: Instant::now() }
     }

@@ -20,14 +20,14 @@ use crate::view::Consistency::{Linearizable, Local};
 
 /// Why a request to `/v2/auth` fails.
 #[derive(Debug)]
-enum Error {
+enum AuthError {
     Refused(StatusCode, String),
     Member(Refusal),
 }
 
-type Result<T> = std::result::Result<T, Error>;
+type Result<T> = std::result::Result<T, AuthError>;
 
-impl From<Refusal> for Error {
+impl From<Refusal> for AuthError {
     fn from(refusal: Refusal) -> Self {
         Self::Member(refusal)
     }
@@ -35,12 +35,12 @@ impl From<Refusal> for Error {
 
 /// Refuses a change, with etcd's prefix.
 fn fail<T>(status: StatusCode, text: impl std::fmt::Display) -> Result<T> {
-    Err(Error::Refused(status, format!("auth: {text}")))
+    Err(AuthError::Refused(status, format!("auth: {text}")))
 }
 
 /// Refuses a malformed request.
 fn malformed<T>(text: &str) -> Result<T> {
-    Err(Error::Refused(StatusCode::BAD_REQUEST, text.to_owned()))
+    Err(AuthError::Refused(StatusCode::BAD_REQUEST, text.to_owned()))
 }
 
 /// A user with the permissions of its roles.
@@ -93,8 +93,8 @@ pub(crate) async fn serve<M: Member>(member: &M, request: &Request<Bytes>, rest:
         (_, name, _) => delete_role(member, name).await,
     };
     answered.unwrap_or_else(|error| match error {
-        Error::Refused(status, text) => message(status, text),
-        Error::Member(refusal) => refuse(&refusal),
+        AuthError::Refused(status, text) => message(status, text),
+        AuthError::Member(refusal) => refuse(&refusal),
     })
 }
 

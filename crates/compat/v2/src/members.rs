@@ -20,7 +20,7 @@ use crate::service::{Body, allowed, json, text};
 
 /// A member as clients of this API see it.
 #[derive(Serialize)]
-struct Json<'a> {
+struct MemberJson<'a> {
     id: String,
     name: &'a str,
     #[serde(rename = "peerURLs")]
@@ -29,7 +29,7 @@ struct Json<'a> {
     client_urls: &'a [String],
 }
 
-impl<'a> From<&'a Listed> for Json<'a> {
+impl<'a> From<&'a Listed> for MemberJson<'a> {
     fn from(member: &'a Listed) -> Self {
         let (peer_urls, client_urls) = (&*member.peer_ur_ls, &*member.client_ur_ls);
         Self { id: format!("{:x}", member.id), name: &member.name, peer_urls, client_urls }
@@ -110,13 +110,13 @@ pub(crate) async fn serve<M: Member>(member: &M, request: &Request<Bytes>, id: &
 async fn read<M: Member>(member: &M, id: &str) -> Result<Response<Body>, Refusal> {
     #[derive(Serialize)]
     struct Members<'a> {
-        members: Vec<Json<'a>>,
+        members: Vec<MemberJson<'a>>,
     }
     let listed = list(member).await?;
     Ok(match id {
-        "" => line(StatusCode::OK, &Members { members: listed.iter().map(Json::from).collect() }),
+        "" => line(StatusCode::OK, &Members { members: listed.iter().map(MemberJson::from).collect() }),
         "leader" => match listed.iter().find(|listed| listed.id == member.position().leader) {
-            Some(leader) => line(StatusCode::OK, &Json::from(leader)),
+            Some(leader) => line(StatusCode::OK, &MemberJson::from(leader)),
             None => message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
         },
         _ => message(StatusCode::NOT_FOUND, "Not found"),
@@ -126,7 +126,7 @@ async fn read<M: Member>(member: &M, id: &str) -> Result<Response<Body>, Refusal
 async fn add<M: Member>(member: &M, urls: Vec<String>) -> Result<Response<Body>, Refusal> {
     let request = MemberAddRequest { peer_ur_ls: urls, is_learner: false };
     let added: MemberAddResponse = member.call("/etcdserverpb.Cluster/MemberAdd", request).await?;
-    Ok(line(StatusCode::CREATED, &Json::from(&added.member.unwrap_or_default())))
+    Ok(line(StatusCode::CREATED, &MemberJson::from(&added.member.unwrap_or_default())))
 }
 
 async fn update<M: Member>(member: &M, id: u64, urls: Vec<String>) -> Result<Response<Body>, Refusal> {

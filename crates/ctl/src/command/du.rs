@@ -125,7 +125,7 @@ async fn read(
 
 /// A key, or the keys below a prefix.
 #[derive(Debug, Default)]
-struct Node {
+struct UsageNode {
     prefix: Vec<u8>,
     keys: i64,
     bytes: i64,
@@ -141,7 +141,7 @@ struct Tree {
     /// Whether keys are shown, too.
     with_keys: bool,
     /// The prefixes of the last addition, shortest first.
-    open: Vec<Node>,
+    open: Vec<UsageNode>,
 }
 
 impl Tree {
@@ -150,7 +150,7 @@ impl Tree {
             separator: request.separator.to_vec(),
             depth: usize::try_from(request.depth).unwrap_or(usize::MAX),
             with_keys,
-            open: vec![Node { prefix: request.prefix.to_vec(), ..Node::default() }],
+            open: vec![UsageNode { prefix: request.prefix.to_vec(), ..UsageNode::default() }],
         }
     }
 
@@ -162,14 +162,19 @@ impl Tree {
         while self.open.len() <= self.depth {
             let start = self.open.last().map_or(0, |last| last.prefix.len());
             let Some(end) = end_of_level(prefix, start, &self.separator) else { break };
-            self.open.push(Node { prefix: prefix[..end].to_vec(), ..Node::default() });
+            self.open.push(UsageNode { prefix: prefix[..end].to_vec(), ..UsageNode::default() });
         }
         for node in &mut self.open {
             node.keys += keys;
             node.bytes += bytes;
         }
         if self.with_keys && *is_key && self.open.len() <= self.depth {
-            self.open.push(Node { prefix: prefix.to_vec(), keys: *keys, bytes: *bytes, ..Node::default() });
+            self.open.push(UsageNode {
+                prefix: prefix.to_vec(),
+                keys: *keys,
+                bytes: *bytes,
+                ..UsageNode::default()
+            });
             self.close();
         }
     }
@@ -186,7 +191,7 @@ impl Tree {
         }
     }
 
-    fn finish(mut self) -> Node {
+    fn finish(mut self) -> UsageNode {
         while self.open.len() > 1 {
             self.close();
         }
@@ -196,7 +201,7 @@ impl Tree {
     }
 }
 
-impl Node {
+impl UsageNode {
     fn keep_largest(&mut self, count: usize) {
         self.children.sort_by_cached_key(|child| (Reverse(child.bytes), child.prefix.clone()));
         for child in self.children.drain(count.min(self.children.len())..) {
@@ -254,7 +259,7 @@ pub(super) fn printable(name: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn usage(depth: i64, with_keys: bool, keys: impl IntoIterator<Item = String>) -> Node {
+    fn usage(depth: i64, with_keys: bool, keys: impl IntoIterator<Item = String>) -> UsageNode {
         let request = UsageRequest { separator: "/".into(), depth, ..UsageRequest::default() };
         let mut tree = Tree::new(&request, with_keys);
         for key in keys {

@@ -58,7 +58,7 @@ const MAX_TXN_OPS: u64 = 128;
 
 /// The keys to mirror, and how to rename them.
 #[derive(Debug, PartialEq, Eq)]
-struct Plan {
+struct MirrorPlan {
     prefix: String,
     dest_prefix: String,
     /// The revision from which to apply changes; 0 copies all keys first.
@@ -93,7 +93,7 @@ async fn run(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("make-mirror takes one destination argument"));
     };
     let endpoint = String::from_utf8_lossy(endpoint).into_owned();
-    let plan = Plan::new(&invocation.parsed)?;
+    let plan = MirrorPlan::new(&invocation.parsed)?;
     let (session, parsed) = invocation.session()?;
     let client = destination(&session, &parsed, endpoint).await?;
     let source = session.connect().await?;
@@ -129,7 +129,7 @@ async fn shown(tally: &Tally, work: impl Future<Output = Outcome>) -> Outcome {
 }
 
 /// Mirrors until a permanent error.
-async fn mirror(source: &Client, destination: &Destination<'_>, plan: &Plan) -> Outcome {
+async fn mirror(source: &Client, destination: &Destination<'_>, plan: &MirrorPlan) -> Outcome {
     let mut next = plan.revision;
     if next == 0 {
         next = copy::everything(source, destination, &plan.prefix).await? + 1;
@@ -144,7 +144,7 @@ async fn mirror(source: &Client, destination: &Destination<'_>, plan: &Plan) -> 
     }
 }
 
-impl Plan {
+impl MirrorPlan {
     fn new(parsed: &Parsed) -> Outcome<Self> {
         let text = |name| parsed.get(name).unwrap_or_default().to_owned();
         let (prefix, mut dest_prefix) = (text("prefix"), text("dest-prefix"));
@@ -182,7 +182,7 @@ mod tests {
         let known: Vec<&'static Flag> = COMMAND.flags.iter().collect();
         let args: Vec<Vec<u8>> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
         let parsed = crate::flags::parse(&known, &args)?;
-        let plan = Plan::new(&parsed).map_err(|failure| failure.message.unwrap())?;
+        let plan = MirrorPlan::new(&parsed).map_err(|failure| failure.message.unwrap())?;
         Ok((plan.dest_prefix, plan.revision, plan.max_txn_ops))
     }
 

@@ -12,7 +12,7 @@ use crate::failure::{Failure, Outcome};
 use crate::files;
 use crate::flags::Flag;
 
-use bytes::Format;
+use bytes::BytesFormat;
 
 pub(crate) static COMMAND: Command = Command::new(
     "bbolt",
@@ -86,7 +86,7 @@ async fn check(invocation: Invocation) -> Outcome {
 }
 
 async fn get(invocation: Invocation) -> Outcome {
-    let format = Format::of(&invocation.parsed)?;
+    let format = BytesFormat::of(&invocation.parsed)?;
     let (reader, [name, key]) = open(&invocation, ["bucket", "key"]).await?;
     let key = match invocation.parsed.get("parse-format") {
         None | Some("ascii-encoded") => key,
@@ -111,7 +111,7 @@ async fn info(invocation: Invocation) -> Outcome {
 }
 
 async fn keys(invocation: Invocation) -> Outcome {
-    let format = Format::of(&invocation.parsed)?;
+    let format = BytesFormat::of(&invocation.parsed)?;
     let (reader, [name]) = open(&invocation, ["bucket"]).await?;
     let bucket = bucket(&reader, &name)?;
     let mut records = bucket.cursor();

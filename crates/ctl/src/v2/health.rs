@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::http::{Answer, Endpoints, failure};
+use super::http::{Endpoints, HttpResponse, failure};
 use crate::failure::{Failure, Outcome};
 use crate::output::out_line;
 
@@ -62,7 +62,7 @@ async fn is_healthy(endpoints: &Endpoints, member: &Member) -> Outcome<bool> {
     }
     for url in urls {
         match endpoints.health(url).await {
-            Ok(Answer { body, .. }) => {
+            Ok(HttpResponse { body, .. }) => {
                 let health: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
                 let is_healthy = health["health"] == "true" || health["health"] == true;
                 let state = if is_healthy { "healthy" } else { "unhealthy" };

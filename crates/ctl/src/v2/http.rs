@@ -12,7 +12,7 @@ use tokio::io::{
 use tokio::net::TcpStream;
 
 use super::response::{Refusal, Response};
-use super::{Globals, Output};
+use super::{Output, V2Globals};
 use crate::discovery;
 use crate::failure::{Failure, Outcome};
 use crate::go;
@@ -68,14 +68,14 @@ pub(super) struct Endpoints {
 }
 
 /// A response: status, value of `X-Etcd-Index`, and body.
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     pub(super) status: u16,
     pub(super) index: u64,
     pub(super) body: Vec<u8>,
 }
 
 impl Endpoints {
-    pub(super) async fn new(globals: &Globals) -> Outcome<Self> {
+    pub(super) async fn new(globals: &V2Globals) -> Outcome<Self> {
         let mut urls = globals.endpoints.clone();
         if let Some(domain) = &globals.discovery_srv {
             urls = discovery::endpoints(domain, "").await?;
@@ -115,7 +115,7 @@ impl Endpoints {
         if answer.body.is_empty() { Ok(None) } else { self.response(answer).map(Some) }
     }
 
-    fn response(&self, answer: Answer) -> Outcome<Response> {
+    fn response(&self, answer: HttpResponse) -> Outcome<Response> {
         if answer.status < 300 {
             return Response::parse(&answer);
         }
@@ -128,7 +128,13 @@ impl Endpoints {
     }
 
     /// Sends a request to one endpoint after the other, until one answers.
-    pub(super) async fn send(&self, method: &str, path: &str, body: &str, limited: bool) -> Outcome<Answer> {
+    pub(super) async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+        limited: bool,
+    ) -> Outcome<HttpResponse> {
         let mut errors = Vec::new();
         for url in &self.urls {
             if self.debug {
@@ -153,17 +159,20 @@ impl Endpoints {
     }
 
     /// Asks a member for its health.
-    pub(super) async fn health(&self, url: &str) -> io::Result<Answer> {
+    pub(super) async fn health(&self, url: &str) -> io::Result<HttpResponse> {
         self.in_time(Box::pin(self.send_to(url, "GET", "/health", ""))).await
     }
 
-    async fn in_time(&self, request: impl Future<Output = io::Result<Answer>>) -> io::Result<Answer> {
+    async fn in_time(
+        &self,
+        request: impl Future<Output = io::Result<HttpResponse>>,
+    ) -> io::Result<HttpResponse> {
         let answered = tokio::time::timeout(self.timeout, request).await;
         answered.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Sends a request to one endpoint.
-    async fn send_to(&self, url: &str, method: &str, path: &str, body: &str) -> io::Result<Answer> {
+    async fn send_to(&self, url: &str, method: &str, path: &str, body: &str) -> io::Result<HttpResponse> {
         let (scheme, host) = url.split_once("://").unwrap_or(("http", url));
         let host = &*go::dialed(host);
         let mut head = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\n");
@@ -196,14 +205,17 @@ pub(super) fn failure(code: u8, message: &str) -> Failure {
 }
 
 /// Sends a request in HTTP/1.0, whose response is not chunked and ends with the connection.
-async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<Answer> {
+async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: &str,
+) -> io::Result<HttpResponse> {
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
     let (mut stream, mut line) = (BufReader::new(stream), String::new());
     stream.read_line(&mut line).await?;
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
     let status = status.ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
-    let mut answer = Answer { status, index: 0, body: Vec::new() };
+    let mut answer = HttpResponse { status, index: 0, body: Vec::new() };
     while !line.trim_end().is_empty() {
         line.clear();
         stream.read_line(&mut line).await?;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Output;
-use super::http::{Answer, failure};
+use super::http::{HttpResponse, failure};
 use crate::failure::Outcome;
 use crate::output::out_line;
 
@@ -37,7 +37,7 @@ pub(super) struct Node {
 }
 
 impl Response {
-    pub(super) fn parse(answer: &Answer) -> Outcome<Self> {
+    pub(super) fn parse(answer: &HttpResponse) -> Outcome<Self> {
         let parsed = serde_json::from_slice(&answer.body);
         let parsed: Self = parsed.map_err(|error| failure(4, &format!("invalid response: {error}")))?;
         Ok(Self { index: answer.index, ..parsed })
@@ -102,7 +102,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn parse(answer: &Answer) -> Self {
+    pub(super) fn parse(answer: &HttpResponse) -> Self {
         serde_json::from_slice(&answer.body).unwrap_or_else(|_| {
             let message = String::from_utf8_lossy(&answer.body).trim().to_owned();
             let hint = if answer.status == 404 { " (is the v2 API enabled?)" } else { "" };

@@ -21,7 +21,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use model::{Answer, Condition, Event, Found, Outcome, Request, Step, Store};
+pub use model::{Answer, Condition, Event, Found, Request, Step, StepResult, Store};
 
 /// A time in nanoseconds since the start of the history.
 pub type Moment = u64;

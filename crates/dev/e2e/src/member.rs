@@ -90,7 +90,7 @@ impl Place {
 
 /// How the member runs.
 #[derive(Debug)]
-enum Running {
+enum RunMode {
     Nowhere,
     Here(Box<Server>),
     Process(Child),
@@ -103,7 +103,7 @@ pub struct Member {
     settings: Settings,
     directory: TempDir,
     place: Place,
-    running: Running,
+    running: RunMode,
     channel: Channel,
 }
 
@@ -176,7 +176,7 @@ impl Member {
             directory: TempDir::with_prefix("etcd-e2e-").expect("a temporary directory can be made"),
             channel: connection(&place.client_url),
             place,
-            running: Running::Nowhere,
+            running: RunMode::Nowhere,
         }
     }
 
@@ -210,9 +210,9 @@ impl Member {
     /// Starts the member on its existing data, without waiting.
     pub(crate) async fn begin(&mut self) {
         self.running = match self.target {
-            Target::InProcess => Running::Here(Box::new(Box::pin(self.start_here()).await)),
-            Target::Binary => Running::Process(self.spawn(&programs().server)),
-            Target::Real => Running::Process(self.spawn(&real_etcd().join("etcd"))),
+            Target::InProcess => RunMode::Here(Box::new(Box::pin(self.start_here()).await)),
+            Target::Binary => RunMode::Process(self.spawn(&programs().server)),
+            Target::Real => RunMode::Process(self.spawn(&real_etcd().join("etcd"))),
         };
         // The old connection may still belong to the previous process.
         self.channel = connection(&self.place.client_url);
@@ -245,7 +245,7 @@ impl Member {
     /// # Panics
     /// If the process cannot be queried.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        let Running::Process(process) = &mut self.running else { return None };
+        let RunMode::Process(process) = &mut self.running else { return None };
         process.try_wait().expect("our child process")
     }
 
@@ -316,14 +316,14 @@ impl Member {
     /// # Panics
     /// If the member runs in the test process.
     pub fn kill(&mut self) {
-        match std::mem::replace(&mut self.running, Running::Nowhere) {
-            Running::Process(mut process) => {
+        match std::mem::replace(&mut self.running, RunMode::Nowhere) {
+            RunMode::Process(mut process) => {
                 // This fails only if the process has already ended.
                 drop(process.kill());
                 drop(process.wait());
             }
-            Running::Here(_) => panic!("a member in this process cannot be killed alone"),
-            Running::Nowhere => {}
+            RunMode::Here(_) => panic!("a member in this process cannot be killed alone"),
+            RunMode::Nowhere => {}
         }
     }
 
@@ -332,7 +332,7 @@ impl Member {
     /// # Panics
     /// If the member runs, or the data cannot be deleted.
     pub fn wipe(&self) {
-        assert!(matches!(self.running, Running::Nowhere), "a running member has open files");
+        assert!(matches!(self.running, RunMode::Nowhere), "a running member has open files");
         fs::remove_dir_all(self.data_dir()).expect("the data can be removed");
         // The synced data of the simulated disk.
         let image = self.image();
@@ -346,17 +346,17 @@ impl Member {
     /// # Panics
     /// If it does not stop.
     pub async fn stop(&mut self, signal: &str) -> Option<ExitStatus> {
-        match std::mem::replace(&mut self.running, Running::Nowhere) {
-            Running::Process(mut process) => {
+        match std::mem::replace(&mut self.running, RunMode::Nowhere) {
+            RunMode::Process(mut process) => {
                 send_signal(&process, signal);
                 let ended = async || process.try_wait().expect("our child process");
                 Some(eventually("a stopped member", ended).await)
             }
-            Running::Here(server) => {
+            RunMode::Here(server) => {
                 server.shutdown().await.expect("a member that stops without an error");
                 None
             }
-            Running::Nowhere => panic!("only a running member can be stopped"),
+            RunMode::Nowhere => panic!("only a running member can be stopped"),
         }
     }
 
@@ -365,15 +365,15 @@ impl Member {
     /// # Panics
     /// If the member runs in the test process, or the process has ended.
     pub fn signal(&self, signal: &str) {
-        let Running::Process(process) = &self.running else { panic!("it has no process of its own") };
+        let RunMode::Process(process) = &self.running else { panic!("it has no process of its own") };
         send_signal(process, signal);
     }
 
     /// The process ID, if the member has its own process.
     pub fn process(&self) -> Option<u32> {
         match &self.running {
-            Running::Process(process) => Some(process.id()),
-            Running::Here(_) | Running::Nowhere => None,
+            RunMode::Process(process) => Some(process.id()),
+            RunMode::Here(_) | RunMode::Nowhere => None,
         }
     }
 
@@ -481,19 +481,19 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        match std::mem::replace(&mut self.running, Running::Nowhere) {
-            Running::Process(mut process) => {
+        match std::mem::replace(&mut self.running, RunMode::Nowhere) {
+            RunMode::Process(mut process) => {
                 drop(process.kill());
                 drop(process.wait());
             }
             // After a failed test, the threads and files of an embedded server are left to the end of the
             // process.
-            Running::Here(server) if !std::thread::panicking() => {
+            RunMode::Here(server) if !std::thread::panicking() => {
                 let handle = tokio::runtime::Handle::current();
                 drop(tokio::task::block_in_place(|| handle.block_on(server.shutdown())));
             }
-            Running::Here(_) => {}
-            Running::Nowhere => {}
+            RunMode::Here(_) => {}
+            RunMode::Nowhere => {}
         }
         if std::thread::panicking() && !self.place.in_cluster {
             let log = fs::read_to_string(self.log()).unwrap_or_default();

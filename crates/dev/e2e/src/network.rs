@@ -61,13 +61,13 @@ type Link = (usize, usize, usize);
 /// The proxies of a cluster. Dropping this ends them.
 #[derive(Debug)]
 pub struct Network {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkState>,
     proxies: JoinSet<()>,
 }
 
 /// The state that all proxies of a cluster share.
 #[derive(Debug)]
-struct Shared {
+struct NetworkState {
     /// The process IDs of the members, by index.
     processes: Mutex<BTreeMap<usize, u32>>,
     links: Mutex<BTreeMap<Link, watch::Sender<State>>>,
@@ -86,7 +86,7 @@ struct State {
 impl Network {
     /// Creates a network without members. The seed determines the packet loss.
     pub(crate) fn new(seed: u64) -> Self {
-        let shared = Shared {
+        let shared = NetworkState {
             processes: Mutex::default(),
             links: Mutex::default(),
             refusing: watch::Sender::default(),
@@ -206,7 +206,7 @@ impl Network {
     }
 }
 
-impl Shared {
+impl NetworkState {
     fn change(&self, link: Link, change: impl FnOnce(&mut State)) {
         let mut links = self.links.lock().expect("no thread panics with the lock");
         links.entry(link).or_insert_with(fine).send_modify(change);
@@ -234,7 +234,7 @@ fn fine() -> watch::Sender<State> {
 
 /// Forwards a connection to a member until either side closes it or it is cut. Fails if the member does not
 /// listen.
-async fn carry(shared: Arc<Shared>, stream: TcpStream, to: usize, peer_port: u16) -> io::Result<()> {
+async fn carry(shared: Arc<NetworkState>, stream: TcpStream, to: usize, peer_port: u16) -> io::Result<()> {
     // The process ID of a member that was just started is set a moment later. If the owner stays unknown, for
     // example because its process has ended, the connection is closed. Each look takes the kernel much time on a
     // busy machine, so none is made for a connection that its owner has closed.

@@ -7,6 +7,7 @@ mod codegen;
 mod dist;
 mod layers;
 mod tidy;
+mod type_names;
 
 use std::path::Path;
 use std::process::ExitCode;

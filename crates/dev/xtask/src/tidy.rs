@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::layers;
+use crate::{layers, type_names};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
@@ -85,18 +85,18 @@ pub(crate) struct File {
 
 impl File {
     /// The crate that contains the file: `mvcc` for `crates/mvcc/src/lib.rs`, `wal` for `crates/compat/wal/src/lib.rs`.
-    fn crate_name(&self) -> Option<&str> {
+    pub(crate) fn crate_name(&self) -> Option<&str> {
         match self.path.strip_prefix("crates/") {
             Some(rest) => rest.split('/').find(|folder| !GROUPS.contains(folder)),
             None => self.path.starts_with("examples/").then_some("examples"),
         }
     }
 
-    fn is_rust(&self) -> bool {
+    pub(crate) fn is_rust(&self) -> bool {
         self.path.ends_with(".rs") && !self.path.contains("/generated/")
     }
 
-    fn violation(&self, line: usize, message: &str) -> String {
+    pub(crate) fn violation(&self, line: usize, message: &str) -> String {
         format!("{}:{}: {message}", self.path, line + 1)
     }
 }
@@ -122,6 +122,7 @@ pub(crate) fn run() -> Result<(), String> {
     }
     readme_per_crate(&files, &mut violations);
     layers::check(&files, &mut violations);
+    type_names::check(&files, &mut violations);
     if violations.is_empty() {
         return Ok(());
     }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use raftlog::{Change, ChangeError, Node, TransferError};
 use tokio::sync::Mutex;
 
-use self::checks::Cluster;
+use self::checks::ClusterView;
 use self::reconciler::{Reconciler, Seen};
 use crate::clock::unix_millis;
 use crate::cluster::bootstrap;
@@ -147,7 +147,7 @@ impl Membership {
     }
 
     /// The current state of the cluster, after a linearizable read. Fails unless this member is the leader.
-    async fn cluster(&self) -> Result<Cluster, Failure> {
+    async fn cluster(&self) -> Result<ClusterView, Failure> {
         if !self.node.leadership().borrow().is_leader {
             return Err(status::NOT_LEADER.into());
         }
@@ -157,7 +157,7 @@ impl Membership {
         connected.extend(self.node.progress().into_iter().filter_map(|(id, progress)| {
             progress.acknowledged.is_some_and(|age| age < self.silence).then_some(id)
         }));
-        Ok(Cluster {
+        Ok(ClusterView {
             members: self.records(),
             removed: self.member.members.removed(),
             leader,

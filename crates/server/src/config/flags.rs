@@ -253,7 +253,7 @@ fn configure(
     let typed = matches.get_many::<String>("config-file").and_then(Iterator::last);
     let typed = typed.filter(|path| !bare(path).is_empty()).or_else(|| variable(environment, CONFIG_FILE));
     let from_file = typed.map(|path| path_in_use(path, bare(path))).transpose().map_err(Refusal::startup)?;
-    let mut lines = file::Lines::new();
+    let mut lines = file::KeyLines::new();
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
         (config, given, lines) = (contents.config, contents.given, contents.lines);

@@ -41,7 +41,8 @@ pub fn init(config: &Config) -> Result<()> {
         Ok(outputs) => (outputs, Ok(())),
         Err(error) => (vec![Output::stderr()], Err(error)),
     };
-    let lines = Lines { format: config.log_format, counts: Mutex::default(), outputs: Mutex::new(outputs) };
+    let lines =
+        LogLines { format: config.log_format, counts: Mutex::default(), outputs: Mutex::new(outputs) };
     drop(tracing_subscriber::registry().with(lines.with_filter(filter(config.log_level))).try_init());
     opened
 }
@@ -60,7 +61,7 @@ fn filter(level: LevelFilter) -> Targets {
         .with_target("openraft", openraft)
 }
 
-struct Lines {
+struct LogLines {
     format: LogFormat,
     /// The number of lines from each place in the code. The lock is held only for counting.
     counts: Mutex<HashMap<Identifier, Count>>,
@@ -68,7 +69,7 @@ struct Lines {
     outputs: Mutex<Vec<Output>>,
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for LogLines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         if !self.is_written(event.metadata().callsite()) {
             return;
@@ -85,7 +86,7 @@ impl<S: Subscriber> Layer<S> for Lines {
     }
 }
 
-impl Lines {
+impl LogLines {
     /// Counts a line from this place in the code, and returns whether to write it.
     fn is_written(&self, place: Identifier) -> bool {
         let now = Instant::now();
@@ -114,7 +115,7 @@ impl Count {
 }
 
 fn render(format: LogFormat, event: &Event<'_>) -> String {
-    let mut parts = Parts::default();
+    let mut parts = EventFields::default();
     event.record(&mut parts);
     let mut line = String::with_capacity(256);
     let metadata = event.metadata();
@@ -171,12 +172,12 @@ fn timestamp(line: &mut String) {
 
 /// The message of an event, and its fields in the form `,"name":value`.
 #[derive(Default)]
-struct Parts {
+struct EventFields {
     message: String,
     fields: String,
 }
 
-impl Parts {
+impl EventFields {
     fn raw(&mut self, field: &Field, value: impl fmt::Display) {
         self.name(field);
         write!(self.fields, "{value}").expect(GROWS);
@@ -190,7 +191,7 @@ impl Parts {
     }
 }
 
-impl Visit for Parts {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             write!(self.message, "{value:?}").expect(GROWS);
@@ -263,7 +264,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let output = Output::open(&LogOutput::File(path.clone()), None).unwrap();
-        let lines = Lines { format, counts: Mutex::default(), outputs: Mutex::new(vec![output]) };
+        let lines = LogLines { format, counts: Mutex::default(), outputs: Mutex::new(vec![output]) };
         tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), say);
         std::fs::read_to_string(path).unwrap()
     }

@@ -60,9 +60,9 @@ pub(crate) fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
 /// Reads framed messages of at most `limit` bytes from the body of a request.
 pub(crate) struct Messages {
     /// `None` after [`take`](Self::take).
-    source: Option<Source>,
+    source: Option<FrameSource>,
     /// Received data that was not returned yet.
-    buffer: Buffer,
+    buffer: ReceiveBuffer,
     encoding: Encoding,
     limit: usize,
     /// The total size of the returned messages.
@@ -77,14 +77,14 @@ pub(crate) struct Messages {
 }
 
 /// The source of framed messages.
-enum Source {
+enum FrameSource {
     /// The body of a gRPC call.
     Body(Incoming),
     /// Frames that the member creates, for example from JSON.
     Made(Box<dyn Frames>),
 }
 
-impl Source {
+impl FrameSource {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         match self {
             Self::Body(body) => loop {
@@ -105,12 +105,12 @@ impl Source {
 }
 
 /// Received data. A message that arrived in one piece is returned without a copy.
-enum Buffer {
+enum ReceiveBuffer {
     Whole(Bytes),
     Growing(BytesMut),
 }
 
-impl Buffer {
+impl ReceiveBuffer {
     fn as_slice(&self) -> &[u8] {
         match self {
             Self::Whole(bytes) => bytes,
@@ -149,18 +149,18 @@ impl Buffer {
 
 impl Messages {
     pub(crate) fn new(body: Incoming, encoding: Encoding, limit: usize) -> Self {
-        Self::of(Source::Body(body), encoding, limit)
+        Self::of(FrameSource::Body(body), encoding, limit)
     }
 
     /// Reads frames that the member has created from a request in another format.
     pub(crate) fn made(frames: Box<dyn Frames>, limit: usize) -> Self {
-        Self::of(Source::Made(frames), Encoding::Identity, limit)
+        Self::of(FrameSource::Made(frames), Encoding::Identity, limit)
     }
 
-    fn of(source: Source, encoding: Encoding, limit: usize) -> Self {
+    fn of(source: FrameSource, encoding: Encoding, limit: usize) -> Self {
         Self {
             source: Some(source),
-            buffer: Buffer::Whole(Bytes::new()),
+            buffer: ReceiveBuffer::Whole(Bytes::new()),
             encoding,
             limit,
             taken: 0,
@@ -172,7 +172,7 @@ impl Messages {
 
     /// Whether the messages come from a gRPC call, so that the response is sent as it is.
     pub(crate) fn is_grpc(&self) -> bool {
-        matches!(self.source, Some(Source::Body(_)))
+        matches!(self.source, Some(FrameSource::Body(_)))
     }
 
     /// Sets the counter for the messages of a stream.
@@ -187,7 +187,7 @@ impl Messages {
 
     /// Moves the body to a new reader, which a streaming handler can own.
     pub(crate) fn take(&mut self) -> Self {
-        let buffer = std::mem::replace(&mut self.buffer, Buffer::Whole(Bytes::new()));
+        let buffer = std::mem::replace(&mut self.buffer, ReceiveBuffer::Whole(Bytes::new()));
         Self {
             source: self.source.take(),
             buffer,
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn pieces_are_joined_and_complete_messages_are_not_copied() {
         let whole = Bytes::from_static(b"abcdef");
-        let mut buffer = Buffer::Whole(Bytes::new());
+        let mut buffer = ReceiveBuffer::Whole(Bytes::new());
         buffer.append(whole.clone());
         assert_eq!(buffer.take(3).as_ptr(), whole.as_ptr());
         buffer.append(Bytes::from_static(b"gh"));

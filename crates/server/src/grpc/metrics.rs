@@ -48,12 +48,12 @@ const BOUNDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0
 pub(crate) struct GrpcMetrics {
     clock: Clock,
     /// The methods, sorted by path.
-    methods: Vec<Method>,
+    methods: Vec<MethodMetrics>,
 }
 
 /// The metrics of a method.
 #[derive(Debug)]
-pub(crate) struct Method {
+pub(crate) struct MethodMetrics {
     /// The path without the leading slash.
     path: String,
     /// `unary`, `client_stream`, `server_stream` or `bidi_stream`.
@@ -71,7 +71,7 @@ pub(crate) struct Method {
     pub(crate) took: Durations,
 }
 
-impl Method {
+impl MethodMetrics {
     fn new(service: &str, method: &MethodDescriptorProto) -> Self {
         Self {
             path: format!("{service}/{}", method.name()),
@@ -114,7 +114,7 @@ impl GrpcMetrics {
         for file in &set.file {
             for service in &file.service {
                 let name = format!("{}.{}", file.package(), service.name());
-                methods.extend(service.method.iter().map(|method| Method::new(&name, method)));
+                methods.extend(service.method.iter().map(|method| MethodMetrics::new(&name, method)));
             }
         }
         methods.sort_by(|a, b| a.path.cmp(&b.path));
@@ -122,16 +122,16 @@ impl GrpcMetrics {
     }
 
     /// The metrics of all methods.
-    pub(crate) fn methods(&self) -> &[Method] {
+    pub(crate) fn methods(&self) -> &[MethodMetrics] {
         &self.methods
     }
 
     /// Counts the start of a call. Returns `None` if the method is unknown.
-    pub(crate) fn begin<'a>(self: &'a Arc<Self>, path: &str) -> Option<Call<'a>> {
+    pub(crate) fn begin<'a>(self: &'a Arc<Self>, path: &str) -> Option<MeasuredCall<'a>> {
         let path = path.strip_prefix('/')?;
         let at = self.methods.binary_search_by(|method| method.path.as_str().cmp(path)).ok()?;
         self.methods[at].started.add(1);
-        Some(Call { metrics: self, at, began: self.clock.now(), is_over: false })
+        Some(MeasuredCall { metrics: self, at, began: self.clock.now(), is_over: false })
     }
 
     /// Counts the end of a call, and returns its duration.
@@ -144,14 +144,14 @@ impl GrpcMetrics {
 }
 
 /// A call in progress. If it is dropped before it ends, it counts as canceled.
-pub(crate) struct Call<'a> {
+pub(crate) struct MeasuredCall<'a> {
     metrics: &'a Arc<GrpcMetrics>,
     at: usize,
     began: Duration,
     is_over: bool,
 }
 
-impl Call<'_> {
+impl MeasuredCall<'_> {
     /// Returns a counter for received messages if the method is a stream.
     pub(crate) fn counter(&self) -> Option<Received> {
         let is_stream = self.metrics.methods[self.at].kind != "unary";
@@ -182,11 +182,11 @@ impl Call<'_> {
             method.bytes_received.add(received as u64);
         }
         let metrics = Arc::clone(self.metrics);
-        Box::new(Sent { frames, rest: 0, metrics, at: self.at, began: self.began, is_over: false })
+        Box::new(SentMessages { frames, rest: 0, metrics, at: self.at, began: self.began, is_over: false })
     }
 }
 
-impl Drop for Call<'_> {
+impl Drop for MeasuredCall<'_> {
     fn drop(&mut self) {
         if !self.is_over {
             self.metrics.end(self.at, self.began, Code::Canceled);
@@ -209,7 +209,7 @@ impl Received {
 }
 
 /// Counts the sent messages of a stream, and its end.
-struct Sent {
+struct SentMessages {
     frames: Box<dyn Frames>,
     /// How many bytes of the last message are still to come.
     rest: usize,
@@ -219,7 +219,7 @@ struct Sent {
     is_over: bool,
 }
 
-impl Frames for Sent {
+impl Frames for SentMessages {
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         let next = ready!(self.frames.poll_frames(cx));
         match &next {
@@ -239,7 +239,7 @@ impl Frames for Sent {
     }
 }
 
-impl Drop for Sent {
+impl Drop for SentMessages {
     fn drop(&mut self) {
         if !self.is_over {
             self.metrics.end(self.at, self.began, Code::Canceled);

@@ -12,16 +12,16 @@ use http::{Response, StatusCode};
 use super::{not_found, text};
 use crate::grpc::Body;
 use crate::services::GrpcServer;
-use crate::state::counters::{CHECKS_LEN, Checked, Outcomes};
+use crate::state::counters::{CHECKS_LEN, CheckResults, Outcomes};
 
 /// A check and its endpoint.
 struct Check {
     probe: &'static str,
     name: &'static str,
-    kind: Kind,
+    kind: CheckKind,
 }
 
-enum Kind {
+enum CheckKind {
     /// There is no CORRUPT alarm.
     DataCorruption,
     /// The member can serve a serializable read.
@@ -33,15 +33,17 @@ enum Kind {
 }
 
 const CHECKS: [Check; CHECKS_LEN] = [
-    Check { probe: "livez", name: "serializable_read", kind: Kind::SerializableRead },
-    Check { probe: "readyz", name: "data_corruption", kind: Kind::DataCorruption },
-    Check { probe: "readyz", name: "serializable_read", kind: Kind::SerializableRead },
-    Check { probe: "readyz", name: "linearizable_read", kind: Kind::LinearizableRead },
-    Check { probe: "readyz", name: "non_learner", kind: Kind::NonLearner },
+    Check { probe: "livez", name: "serializable_read", kind: CheckKind::SerializableRead },
+    Check { probe: "readyz", name: "data_corruption", kind: CheckKind::DataCorruption },
+    Check { probe: "readyz", name: "serializable_read", kind: CheckKind::SerializableRead },
+    Check { probe: "readyz", name: "linearizable_read", kind: CheckKind::LinearizableRead },
+    Check { probe: "readyz", name: "non_learner", kind: CheckKind::NonLearner },
 ];
 
 /// Returns each check with its results, for `/metrics`.
-pub(super) fn outcomes(checked: &Checked) -> impl Iterator<Item = (&'static str, &'static str, Outcomes)> {
+pub(super) fn outcomes(
+    checked: &CheckResults,
+) -> impl Iterator<Item = (&'static str, &'static str, Outcomes)> {
     let outcomes = *checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     CHECKS.iter().zip(outcomes).map(|(check, outcomes)| (check.probe, check.name, outcomes))
 }
@@ -62,12 +64,16 @@ impl Check {
     async fn failure(&self, server: &GrpcServer) -> Option<String> {
         let member = &server.member;
         match self.kind {
-            Kind::DataCorruption => (!member.alarms.list(AlarmType::Corrupt).is_empty())
+            CheckKind::DataCorruption => (!member.alarms.list(AlarmType::Corrupt).is_empty())
                 .then(|| "alarm activated: CORRUPT".to_owned()),
             // The index is in memory, so this cannot fail while the member runs.
-            Kind::SerializableRead => None,
-            Kind::LinearizableRead => server.barrier().await.err().map(|failure| failure.text.into_owned()),
-            Kind::NonLearner => member.members.is_learner().then(|| "not supported for learner".to_owned()),
+            CheckKind::SerializableRead => None,
+            CheckKind::LinearizableRead => {
+                server.barrier().await.err().map(|failure| failure.text.into_owned())
+            }
+            CheckKind::NonLearner => {
+                member.members.is_learner().then(|| "not supported for learner".to_owned())
+            }
         }
     }
 }
@@ -105,7 +111,7 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, path: &str, query: &str) -> 
     text(StatusCode::OK, if is_verbose { lines + "ok\n" } else { "ok\n".to_owned() })
 }
 
-fn count(checked: &Checked, at: usize, is_well: bool) {
+fn count(checked: &CheckResults, at: usize, is_well: bool) {
     let mut checked = checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let outcomes = &mut checked[at];
     outcomes.was_well = Some(is_well);

@@ -169,12 +169,12 @@ async fn many(message: MessageDescriptor, mut frames: Box<dyn Frames>) -> Respon
     if let Some(Err(failure)) = &first {
         return refuse(status(failure.code), last_line(failure));
     }
-    ok(Body::Plain(Box::new(Lines { message, frames, next: Some(first), rest: Bytes::new() })))
+    ok(Body::Plain(Box::new(JsonLines { message, frames, next: Some(first), rest: Bytes::new() })))
 }
 
 /// Converts framed messages to lines of JSON. Each line is returned separately and becomes its own HTTP
 /// chunk, because some clients parse each chunk as one message.
-struct Lines {
+struct JsonLines {
     message: MessageDescriptor,
     frames: Box<dyn Frames>,
     /// The first result, which was read to determine the HTTP status.
@@ -183,7 +183,7 @@ struct Lines {
     rest: Bytes,
 }
 
-impl Frames for Lines {
+impl Frames for JsonLines {
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         while self.rest.len() < PREFIX_BYTES {
             let next = match self.next.take() {
@@ -203,7 +203,7 @@ impl Frames for Lines {
     }
 }
 
-impl Lines {
+impl JsonLines {
     /// Returns the line with the error, and ends the stream after it.
     fn end(&mut self, failure: &Failure) -> Option<Result<Bytes, Failure>> {
         (self.next, self.rest) = (Some(None), Bytes::new());

@@ -52,7 +52,7 @@ pub(super) struct EtcdDir {
 
 /// `etcdserverpb.Metadata`, the metadata of the log.
 #[derive(Clone, PartialEq, Message)]
-struct Metadata {
+struct LogMetadata {
     #[prost(uint64, tag = "1")]
     node_id: u64,
     #[prost(uint64, tag = "2")]
@@ -141,8 +141,8 @@ impl EtcdDir {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub(super) fn entries(&self) -> Result<Entries> {
-        Entries::open(&self.log_dir, self.applied, self.last)
+    pub(super) fn entries(&self) -> Result<LogEntries> {
+        LogEntries::open(&self.log_dir, self.applied, self.last)
     }
 
     /// Rebuilds the store in which etcd up to 3.5 keeps the keys of the v2 API, as of the last entry to
@@ -153,7 +153,7 @@ impl EtcdDir {
     pub(super) fn v2_store(&self) -> Result<v2::Replay> {
         let mut members = self.snapshot.clone();
         let mut store = members.v2_store()?;
-        let mut entries = Entries::open(&self.log_dir, self.snapshot.index, self.last)?;
+        let mut entries = LogEntries::open(&self.log_dir, self.snapshot.index, self.last)?;
         while let Some(entry) = entries.next()? {
             match StoreChange::of(&entry)? {
                 StoreChange::Request(request) => {
@@ -194,7 +194,7 @@ fn consistent_index(database: &Reader<File>) -> Result<u64> {
 /// Returns the membership as of the last entry that is known to be committed, from that of the snapshot.
 fn members(mut members: Members, log_dir: &Path, database: &Reader<File>, applied: u64) -> Result<Members> {
     let known = ever_known(database)?;
-    let mut entries = Entries::open(log_dir, members.index, applied)?;
+    let mut entries = LogEntries::open(log_dir, members.index, applied)?;
     while let Some(entry) = entries.next()? {
         match read(&entry) {
             // etcd checks some membership changes when it applies them. If it refused to add a member, the
@@ -284,7 +284,7 @@ impl Survey {
                 _ => {}
             }
         }
-        let metadata = metadata.and_then(|data| Metadata::decode(data).ok());
+        let metadata = metadata.and_then(|data| LogMetadata::decode(data).ok());
         let metadata = metadata.ok_or_else(|| {
             Error::DataDir(format!("{} does not contain the ID of its member", dir.display()))
         })?;
@@ -295,13 +295,13 @@ impl Survey {
 
 /// A range of entries.
 #[derive(Debug)]
-pub(super) struct Entries {
+pub(super) struct LogEntries {
     log: Option<Log>,
     rest: std::vec::IntoIter<Entry>,
     through: u64,
 }
 
-impl Entries {
+impl LogEntries {
     /// Opens the log after entry `after`. The result contains all committed entries, and uncommitted ones up
     /// to `through`.
     fn open(dir: &Path, after: u64, through: u64) -> Result<Self> {
@@ -394,7 +394,7 @@ mod tests {
         }
 
         fn log(&self) -> Vec<u8> {
-            let mut records = vec![(1, Metadata { node_id: ID, cluster_id: 1 }.encode_to_vec())];
+            let mut records = vec![(1, LogMetadata { node_id: ID, cluster_id: 1 }.encode_to_vec())];
             for (index, change) in (1..).zip(&self.log) {
                 let entry = change.as_ref().map(said).unwrap_or_default();
                 records.push((2, Entry { term: 1, index, ..entry }.encode_to_vec()));

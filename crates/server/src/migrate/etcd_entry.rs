@@ -83,7 +83,7 @@ struct Raft {
     #[prost(message, optional, tag = "11")]
     lease_checkpoint: Option<pb::LeaseCheckpointRequest>,
     #[prost(message, optional, tag = "100")]
-    header: Option<Header>,
+    header: Option<RequestHeader>,
     #[prost(message, optional, tag = "1000")]
     auth_enable: Option<pb::AuthEnableRequest>,
     #[prost(message, optional, tag = "1011")]
@@ -137,7 +137,7 @@ struct Wrapped {
 
 /// The user who made a request.
 #[derive(Clone, PartialEq, Message)]
-struct Header {
+struct RequestHeader {
     #[prost(string, tag = "2")]
     username: String,
     #[prost(uint64, tag = "3")]
@@ -161,11 +161,11 @@ struct MemberAttrSet {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(message, optional, tag = "2")]
-    attributes: Option<Attributes>,
+    attributes: Option<PublishedAttributes>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Attributes {
+struct PublishedAttributes {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, repeated, tag = "2")]
@@ -252,10 +252,10 @@ fn request(data: Bytes) -> std::result::Result<Meaning, String> {
         return Ok(of_v2(v2));
     }
     if let Some(MemberAttrSet { id, attributes }) = raft.member_attr_set {
-        let Attributes { name, client_urls } = attributes.unwrap_or_default();
+        let PublishedAttributes { name, client_urls } = attributes.unwrap_or_default();
         return Ok(Meaning::Members(MemberChange::Publish { id, name, client_urls }));
     }
-    let Header { username, auth_revision } = raft.header.clone().unwrap_or_default();
+    let RequestHeader { username, auth_revision } = raft.header.clone().unwrap_or_default();
     let id = raft.id;
     match raft.command() {
         Some(Some(command)) => Ok(Meaning::Request(Box::new(Request {
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn requests_keep_their_command_and_user() {
-        let header = Header { username: "alice".to_owned(), auth_revision: 7 };
+        let header = RequestHeader { username: "alice".to_owned(), auth_revision: 7 };
         let put = Some(Bytes::from_static(b"any bytes"));
         let Ok(Meaning::Request(request)) =
             normal(&Raft { id: 5, header: Some(header), put, ..Raft::default() })
@@ -470,7 +470,7 @@ mod tests {
             client_urls: vec!["http://a:2".to_owned()],
         };
         let attributes =
-            Some(Attributes { name: "a".to_owned(), client_urls: vec!["http://a:2".to_owned()] });
+            Some(PublishedAttributes { name: "a".to_owned(), client_urls: vec!["http://a:2".to_owned()] });
         let raft = Raft { member_attr_set: Some(MemberAttrSet { id: 0xab, attributes }), ..Raft::default() };
         assert_eq!(changed(EntryKind::Normal, raft.encode_to_vec()), expected);
         // In the format of etcd 3.4. The field `dir` is a number, where a v3 request has a message.

@@ -40,7 +40,7 @@ pub(super) struct Members {
 
 /// `snappb.Snapshot`, the contents of the file.
 #[derive(Clone, PartialEq, Message)]
-struct Checked {
+struct SnapshotFile {
     #[prost(uint32, tag = "1")]
     crc: u32,
     #[prost(bytes = "bytes", tag = "2")]
@@ -53,11 +53,11 @@ struct Snapshot {
     #[prost(bytes = "bytes", tag = "1")]
     store: Bytes,
     #[prost(message, optional, tag = "2")]
-    metadata: Option<Metadata>,
+    metadata: Option<SnapshotMetadata>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Metadata {
+struct SnapshotMetadata {
     #[prost(message, optional, tag = "1")]
     conf_state: Option<ConfState>,
     #[prost(uint64, tag = "2")]
@@ -80,16 +80,16 @@ struct Directory<T> {
 #[derive(Deserialize)]
 struct Root {
     #[serde(rename = "0")]
-    cluster: Directory<Cluster>,
+    cluster: Directory<V2Cluster>,
 }
 
 #[derive(Deserialize)]
-struct Cluster {
-    members: Directory<BTreeMap<String, Directory<Attributes>>>,
+struct V2Cluster {
+    members: Directory<BTreeMap<String, Directory<MemberAttributes>>>,
 }
 
 #[derive(Deserialize)]
-struct Attributes {
+struct MemberAttributes {
     #[serde(rename = "raftAttributes")]
     raft: Leaf,
     /// The attributes that the member has published itself.
@@ -103,7 +103,7 @@ struct Leaf {
     value: String,
 }
 
-impl Attributes {
+impl MemberAttributes {
     /// Merges both attributes, which together have all fields of a record except for the ID.
     fn record(&self, id: u64) -> Option<MemberRecord> {
         let mut fields = Map::new();
@@ -144,12 +144,12 @@ impl Members {
     }
 
     fn decode(file: Bytes) -> Option<Self> {
-        let Checked { crc, data } = Checked::decode(file).ok()?;
+        let SnapshotFile { crc, data } = SnapshotFile::decode(file).ok()?;
         if crc32c::crc32c(&data) != crc {
             return None;
         }
         let Snapshot { store, metadata } = Snapshot::decode(data).ok()?;
-        let Metadata { conf_state, index } = metadata?;
+        let SnapshotMetadata { conf_state, index } = metadata?;
         let parsed: Store = serde_json::from_slice(&store).ok()?;
         let mut records = BTreeMap::new();
         for (id, member) in parsed.root.children.cluster.children.members.children {

@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 pub(crate) const STORAGE_VERSION: &str = "3.6.0";
 
 /// The records of a small bucket, which must be written in order.
-type Sorted = BTreeMap<Vec<u8>, Vec<u8>>;
+type SortedRecords = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Writes all of etcd's buckets. The memory does not depend on the number of keys.
 ///
@@ -58,7 +58,7 @@ pub(crate) fn write<W: Write>(view: &dyn ReadTx, mut writer: Writer<W>) -> Resul
     Ok(writer.finish()?)
 }
 
-fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: Sorted) -> Result<()> {
+fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: SortedRecords) -> Result<()> {
     writer.bucket(bucket)?;
     for (key, value) in records {
         writer.put(&key, &value)?;
@@ -93,8 +93,8 @@ fn each(view: &dyn ReadTx, table: Table, mut visit: impl FnMut(&[u8], &[u8]) -> 
     Ok(())
 }
 
-fn alarms(view: &dyn ReadTx) -> Result<Sorted> {
-    let mut alarms = Sorted::new();
+fn alarms(view: &dyn ReadTx) -> Result<SortedRecords> {
+    let mut alarms = SortedRecords::new();
     each(view, Table::Alarm, |key, _| {
         if let Some((alarm, member_id)) = alarm_of(key) {
             alarms.insert(AlarmMember { member_id, alarm }.encode_to_vec(), Vec::new());
@@ -105,8 +105,8 @@ fn alarms(view: &dyn ReadTx) -> Result<Sorted> {
 }
 
 /// etcd also records the auth revision of a store without users, which is 1.
-fn auth(view: &dyn ReadTx) -> Result<Sorted> {
-    let mut records = Sorted::from([(b"authRevision".to_vec(), 1_u64.to_be_bytes().to_vec())]);
+fn auth(view: &dyn ReadTx) -> Result<SortedRecords> {
+    let mut records = SortedRecords::from([(b"authRevision".to_vec(), 1_u64.to_be_bytes().to_vec())]);
     each(view, Table::Auth, |key, value| {
         records.insert(key.to_vec(), value.to_vec());
         Ok(())
@@ -130,7 +130,7 @@ fn member_key(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }
 
-fn member_records(members: &[MemberRecord]) -> Result<Sorted> {
+fn member_records(members: &[MemberRecord]) -> Result<SortedRecords> {
     let record = |member: &MemberRecord| {
         let json = serde_json::to_vec(member)
             .map_err(|error| Error::DataDir(format!("a member record cannot be encoded as JSON: {error}")))?;
@@ -139,8 +139,8 @@ fn member_records(members: &[MemberRecord]) -> Result<Sorted> {
     members.iter().map(record).collect()
 }
 
-fn removed(view: &dyn ReadTx) -> Result<Sorted> {
-    let mut removed = Sorted::new();
+fn removed(view: &dyn ReadTx) -> Result<SortedRecords> {
+    let mut removed = SortedRecords::new();
     each(view, Table::RemovedMember, |id, _| {
         if let Ok(id) = id.try_into() {
             removed.insert(member_key(u64::from_be_bytes(id)), b"removed".to_vec());
@@ -150,9 +150,9 @@ fn removed(view: &dyn ReadTx) -> Result<Sorted> {
     Ok(removed)
 }
 
-fn meta(view: &dyn ReadTx, members: &[MemberRecord], export: &Export<'_>) -> Result<Sorted> {
+fn meta(view: &dyn ReadTx, members: &[MemberRecord], export: &Export<'_>) -> Result<SortedRecords> {
     let applied = AppliedMeta::load(view)?;
-    let mut meta = Sorted::from([
+    let mut meta = SortedRecords::from([
         (b"consistent_index".to_vec(), applied.index().to_be_bytes().to_vec()),
         (b"term".to_vec(), applied.term().to_be_bytes().to_vec()),
         (b"confState".to_vec(), conf_state(members).into_bytes()),
@@ -165,8 +165,8 @@ fn meta(view: &dyn ReadTx, members: &[MemberRecord], export: &Export<'_>) -> Res
     Ok(meta)
 }
 
-fn prefix_quotas(view: &dyn ReadTx) -> Result<Sorted> {
-    let mut quotas = Sorted::new();
+fn prefix_quotas(view: &dyn ReadTx) -> Result<SortedRecords> {
+    let mut quotas = SortedRecords::new();
     prefix_quotas::records(view, |key, record| {
         quotas.insert(key.to_vec(), record.to_vec());
         Ok(())
@@ -212,6 +212,6 @@ mod tests {
         };
         let records = member_records(&[member]).unwrap();
         let json = r#"{"id":171,"peerURLs":["http://a:1"],"name":"a"}"#;
-        assert_eq!(records, Sorted::from([(b"ab".to_vec(), json.as_bytes().to_vec())]));
+        assert_eq!(records, SortedRecords::from([(b"ab".to_vec(), json.as_bytes().to_vec())]));
     }
 }

@@ -14,17 +14,17 @@ use crate::error::Result;
 
 /// Connects to the URLs of members, over TCP or Unix sockets, with or without TLS as the scheme says.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Dialler(Arc<Security>);
+pub(crate) struct Dialler(Arc<DialSecurity>);
 
 /// The TLS settings and their connector. Without settings, the connector is created for the first URL that
 /// needs TLS.
 #[derive(Debug, Default)]
-struct Security {
+struct DialSecurity {
     settings: Settings,
     connector: OnceLock<Connector>,
 }
 
-impl Security {
+impl DialSecurity {
     fn connector(&self) -> tls::Result<&Connector> {
         if let Some(connector) = self.connector.get() {
             return Ok(connector);
@@ -41,7 +41,7 @@ impl Dialler {
     /// A file is missing or invalid.
     pub(crate) fn new(settings: Settings) -> Result<Self> {
         let asked = !settings.is_empty() || settings.trusted_ca_file.is_some();
-        let security = Security { settings, connector: OnceLock::new() };
+        let security = DialSecurity { settings, connector: OnceLock::new() };
         if asked {
             security.connector()?;
         }

@@ -230,7 +230,8 @@ impl Port {
             };
             let (memory, end) = ConnectionMemory::new(&TOTAL);
             let (port, stopping) = (Arc::clone(&port), stopping.clone());
-            let serving = Serving { port, answer: answer.clone(), stopping, memory: Arc::clone(&memory) };
+            let serving =
+                ServedConnection { port, answer: answer.clone(), stopping, memory: Arc::clone(&memory) };
             match accepted {
                 Ok(Accepted::Tcp(socket)) => {
                     let remote = socket.peer_addr().ok();
@@ -299,14 +300,14 @@ enum Via {
 }
 
 /// Serves one connection.
-struct Serving<R> {
+struct ServedConnection<R> {
     port: Arc<Port>,
     answer: R,
     stopping: watch::Receiver<bool>,
     memory: Arc<ConnectionMemory>,
 }
 
-impl<R: Respond> Serving<R> {
+impl<R: Respond> ServedConnection<R> {
     /// Serves a connection that begins with a TLS handshake or in plain text. It is closed if the client
     /// sends nothing in time.
     async fn guess(self, acceptor: Arc<Acceptor>, socket: TcpStream, remote: Option<SocketAddr>) {
@@ -420,7 +421,8 @@ mod tests {
         port.http.http2().max_concurrent_streams(1000);
         let (held, end) = ConnectionMemory::new(&TOTAL);
         let (_running, stopping) = watch::channel(false);
-        let serving = Serving { port: Arc::new(port), answer: page, stopping, memory: Arc::clone(&held) };
+        let serving =
+            ServedConnection { port: Arc::new(port), answer: page, stopping, memory: Arc::clone(&held) };
         let (client, server) = tokio::io::duplex(64 * 1024);
         let serving = tokio::spawn(Abortable::new(serving.serve(Wire::Plain, server, None), end));
         let mut without_room = h2::client::Builder::new();
@@ -483,7 +485,7 @@ mod tests {
     async fn client(answer: impl Respond) -> Client {
         let (memory, _end) = ConnectionMemory::new(&TOTAL);
         let (running, stopping) = watch::channel(false);
-        let serving = Serving { port: Arc::new(Port::new(1)), answer, stopping, memory };
+        let serving = ServedConnection { port: Arc::new(Port::new(1)), answer, stopping, memory };
         let (client, server) = tokio::io::duplex(1024 * 1024);
         let writes = Arc::<AtomicUsize>::default();
         let server = Counted(server, Arc::clone(&writes));
@@ -562,7 +564,7 @@ mod tests {
             Response::new(Full::new(Bytes::from_static(b"here")))
         };
         let port = Arc::new(Port::clients(&Config::default(), Traffic::Both, 1));
-        let serving = Serving { port, answer, stopping, memory };
+        let serving = ServedConnection { port, answer, stopping, memory };
         let (client, server) = tokio::io::duplex(1024);
         tokio::spawn(async move {
             serving.serve(Wire::Plain, server, None).await;
@@ -622,7 +624,7 @@ mod tests {
         let (_running, stopping) = watch::channel(false);
         let port = Arc::new(Port::peers(1, idle, HEAD_TIMEOUT));
         let (client, server) = tokio::io::duplex(1024);
-        let serving = Serving { port, answer, stopping, memory };
+        let serving = ServedConnection { port, answer, stopping, memory };
         let serving = tokio::spawn(serving.serve(Wire::Plain, server, None));
         let (requests, connection) = h2::client::handshake(client).await.unwrap();
         let connection = tokio::spawn(connection);

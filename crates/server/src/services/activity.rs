@@ -38,10 +38,10 @@ impl Activity {
 
     /// Takes samples for as long as the member runs.
     pub(crate) async fn record(self: Arc<Self>, metrics: Arc<GrpcMetrics>, member: Arc<MemberState>) {
-        let mut before = [Calls::of(&metrics, WRITES), Calls::of(&metrics, READS)];
+        let mut before = [CallTotals::of(&metrics, WRITES), CallTotals::of(&metrics, READS)];
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let now = [Calls::of(&metrics, WRITES), Calls::of(&metrics, READS)];
+            let now = [CallTotals::of(&metrics, WRITES), CallTotals::of(&metrics, READS)];
             let [(writes, write_seconds), (reads, read_seconds)] = [0, 1].map(|at| now[at].since(before[at]));
             before = now;
             let mut samples = self.samples();
@@ -62,12 +62,12 @@ impl Activity {
 
 /// The number of finished calls, and their total duration in seconds.
 #[derive(Clone, Copy, Debug, Default)]
-struct Calls {
+struct CallTotals {
     count: u64,
     seconds: f64,
 }
 
-impl Calls {
+impl CallTotals {
     /// Adds up the calls of some methods of the KV service.
     fn of(metrics: &GrpcMetrics, names: &[&str]) -> Self {
         let methods = metrics.methods().iter().filter(|method| {
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn a_sample_has_calls_per_second_and_their_mean_duration() {
-        let before = Calls { count: 10, seconds: 1.0 };
-        let (rate, mean) = Calls { count: 110, seconds: 2.0 }.since(before);
+        let before = CallTotals { count: 10, seconds: 1.0 };
+        let (rate, mean) = CallTotals { count: 110, seconds: 2.0 }.since(before);
         assert!((rate - 10.0).abs() < 1e-9 && (mean - 0.01).abs() < 1e-9, "{rate} {mean}");
         assert_eq!(before.since(before), (0.0, 0.0));
     }

@@ -10,9 +10,9 @@ use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
 use api::status::{self, Status};
 use bytes::Bytes;
 
-type Result<T> = std::result::Result<T, Status>;
+type CheckResult<T> = Result<T, Status>;
 
-pub(crate) fn range(request: &RangeRequest) -> Result<()> {
+pub(crate) fn range(request: &RangeRequest) -> CheckResult<()> {
     if request.key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
@@ -22,7 +22,7 @@ pub(crate) fn range(request: &RangeRequest) -> Result<()> {
 }
 
 /// Checks a streamed range, which supports neither sorting nor filters.
-pub(crate) fn range_stream(request: &RangeRequest) -> Result<()> {
+pub(crate) fn range_stream(request: &RangeRequest) -> CheckResult<()> {
     range(request)?;
     let key_order = request.sort_order() == SortOrder::None
         || (request.sort_order() == SortOrder::Ascend && request.sort_target() == SortTarget::Key);
@@ -41,7 +41,7 @@ pub(crate) fn range_stream(request: &RangeRequest) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn put(request: &PutRequest) -> Result<()> {
+pub(crate) fn put(request: &PutRequest) -> CheckResult<()> {
     if request.key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
@@ -56,20 +56,20 @@ pub(crate) fn put(request: &PutRequest) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn delete_range(request: &DeleteRangeRequest) -> Result<()> {
+pub(crate) fn delete_range(request: &DeleteRangeRequest) -> CheckResult<()> {
     if request.key.is_empty() { Err(status::EMPTY_KEY) } else { Ok(()) }
 }
 
 /// Checks the number of operations and the arguments of a transaction and its nested ones, then keys that are
 /// written twice.
-pub(crate) fn txn(request: &TxnRequest, ops_max: usize) -> Result<()> {
+pub(crate) fn txn(request: &TxnRequest, ops_max: usize) -> CheckResult<()> {
     txn_ops(request, ops_max)?;
     keys_once(&request.success)?;
     keys_once(&request.failure)?;
     Ok(())
 }
 
-fn txn_ops(request: &TxnRequest, budget: usize) -> Result<()> {
+fn txn_ops(request: &TxnRequest, budget: usize) -> CheckResult<()> {
     let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
     if widest > budget {
         return Err(status::TOO_MANY_OPS);
@@ -91,17 +91,17 @@ fn txn_ops(request: &TxnRequest, budget: usize) -> Result<()> {
 
 /// The keys that a list of operations puts and deletes.
 #[derive(Default)]
-struct Written {
+struct WrittenKeys {
     puts: BTreeSet<Bytes>,
-    deletes: Ranges,
+    deletes: KeyRanges,
 }
 
 /// A set of keys as disjoint ranges: a map from each start to its end. With nested transactions there may be
 /// a hundred thousand deletes.
 #[derive(Default)]
-struct Ranges(BTreeMap<Bytes, Bytes>);
+struct KeyRanges(BTreeMap<Bytes, Bytes>);
 
-impl Ranges {
+impl KeyRanges {
     /// Adds the keys of a delete. As in etcd, a range with the end `\0` (all keys from the start) is ignored.
     fn delete(&mut self, request: &DeleteRangeRequest) {
         let end = if request.range_end.is_empty() {
@@ -146,8 +146,8 @@ impl Ranges {
 /// The rules are those of etcd's `checkIntervals`, including its gaps. A nested transaction may put a key in
 /// both of its branches. It may also put a key that a later sibling deletes, but not one that an earlier
 /// sibling has deleted.
-fn keys_once(ops: &[RequestOp]) -> Result<Written> {
-    let mut written = Written::default();
+fn keys_once(ops: &[RequestOp]) -> CheckResult<WrittenKeys> {
+    let mut written = WrittenKeys::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(request)) = &op.request {
             written.deletes.delete(request);
@@ -221,7 +221,7 @@ mod tests {
     fn nested(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> RequestOp {
         op(Request::RequestTxn(TxnRequest { compare: Vec::new(), success, failure }))
     }
-    fn check(success: Vec<RequestOp>) -> Result<()> {
+    fn check(success: Vec<RequestOp>) -> CheckResult<()> {
         txn(&TxnRequest { compare: Vec::new(), success, failure: Vec::new() }, 128)
     }
 
@@ -266,7 +266,7 @@ mod tests {
         for one in &deletes {
             for two in &deletes {
                 for three in &deletes {
-                    let mut ranges = Ranges::default();
+                    let mut ranges = KeyRanges::default();
                     [one, two, three].into_iter().for_each(|delete| ranges.delete(delete));
                     for key in &keys {
                         let expected = [one, two, three].iter().any(|delete| covers(delete, key));

@@ -93,7 +93,7 @@ impl ListRequest {
             let _share = share;
             budget.send_pieces(stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
         })))));
-        let mut pieces = Pieces { sender, piece: Vec::new() };
+        let mut pieces = ResponsePieces { sender, piece: Vec::new() };
         pieces.push(&frame::prefix(length));
         pieces.push(&head.encode_to_vec());
         if let Err(failure) = pieces.push_pairs(&list) {
@@ -108,12 +108,12 @@ impl ListRequest {
 }
 
 /// Cuts a response into pieces, and queues them for the client.
-struct Pieces {
+struct ResponsePieces {
     sender: mpsc::UnboundedSender<Framed>,
     piece: Vec<u8>,
 }
 
-impl Pieces {
+impl ResponsePieces {
     /// Loads the key-value pairs, and appends them as fields of the response.
     fn push_pairs(&mut self, list: &List<'_>) -> Result<(), Failure> {
         let mut head = Vec::new();

@@ -25,13 +25,13 @@ const NOT_RUNNING: &str = "the member is starting or stopping";
 pub(crate) struct PeerHandler {
     /// The state for the responses; `None` after [`stop`](Self::stop). The lock is held only to copy or
     /// change it. The raft node owns this handler, so the state must be released for the node to be dropped.
-    source: RwLock<Option<Source>>,
+    source: RwLock<Option<HandlerSource>>,
     /// The state for the checks of each call, which go on after [`stop`](Self::stop) until the log has ended.
     life_of: Weak<MemberState>,
 }
 
 #[derive(Clone, Debug)]
-struct Source {
+struct HandlerSource {
     member: Arc<MemberState>,
     membership: Option<Arc<Membership>>,
 }
@@ -40,7 +40,7 @@ impl PeerHandler {
     /// Creates a handler that already knows the removed members. It refuses requests until it is connected.
     pub(crate) fn new(member: Arc<MemberState>) -> Arc<Self> {
         let life_of = Arc::downgrade(&member);
-        Arc::new(Self { source: RwLock::new(Some(Source { member, membership: None })), life_of })
+        Arc::new(Self { source: RwLock::new(Some(HandlerSource { member, membership: None })), life_of })
     }
 
     /// Begins to handle requests.
@@ -55,7 +55,7 @@ impl PeerHandler {
         self.source.write().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    fn source(&self) -> Option<Source> {
+    fn source(&self) -> Option<HandlerSource> {
         self.source.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -64,7 +64,7 @@ impl raftlog::RequestHandler for PeerHandler {
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let source = self.source();
         async move {
-            let Some(Source { member, membership: Some(membership) }) = source else {
+            let Some(HandlerSource { member, membership: Some(membership) }) = source else {
                 return Err(NOT_RUNNING.to_owned());
             };
             let request = PeerRequest::decode(request).map_err(|error| error.to_string())?;
@@ -79,13 +79,13 @@ impl raftlog::RequestHandler for PeerHandler {
     fn is_removed(&self, id: u64) -> bool {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
         // A member that joins replays old removals. Its leader may have returned since, with --force-new-cluster.
-        source.as_ref().is_some_and(|Source { member, .. }| {
+        source.as_ref().is_some_and(|HandlerSource { member, .. }| {
             member.members.is_removed(id) && *member.signals.role().borrow() != MemberRole::Unknown
         })
     }
 
     fn incarnation(&self, stored: Option<u64>, new: u64) -> Result<u64, String> {
-        let Source { member, .. } = self.source().ok_or(NOT_RUNNING)?;
+        let HandlerSource { member, .. } = self.source().ok_or(NOT_RUNNING)?;
         member.life.match_log(stored, new, member.applied.index())
     }
 

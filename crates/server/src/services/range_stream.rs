@@ -32,7 +32,7 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
     let (member, budget) = (Arc::clone(&server.member), Arc::clone(&server.budget));
     let chunk_bytes = server.limits.request_bytes;
     if request.sort_target() != SortTarget::Key && !request.count_only {
-        let mut range = Sorted::new(kv::range(server, caller, raw).await?);
+        let mut range = SortedResponse::new(kv::range(server, caller, raw).await?);
         return Ok(Box::new(FutureFrames::new(|client| async move {
             loop {
                 let (chunk, is_last) = range.next_chunk(chunk_bytes);
@@ -92,13 +92,13 @@ fn read(
 }
 
 /// A complete response of Range, which is sent in chunks.
-struct Sorted {
+struct SortedResponse {
     header: Bytes,
     /// The fields after the header: first the keys, then those that belong to the last chunk.
     fields: Bytes,
 }
 
-impl Sorted {
+impl SortedResponse {
     fn new(answer: Bytes) -> Self {
         let mut fields = answer.slice(PREFIX_BYTES..);
         let header = fields.split_to(message_len(&fields, 1).unwrap_or(0));

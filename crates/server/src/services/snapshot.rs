@@ -116,7 +116,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     let (_, shape) = migrate::write(&*view, Writer::measure())?;
     let total_bytes = shape.len_bytes();
     tracing::info!(total_bytes, "sending database snapshot to client");
-    let pieces = Pieces {
+    let pieces = SnapshotPieces {
         piece: Vec::with_capacity(PIECE_BYTES),
         remaining: total_bytes,
         hash: Sha256::new(),
@@ -130,7 +130,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
 }
 
 /// Splits the file into pieces and sends them.
-struct Pieces<'a> {
+struct SnapshotPieces<'a> {
     piece: Vec<u8>,
     /// The number of bytes that are not sent yet.
     remaining: u64,
@@ -138,7 +138,7 @@ struct Pieces<'a> {
     client: &'a Client,
 }
 
-impl Pieces<'_> {
+impl SnapshotPieces<'_> {
     /// Sends the last piece and the hash.
     fn finish(mut self) -> io::Result<()> {
         self.send()?;
@@ -168,7 +168,7 @@ impl Pieces<'_> {
     }
 }
 
-impl Write for Pieces<'_> {
+impl Write for SnapshotPieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(PIECE_BYTES - self.piece.len());
         self.piece.extend_from_slice(&bytes[..taken]);

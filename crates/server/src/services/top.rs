@@ -25,7 +25,7 @@ pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Fr
     let member = Arc::clone(&server.member);
     let entries = blocking(move || {
         let (operations, window) = member.access_sampler.recent();
-        let mut entries = Entries::new(&request);
+        let mut entries = HeatTable::new(&request);
         for operation in &operations {
             entries.add(operation, window.as_secs_f64());
         }
@@ -39,14 +39,14 @@ pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Fr
 }
 
 /// The heat of each key and prefix that a request asks for.
-struct Entries<'a> {
+struct HeatTable<'a> {
     request: &'a TopRequest,
     /// By name, and by whether it is a key.
-    found: BTreeMap<(&'a [u8], bool), Entry>,
+    found: BTreeMap<(&'a [u8], bool), HeatRow>,
 }
 
 #[derive(Default)]
-struct Entry {
+struct HeatRow {
     /// Without the watchers.
     heat: Heat,
     /// The number of watchers, of which there may be parts.
@@ -57,14 +57,14 @@ struct Entry {
     is_estimated: bool,
 }
 
-impl<'a> Entries<'a> {
+impl<'a> HeatTable<'a> {
     fn new(request: &'a TopRequest) -> Self {
         Self { request, found: BTreeMap::new() }
     }
 
     fn add(&mut self, operation: &'a Operation, seconds: f64) {
         let rate = operation.times / seconds;
-        self.update(&operation.name, operation.is_key, |Entry { heat, kept, is_estimated, .. }| {
+        self.update(&operation.name, operation.is_key, |HeatRow { heat, kept, is_estimated, .. }| {
             *(if operation.is_write { &mut heat.writes } else { &mut heat.reads }) += rate;
             heat.bytes += rate * operation.bytes as f64;
             *kept += 1;
@@ -78,7 +78,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Updates the entry of a key or range, that of the prefix in which it is summed up, and the total.
-    fn update(&mut self, name: &'a [u8], is_key: bool, change: impl Fn(&mut Entry)) {
+    fn update(&mut self, name: &'a [u8], is_key: bool, change: impl Fn(&mut HeatRow)) {
         let TopRequest { prefix, separator, depth, .. } = self.request;
         if !name.starts_with(prefix) {
             return;
@@ -106,11 +106,11 @@ impl<'a> Entries<'a> {
         let order = self.request.order();
         let prefix = &self.request.prefix[..];
         // Under load, most keys that were used once are not in the sample, and the rate of the others is a guess.
-        let is_known = |name: (&[u8], bool), entry: &Entry| {
+        let is_known = |name: (&[u8], bool), entry: &HeatRow| {
             name == (prefix, false) || entry.watchers > 0.0 || entry.kept > 1 || !entry.is_estimated
         };
         let known = self.found.into_iter().filter(|(name, entry)| is_known(*name, entry));
-        let entries = known.map(|((name, is_key), Entry { heat, watchers, .. })| Heat {
+        let entries = known.map(|((name, is_key), HeatRow { heat, watchers, .. })| Heat {
             prefix: Bytes::copy_from_slice(name),
             is_key,
             watchers: watchers.round() as i64,
@@ -152,7 +152,7 @@ mod tests {
             operation("/a/b/", false, false),
             operation("/c", true, true),
         ];
-        let mut entries = Entries::new(request);
+        let mut entries = HeatTable::new(request);
         operations.iter().for_each(|operation| entries.add(operation, 2.0));
         entries.watch(b"/a/", b"/a0", 2.5);
         entries.watch(b"/a/b/1", b"", 2.5);
@@ -198,7 +198,7 @@ mod tests {
             (Order::Watchers, "watched"),
         ] {
             let request = TopRequest { order: order.into(), limit: 2, ..TopRequest::default() };
-            let mut entries = Entries::new(&request);
+            let mut entries = HeatTable::new(&request);
             operations.iter().for_each(|operation| entries.add(operation, 1.0));
             entries.watch(b"watched", b"", 1.0);
             assert_eq!(entries.finish()[1].prefix, expected, "{order:?}");

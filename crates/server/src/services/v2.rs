@@ -69,7 +69,7 @@ impl V2Client {
 
     /// Streams lines to the client until the member stops.
     pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
-        self.server.until_stopped(Box::new(Lines(lines)), "v2", false, None)
+        self.server.until_stopped(Box::new(ResponseLines(lines)), "v2", false, None)
     }
 }
 
@@ -201,9 +201,9 @@ impl Frames for One {
 }
 
 /// The lines of a plain HTTP response.
-struct Lines(BoxStream<'static, Bytes>);
+struct ResponseLines(BoxStream<'static, Bytes>);
 
-impl Frames for Lines {
+impl Frames for ResponseLines {
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         self.0.poll_next_unpin(cx).map(|line| line.map(Ok))
     }

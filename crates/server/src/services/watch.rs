@@ -20,7 +20,7 @@ use crate::grpc::{Failure, Frames};
 use crate::watch_hub::Stream;
 
 /// A Watch call. Dropping it ends its watchers; hyper does so when the client disconnects.
-struct Call {
+struct WatchCall {
     server: Arc<GrpcServer>,
     caller: Caller,
     messages: Messages,
@@ -35,7 +35,7 @@ struct Call {
 }
 
 pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
-    Ok(Box::new(Call {
+    Ok(Box::new(WatchCall {
         server: Arc::clone(server),
         caller: caller.clone(),
         messages: messages.take(),
@@ -46,7 +46,7 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
     }))
 }
 
-impl Call {
+impl WatchCall {
     fn create(&mut self, request: WatchCreateRequest) {
         if self.server.member.users.enabled() {
             self.creating = Some(Box::pin(authorize(Arc::clone(&self.server), self.caller.clone(), request)));
@@ -123,7 +123,7 @@ pub(super) fn reason(failure: &Failure) -> String {
     format!("rpc error: code = {code} desc = {text}")
 }
 
-impl Frames for Call {
+impl Frames for WatchCall {
     fn poll_frames(&mut self, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         if let Err(failure) = self.take_requests(cx) {
             return Poll::Ready(Some(Err(failure)));

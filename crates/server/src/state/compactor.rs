@@ -24,12 +24,12 @@ pub(crate) struct Compactions {
     jobs: mpsc::Sender<Option<Compaction>>,
     /// The highest revision whose compaction was started, and the highest finished one.
     progress: watch::Sender<Progress>,
-    pub(crate) times: Arc<Times>,
+    pub(crate) times: Arc<CompactionTimes>,
 }
 
 /// Durations and results of compactions.
 #[derive(Debug)]
-pub(crate) struct Times {
+pub(crate) struct CompactionTimes {
     /// The duration of whole compactions, including pauses.
     pub(crate) whole: Durations,
     /// The duration of single chunks.
@@ -55,14 +55,14 @@ pub(crate) struct Worker {
     /// Whether to compute a hash during each compaction, which members compare.
     hash: bool,
     clock: Clock,
-    times: Arc<Times>,
+    times: Arc<CompactionTimes>,
 }
 
 /// Creates both sides.
 pub(crate) fn channel(config: &Config, clock: Clock) -> (Compactions, Worker) {
     let (sender, jobs) = mpsc::channel();
     let progress = watch::Sender::new(Progress::default());
-    let times = Arc::new(Times {
+    let times = Arc::new(CompactionTimes {
         whole: Durations::new(&FROM_100_MS),
         chunks: Durations::new(&FROM_1_MS),
         last: AtomicU64::new(0),

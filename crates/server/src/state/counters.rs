@@ -45,11 +45,11 @@ pub(crate) struct Counters {
     /// `/health` responses that reported an unhealthy member.
     pub(crate) health_failures: Counter,
     /// The results of the checks of `/livez` and `/readyz`.
-    pub(crate) checked: Checked,
+    pub(crate) checked: CheckResults,
     /// How long requests take to be applied.
     pub(crate) applied: ApplyTimes,
     /// How long disk operations take.
-    pub(crate) times: Times,
+    pub(crate) times: DiskTimes,
 }
 
 /// How often a health check succeeded and failed.
@@ -65,7 +65,7 @@ pub(crate) struct Outcomes {
 pub(crate) const CHECKS_LEN: usize = 5;
 
 /// The results of each health check, in the order of the checks' table. The lock is held only briefly.
-pub(crate) type Checked = Mutex<[Outcomes; CHECKS_LEN]>;
+pub(crate) type CheckResults = Mutex<[Outcomes; CHECKS_LEN]>;
 
 /// Granted leases, by their time to live.
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ impl Promotions {
 
 /// Durations of operations that wait for a disk.
 #[derive(Debug)]
-pub(crate) struct Times {
+pub(crate) struct DiskTimes {
     /// Committing a batch of changes to the backend.
     pub(crate) commits: Durations,
     /// Defragmentation.
@@ -129,7 +129,7 @@ pub(crate) struct Times {
     pub(crate) revision_hashes: Durations,
 }
 
-impl Default for Times {
+impl Default for DiskTimes {
     fn default() -> Self {
         Self {
             commits: Durations::new(&FROM_1_MS),

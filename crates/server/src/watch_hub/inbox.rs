@@ -26,18 +26,18 @@ const REQUEST_BYTES: usize = 200;
 pub(super) enum Message {
     Commit(Commit),
     Open(u64, Arc<StreamOutbox>),
-    Request(u64, Request),
+    Request(u64, StreamRequest),
     Close(u64),
     /// A full outbox has space again.
     Room,
     /// A request for the hub's statistics.
     Stats(oneshot::Sender<Stats>),
     /// Asks the hub for the ranges of at most this number of watchers, and for the number of all watchers.
-    Ranges(usize, oneshot::Sender<Ranges>),
+    WatchedRanges(usize, oneshot::Sender<WatchedRanges>),
 }
 
 /// Ranges of watchers, and the number of all watchers.
-pub(crate) type Ranges = (Vec<(Bytes, Bytes)>, usize);
+pub(crate) type WatchedRanges = (Vec<(Bytes, Bytes)>, usize);
 
 impl Message {
     /// Handles a message after the hub has stopped: a new stream ends at once.
@@ -49,7 +49,7 @@ impl Message {
 }
 
 /// A client's request on its stream.
-pub(super) enum Request {
+pub(super) enum StreamRequest {
     Create(WatchCreateRequest),
     /// A watch without permission, and the error message.
     Deny(WatchCreateRequest, String),
@@ -57,7 +57,7 @@ pub(super) enum Request {
     Progress,
 }
 
-impl Request {
+impl StreamRequest {
     /// The memory that the request uses while it is queued.
     pub(super) fn weight(&self) -> usize {
         REQUEST_BYTES

@@ -8,7 +8,7 @@ use api::etcdserverpb::WatchCreateRequest;
 use bytes::{Bytes, BytesMut};
 use watch::Outbox;
 
-use super::inbox::{HubHandle, Message, Request};
+use super::inbox::{HubHandle, Message, StreamRequest};
 use crate::grpc::{SEND_BYTES, push_frame};
 
 /// An outbox accepts events until it has this many bytes. Requests are read while the queued requests and
@@ -22,11 +22,11 @@ const WAKE_BYTES: usize = OUTBOX_BYTES / 4;
 #[derive(Debug, Default)]
 pub(super) struct StreamOutbox {
     /// Held only briefly to add, take or check responses.
-    buffer: Mutex<Buffer>,
+    buffer: Mutex<OutboxBuffer>,
 }
 
 #[derive(Debug, Default)]
-struct Buffer {
+struct OutboxBuffer {
     frames: BytesMut,
     /// The size of the requests that the hub has not processed yet.
     requests: usize,
@@ -40,7 +40,7 @@ struct Buffer {
     too_large: Option<usize>,
 }
 
-impl Buffer {
+impl OutboxBuffer {
     fn has_room_for_events(&mut self) -> bool {
         let has_room = self.frames.len() < OUTBOX_BYTES;
         self.starved |= !has_room;
@@ -53,7 +53,7 @@ impl Buffer {
 }
 
 /// Releases the lock, then wakes the connection.
-fn wake(mut buffer: MutexGuard<'_, Buffer>) {
+fn wake(mut buffer: MutexGuard<'_, OutboxBuffer>) {
     let waker = buffer.waker.take();
     drop(buffer);
     if let Some(waker) = waker {
@@ -61,7 +61,7 @@ fn wake(mut buffer: MutexGuard<'_, Buffer>) {
     }
 }
 
-fn append(mut buffer: MutexGuard<'_, Buffer>, response: &[&[u8]]) {
+fn append(mut buffer: MutexGuard<'_, OutboxBuffer>, response: &[&[u8]]) {
     let bytes = response.iter().map(|part| part.len()).sum();
     if bytes > SEND_BYTES {
         buffer.too_large = Some(bytes);
@@ -75,7 +75,7 @@ fn append(mut buffer: MutexGuard<'_, Buffer>, response: &[&[u8]]) {
 }
 
 impl StreamOutbox {
-    fn buffer(&self) -> MutexGuard<'_, Buffer> {
+    fn buffer(&self) -> MutexGuard<'_, OutboxBuffer> {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -133,23 +133,23 @@ impl Stream {
     }
 
     pub(crate) fn create(&self, request: WatchCreateRequest) {
-        self.ask(Request::Create(request));
+        self.ask(StreamRequest::Create(request));
     }
 
     /// Rejects a watch for which the user lacks the permission.
     pub(crate) fn deny(&self, request: WatchCreateRequest, reason: String) {
-        self.ask(Request::Deny(request, reason));
+        self.ask(StreamRequest::Deny(request, reason));
     }
 
     pub(crate) fn cancel(&self, watch_id: i64) {
-        self.ask(Request::Cancel(watch_id));
+        self.ask(StreamRequest::Cancel(watch_id));
     }
 
     pub(crate) fn progress(&self) {
-        self.ask(Request::Progress);
+        self.ask(StreamRequest::Progress);
     }
 
-    fn ask(&self, request: Request) {
+    fn ask(&self, request: StreamRequest) {
         self.outbox.buffer().requests += request.weight();
         self.hub_handle.send(Message::Request(self.id, request));
     }

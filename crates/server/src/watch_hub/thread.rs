@@ -8,7 +8,7 @@ use std::time::Duration;
 use watch::{Hub, Outbox, StreamId};
 
 use super::HubSource;
-use super::inbox::{Message, Request};
+use super::inbox::{Message, StreamRequest};
 use super::outbox::StreamOutbox;
 
 /// If a commit had events for this many streams, the next one is delayed a little so that further commits can
@@ -152,18 +152,18 @@ impl<'a> Thread<'a> {
             Message::Room => {}
             // The send fails only if the caller no longer waits.
             Message::Stats(asked) => drop(asked.send(self.hub.stats())),
-            Message::Ranges(max, asked) => {
+            Message::WatchedRanges(max, asked) => {
                 drop(asked.send((self.hub.ranges(max), self.hub.stats().watchers)));
             }
         }
         Ok(())
     }
 
-    fn answer(&mut self, id: u64, request: Request) {
+    fn answer(&mut self, id: u64, request: StreamRequest) {
         let Some(open) = self.streams.get_mut(&id) else { return };
         let bytes = request.weight();
         match request {
-            Request::Create(request) => {
+            StreamRequest::Create(request) => {
                 if request.progress_notify && open.next_progress.is_none() {
                     let due = self.source.clock.now() + open.progress_interval;
                     open.next_progress = Some(due);
@@ -171,9 +171,9 @@ impl<'a> Thread<'a> {
                 }
                 self.hub.create(open.id, &request);
             }
-            Request::Deny(request, reason) => self.hub.deny(open.id, &request, &reason),
-            Request::Cancel(watch_id) => self.hub.cancel(open.id, watch_id),
-            Request::Progress => self.hub.progress(open.id),
+            StreamRequest::Deny(request, reason) => self.hub.deny(open.id, &request, &reason),
+            StreamRequest::Cancel(watch_id) => self.hub.cancel(open.id, watch_id),
+            StreamRequest::Progress => self.hub.progress(open.id),
         }
         open.outbox.answered(bytes);
     }

@@ -24,7 +24,7 @@ pub(crate) struct Profile {
     #[prost(message, repeated, tag = "4")]
     location: Vec<Location>,
     #[prost(message, repeated, tag = "5")]
-    function: Vec<Function>,
+    function: Vec<FunctionRecord>,
     #[prost(string, repeated, tag = "6")]
     string_table: Vec<String>,
     #[prost(int64, tag = "9")]
@@ -100,7 +100,7 @@ struct Line {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-struct Function {
+struct FunctionRecord {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(int64, tag = "2")]
@@ -148,7 +148,7 @@ struct Tables<'a> {
     names: Names<'a>,
     texts: Vec<String>,
     text_numbers: HashMap<String, i64>,
-    functions: Vec<Function>,
+    functions: Vec<FunctionRecord>,
     /// By name and file.
     function_ids: HashMap<(i64, i64), u64>,
     locations: Vec<Location>,
@@ -217,7 +217,7 @@ impl<'a> Tables<'a> {
         let next = self.functions.len() as u64 + 1;
         let id = *self.function_ids.entry((name, filename)).or_insert(next);
         if id == next {
-            self.functions.push(Function { id, name, system_name, filename });
+            self.functions.push(FunctionRecord { id, name, system_name, filename });
         }
         Line { function_id: id, line: function.line.into() }
     }

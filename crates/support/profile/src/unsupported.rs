@@ -4,11 +4,13 @@ use std::thread::JoinHandle;
 
 use crate::{Error, Result, Samples};
 
-/// There is none.
-#[derive(Debug)]
-pub(crate) enum Sampler {}
+pub(crate) use self::NoSampler as Sampler;
 
-impl Sampler {
+/// A sampler that cannot be started.
+#[derive(Debug)]
+pub(crate) enum NoSampler {}
+
+impl NoSampler {
     pub(crate) fn start() -> Result<(Self, JoinHandle<Samples>)> {
         Err(Error::Unsupported)
     }

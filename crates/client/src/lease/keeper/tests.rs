@@ -41,7 +41,7 @@ impl Bench {
 
 fn keep(kept: &mut Kept, key: u64, id: i64, now: Instant) -> Handle {
     let (answers, handle) = mpsc::channel(4);
-    kept.obey(Command::Keep { key: KeeperKey(key), id: LeaseId::new(id), answers }, now);
+    kept.obey(KeeperCommand::Keep { key: KeeperKey(key), id: LeaseId::new(id), answers }, now);
     handle
 }
 
@@ -121,7 +121,7 @@ async fn a_lease_is_kept_until_its_last_keeper_is_released() {
     let mut bench = Bench::new();
     let _first = bench.keep(1, 7);
     let _second = bench.keep(2, 7);
-    let release = |key| Command::Release { key: KeeperKey(key), id: LeaseId::new(7) };
+    let release = |key| KeeperCommand::Release { key: KeeperKey(key), id: LeaseId::new(7) };
     bench.kept.obey(release(1), bench.start);
     assert_eq!(bench.at(Duration::ZERO).0, [7]);
     bench.kept.obey(release(2), bench.start);
@@ -133,7 +133,7 @@ async fn a_lease_is_kept_until_its_last_keeper_is_released() {
 async fn left(options: crate::ConnectOptions, status: Status) -> Vec<i64> {
     let core = Arc::new(Core::new(options).unwrap());
     let (_, commands) = mpsc::unbounded_channel();
-    let mut worker = Worker { core, commands, kept: Kept::new(10 * SECOND, true) };
+    let mut worker = KeeperWorker { core, commands, kept: Kept::new(10 * SECOND, true) };
     let (requests, _sent) = mpsc::unbounded_channel();
     let handles = [1, 2, 3].map(|id| keep(&mut worker.kept, 0, id, Instant::now()));
     worker.kept.ask_due(Instant::now(), &requests);

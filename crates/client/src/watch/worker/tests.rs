@@ -8,8 +8,8 @@ use super::*;
 type Handle = mpsc::UnboundedReceiver<Result<WatchResponse>>;
 
 struct Bench {
-    worker: Worker,
-    session: Session,
+    worker: WatchWorker,
+    session: StreamSession,
     sent: mpsc::UnboundedReceiver<WatchRequest>,
 }
 
@@ -22,13 +22,13 @@ impl Bench {
         let core = Arc::new(Core::new(options).unwrap());
         let (_, commands) = mpsc::unbounded_channel();
         let (requests, sent) = mpsc::unbounded_channel();
-        Self { worker: Worker::new(core, commands), session: Session::new(requests), sent }
+        Self { worker: WatchWorker::new(core, commands), session: StreamSession::new(requests), sent }
     }
 
     fn create(&mut self, key: u64) -> Handle {
         let (events, handle) = mpsc::unbounded_channel();
         let request = WatchCreateRequest { key: "k".into(), ..Default::default() };
-        let command = Command::Create { key: WatchKey(key), request, events };
+        let command = WatchCommand::Create { key: WatchKey(key), request, events };
         self.worker.obey(command, Some(&mut self.session));
         handle
     }
@@ -125,7 +125,7 @@ async fn a_refused_creation_belongs_to_the_oldest_unconfirmed_watch() {
 async fn a_watch_dropped_before_its_confirmation_is_cancelled_afterwards() {
     let mut bench = Bench::new();
     drop(bench.create(1));
-    bench.worker.obey(Command::Cancel { key: WatchKey(1) }, Some(&mut bench.session));
+    bench.worker.obey(WatchCommand::Cancel { key: WatchKey(1) }, Some(&mut bench.session));
     bench.answer(created(4, 1));
     assert_eq!(cancels(&mut bench), [4]);
 }

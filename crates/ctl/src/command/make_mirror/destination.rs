@@ -6,7 +6,7 @@ use client::{Client, Delete, Op, Put, Result, Txn};
 use futures_util::{StreamExt as _, stream};
 
 use super::persist::persist;
-use super::{Plan, Tally};
+use super::{MirrorPlan, Tally};
 
 /// The number of concurrent puts during the initial copy. Each key occurs once, so their order does not
 /// matter.
@@ -21,7 +21,7 @@ pub(super) struct Destination<'a> {
 }
 
 impl<'a> Destination<'a> {
-    pub(super) fn new(client: Client, plan: &Plan, tally: &'a Tally) -> Self {
+    pub(super) fn new(client: Client, plan: &MirrorPlan, tally: &'a Tally) -> Self {
         let mapping = Mapping { from: plan.prefix.clone(), to: plan.dest_prefix.clone() };
         Self { client, mapping, max_txn_ops: plan.max_txn_ops, tally }
     }

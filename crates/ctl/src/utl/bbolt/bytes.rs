@@ -10,7 +10,7 @@ pub(super) const HELP: &str =
 
 /// How to print bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum BytesFormat {
     /// Verbatim if they are printable text, otherwise hexadecimal.
     Auto,
     /// In quotes, with non-printable characters escaped.
@@ -20,7 +20,7 @@ pub(super) enum Format {
     Bytes,
 }
 
-impl Format {
+impl BytesFormat {
     pub(super) fn of(parsed: &Parsed) -> Outcome<Self> {
         match parsed.get("format").unwrap_or("auto") {
             "auto" => Ok(Self::Auto),
@@ -63,12 +63,12 @@ mod tests {
 
     #[test]
     fn bytes_that_are_not_text_are_printed_in_hexadecimal() {
-        assert_eq!(Format::Auto.show("schlüssel".as_bytes()), "schlüssel".as_bytes());
-        assert_eq!(Format::Auto.show(b"\0\xff_"), b"00ff5f");
-        assert_eq!(Format::Auto.show(b"a\n"), b"610a");
-        assert_eq!(Format::Hex.show(b"a"), b"61");
-        assert_eq!(Format::AsciiEncoded.show(b"a\n"), b"\"a\\n\"");
-        assert_eq!(Format::Bytes.show(b"\0a"), b"\0a");
+        assert_eq!(BytesFormat::Auto.show("schlüssel".as_bytes()), "schlüssel".as_bytes());
+        assert_eq!(BytesFormat::Auto.show(b"\0\xff_"), b"00ff5f");
+        assert_eq!(BytesFormat::Auto.show(b"a\n"), b"610a");
+        assert_eq!(BytesFormat::Hex.show(b"a"), b"61");
+        assert_eq!(BytesFormat::AsciiEncoded.show(b"a\n"), b"\"a\\n\"");
+        assert_eq!(BytesFormat::Bytes.show(b"\0a"), b"\0a");
     }
 
     #[test]

@@ -29,14 +29,14 @@ struct Revision {
 }
 
 /// A record of the bucket `key`.
-struct Change<'a> {
+struct KeyRecord<'a> {
     revision: Revision,
     tombstone: bool,
     key: &'a [u8],
     value: &'a [u8],
 }
 
-impl Change<'_> {
+impl KeyRecord<'_> {
     /// Identifies the user's key. A collision is less likely than a disk error.
     fn fingerprint(&self) -> Outcome<u128> {
         let kv = KeyValue::decode(self.value);
@@ -72,7 +72,7 @@ pub(super) fn hash(reader: &Reader<File>, asked: i64) -> Outcome<KvHash> {
     Ok(KvHash { hash, compact_revision: compacted, hash_revision: revision })
 }
 
-fn append(hash: u32, change: &Change<'_>) -> u32 {
+fn append(hash: u32, change: &KeyRecord<'_>) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(hash, change.key), change.value)
 }
 
@@ -119,7 +119,7 @@ fn newest(reader: &Reader<File>, finished: i64, revision: i64) -> Outcome<HashMa
 }
 
 /// Calls `visit` for the changes up to a revision, in order.
-fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&Change<'_>) -> Outcome) -> Outcome {
+fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&KeyRecord<'_>) -> Outcome) -> Outcome {
     let Some(keys) = reader.bucket(KEY).map_err(Failure::error)? else { return Ok(()) };
     let mut records = keys.cursor();
     while let Some(record) = records.next_record().map_err(Failure::error)? {
@@ -127,7 +127,7 @@ fn each(reader: &Reader<File>, revision: i64, mut visit: impl FnMut(&Change<'_>)
         if at.main > revision {
             return Ok(());
         }
-        visit(&Change { revision: at, tombstone, key: record.key, value: record.value })?;
+        visit(&KeyRecord { revision: at, tombstone, key: record.key, value: record.value })?;
     }
     Ok(())
 }

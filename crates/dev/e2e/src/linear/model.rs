@@ -55,7 +55,7 @@ impl Request {
 
 /// The result of a step: a get returns the current key, a put and a delete the previous one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum StepResult {
     /// The result of a get.
     Got(Option<Found>),
     /// The result of a put.
@@ -70,13 +70,15 @@ pub struct Answer {
     /// Whether the conditions were true.
     pub succeeded: bool,
     /// The results of the executed steps.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<StepResult>,
 }
 
 impl Answer {
     /// Whether the request changed a key, and so created a revision.
     pub fn wrote(&self) -> bool {
-        self.outcomes.iter().any(|outcome| matches!(outcome, Outcome::Put(_) | Outcome::Deleted(Some(_))))
+        self.outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, StepResult::Put(_) | StepResult::Deleted(Some(_))))
     }
 }
 
@@ -124,9 +126,9 @@ impl Store {
         }
     }
 
-    fn step(&mut self, step: &Step, revision: i64, events: &mut Vec<Event>) -> Outcome {
+    fn step(&mut self, step: &Step, revision: i64, events: &mut Vec<Event>) -> StepResult {
         match step {
-            Step::Get(key) => Outcome::Got(self.keys.get(key).cloned()),
+            Step::Get(key) => StepResult::Got(self.keys.get(key).cloned()),
             Step::Put(key, value) => {
                 let before = self.keys.get(key).cloned();
                 let found = Found {
@@ -137,14 +139,14 @@ impl Store {
                 };
                 self.keys.insert(key.clone(), found.clone());
                 events.push(Event { revision, key: key.clone(), found: Some(found) });
-                Outcome::Put(before)
+                StepResult::Put(before)
             }
             Step::Delete(key) => {
                 let before = self.keys.remove(key);
                 if before.is_some() {
                     events.push(Event { revision, key: key.clone(), found: None });
                 }
-                Outcome::Deleted(before)
+                StepResult::Deleted(before)
             }
         }
     }

@@ -1,7 +1,7 @@
 use super::*;
 
 /// A call with its start and end times.
-fn call(from: Moment, to: Moment, step: Step, revision: i64, outcome: Outcome) -> Call {
+fn call(from: Moment, to: Moment, step: Step, revision: i64, outcome: StepResult) -> Call {
     let answer = Answer { succeeded: true, outcomes: vec![outcome] };
     let returned = Some(Return { at: to, revision, answer });
     Call {
@@ -14,15 +14,15 @@ fn call(from: Moment, to: Moment, step: Step, revision: i64, outcome: Outcome) -
 }
 
 fn put(from: Moment, to: Moment, value: &str, revision: i64, before: Option<Found>) -> Call {
-    call(from, to, Step::Put("k".to_owned(), value.to_owned()), revision, Outcome::Put(before))
+    call(from, to, Step::Put("k".to_owned(), value.to_owned()), revision, StepResult::Put(before))
 }
 
 fn get(from: Moment, to: Moment, revision: i64, found: Option<Found>) -> Call {
-    call(from, to, Step::Get("k".to_owned()), revision, Outcome::Got(found))
+    call(from, to, Step::Get("k".to_owned()), revision, StepResult::Got(found))
 }
 
 fn delete(from: Moment, to: Moment, revision: i64, before: Option<Found>) -> Call {
-    call(from, to, Step::Delete("k".to_owned()), revision, Outcome::Deleted(before))
+    call(from, to, Step::Delete("k".to_owned()), revision, StepResult::Deleted(before))
 }
 
 fn unreturned(mut call: Call) -> Call {
@@ -184,7 +184,7 @@ fn compared(answers: [(bool, Option<Found>); 2]) -> Vec<Call> {
             revision,
             answer: Answer {
                 succeeded,
-                outcomes: vec![if succeeded { Outcome::Put(before) } else { Outcome::Got(before) }],
+                outcomes: vec![if succeeded { StepResult::Put(before) } else { StepResult::Got(before) }],
             },
         }),
     };

@@ -15,12 +15,12 @@ const COMPACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The archived history.
 #[derive(Debug, Default)]
 pub(super) struct Archive {
-    kept: Mutex<Kept>,
+    kept: Mutex<ArchivedEvents>,
 }
 
 /// All events up to a revision.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct ArchivedEvents {
     pub(super) events: Vec<Event>,
     /// The history up to this revision may be compacted.
     pub(super) compacted: i64,
@@ -46,7 +46,7 @@ impl Archive {
     }
 
     /// Returns the archived events.
-    pub(super) fn take(&self) -> Kept {
+    pub(super) fn take(&self) -> ArchivedEvents {
         std::mem::take(&mut self.kept.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 use super::messages::{self, Message};
 use super::{CALLED, Members, Plan, Shared};
-use crate::linear::{Answer, Call, Condition, Outcome, Request, Return, Step};
+use crate::linear::{Answer, Call, Condition, Request, Return, Step, StepResult};
 use crate::random::Source;
 
 /// The timeout of a call. After it, the call may or may not have taken effect.
@@ -136,9 +136,9 @@ impl Client {
         let Some((step, outcome)) = steps.first().zip(answer.outcomes.first()) else { return };
         let (Step::Get(key) | Step::Put(key, _) | Step::Delete(key)) = step;
         let written = match outcome {
-            Outcome::Got(found) => found.as_ref().map_or(0, |found| found.mod_revision),
-            Outcome::Put(_) => revision,
-            Outcome::Deleted(_) => 0,
+            StepResult::Got(found) => found.as_ref().map_or(0, |found| found.mod_revision),
+            StepResult::Put(_) => revision,
+            StepResult::Deleted(_) => 0,
         };
         self.remembered = Some((key.clone(), written));
     }

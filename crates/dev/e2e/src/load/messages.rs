@@ -7,7 +7,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::event::EventType;
 use api::mvccpb::{self, KeyValue};
 
-use crate::linear::{Answer, Condition, Event, Found, Outcome, Request, Step};
+use crate::linear::{Answer, Condition, Event, Found, Request, Step, StepResult};
 use crate::{IntoOp, compare};
 
 /// A request of etcd. A single step without conditions becomes a request of its own instead of a transaction.
@@ -63,20 +63,20 @@ fn op(step: &Step) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-pub(super) fn plain(outcome: Outcome) -> Answer {
+pub(super) fn plain(outcome: StepResult) -> Answer {
     Answer { succeeded: true, outcomes: vec![outcome] }
 }
 
-pub(super) fn got(response: &pb::RangeResponse) -> Outcome {
-    Outcome::Got(response.kvs.first().map(found))
+pub(super) fn got(response: &pb::RangeResponse) -> StepResult {
+    StepResult::Got(response.kvs.first().map(found))
 }
 
-pub(super) fn wrote(response: &pb::PutResponse) -> Outcome {
-    Outcome::Put(response.prev_kv.as_ref().map(found))
+pub(super) fn wrote(response: &pb::PutResponse) -> StepResult {
+    StepResult::Put(response.prev_kv.as_ref().map(found))
 }
 
-pub(super) fn deleted(response: &pb::DeleteRangeResponse) -> Outcome {
-    Outcome::Deleted(response.prev_kvs.first().map(found))
+pub(super) fn deleted(response: &pb::DeleteRangeResponse) -> StepResult {
+    StepResult::Deleted(response.prev_kvs.first().map(found))
 }
 
 pub(super) fn decided(response: &pb::TxnResponse) -> Answer {

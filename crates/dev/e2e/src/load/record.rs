@@ -17,7 +17,7 @@ pub struct Record {
     calls: Vec<Call>,
     seen: Vec<Seen>,
     kept: Vec<Kept>,
-    archive: archive::Kept,
+    archive: archive::ArchivedEvents,
     last: i64,
 }
 
@@ -84,7 +84,7 @@ impl Record {
         calls: Vec<Call>,
         seen: Vec<Seen>,
         kept: Vec<Kept>,
-        archive: archive::Kept,
+        archive: archive::ArchivedEvents,
         last: i64,
     ) -> Self {
         Self { calls, seen, kept, archive, last }

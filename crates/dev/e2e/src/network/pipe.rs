@@ -7,7 +7,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::{Link, REPEAT, Shared, State};
+use super::{Link, NetworkState, REPEAT, State};
 
 /// The maximum number of pieces in transit. Above it the sender must wait, as with a full TCP window.
 const ON_THEIR_WAY: usize = 256;
@@ -20,7 +20,7 @@ struct Piece {
 }
 
 /// Forwards data until the connection ends or is cut.
-pub(super) async fn run(shared: &Shared, link: Link, from: OwnedReadHalf, to: OwnedWriteHalf) {
+pub(super) async fn run(shared: &NetworkState, link: Link, from: OwnedReadHalf, to: OwnedWriteHalf) {
     let state = shared.look(link);
     let (sender, receiver) = mpsc::channel(ON_THEIR_WAY);
     tokio::select! {
@@ -41,7 +41,7 @@ async fn cut(mut state: watch::Receiver<State>) {
 }
 
 async fn take(
-    shared: &Shared,
+    shared: &NetworkState,
     state: watch::Receiver<State>,
     mut from: OwnedReadHalf,
     sender: mpsc::Sender<Piece>,

@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The response of an initial member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum FounderResponse {
     /// No response; it may not be running yet.
     Silence,
     /// It already knows this member.
@@ -53,11 +53,11 @@ pub(super) async fn agree(
     let dispensable = missing.len() / 2;
     for round in 1_u32.. {
         let answers = join_all(missing.iter().map(|(_, urls)| ask(dial, urls, own))).await;
-        if answers.contains(&Answer::Known) {
+        if answers.contains(&FounderResponse::Known) {
             return Err(already_bootstrapped(own.member_id));
         }
         for answer in &answers {
-            if let Answer::Etcd(cluster) = answer {
+            if let FounderResponse::Etcd(cluster) = answer {
                 return Err(served_by_etcd(*cluster));
             }
         }
@@ -65,7 +65,7 @@ pub(super) async fn agree(
             tell_of_other_clusters(&missing, &answers, own.cluster_id);
         }
         let mut answers = answers.iter();
-        missing.retain(|_| answers.next() != Some(&Answer::New));
+        missing.retain(|_| answers.next() != Some(&FounderResponse::New));
         if missing.len() <= dispensable {
             break;
         }
@@ -78,9 +78,9 @@ pub(super) async fn agree(
     Ok(())
 }
 
-fn tell_of_other_clusters(founders: &[(&str, &[Url])], answers: &[Answer], own: ClusterId) {
+fn tell_of_other_clusters(founders: &[(&str, &[Url])], answers: &[FounderResponse], own: ClusterId) {
     for ((name, _), answer) in founders.iter().zip(answers) {
-        if let Answer::Elsewhere(other) = answer {
+        if let FounderResponse::Elsewhere(other) = answer {
             tracing::warn!(
                 member = name,
                 remote_peer_cluster_id = %other,
@@ -93,7 +93,7 @@ fn tell_of_other_clusters(founders: &[(&str, &[Url])], answers: &[Answer], own: 
 }
 
 /// Asks an initial member at its URLs, until one responds.
-async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> Answer {
+async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> FounderResponse {
     for url in urls {
         match remote::ask(dial, url, TIMEOUT).await {
             Ok(cluster) => {
@@ -101,13 +101,13 @@ async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> Answer {
                     member.id == own.member_id.get() && !member.client_urls.is_empty()
                 };
                 return if cluster.is_etcd {
-                    Answer::Etcd(cluster.id)
+                    FounderResponse::Etcd(cluster.id)
                 } else if cluster.members.iter().any(is_own) {
-                    Answer::Known
+                    FounderResponse::Known
                 } else if cluster.id == own.cluster_id {
-                    Answer::New
+                    FounderResponse::New
                 } else {
-                    Answer::Elsewhere(cluster.id)
+                    FounderResponse::Elsewhere(cluster.id)
                 };
             }
             Err(error) => {
@@ -115,5 +115,5 @@ async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> Answer {
             }
         }
     }
-    Answer::Silence
+    FounderResponse::Silence
 }

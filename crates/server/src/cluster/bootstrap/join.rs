@@ -6,7 +6,7 @@ use api::MemberId;
 use raftlog::Dial;
 
 use super::initial_cluster::RESOLVE_TIMEOUT;
-use super::remote::{self, Cluster};
+use super::remote::{self, RemoteCluster};
 use super::{InitialCluster, MemberRecord, Origin, already_bootstrapped, resolve, served_by_etcd};
 use crate::config::Config;
 use crate::config::flags::ETCD_VERSION;
@@ -58,7 +58,7 @@ pub(super) async fn join(
 /// URLs.
 async fn assigned(
     cluster: &InitialCluster,
-    running: &Cluster,
+    running: &RemoteCluster,
     patience: Duration,
 ) -> std::result::Result<Vec<MemberRecord>, String> {
     if cluster.by_name().count() != running.members.len() {
@@ -91,7 +91,7 @@ async fn assigned(
 }
 
 /// Formats a cluster like etcd.
-fn printed(cluster: &Cluster) -> String {
+fn printed(cluster: &RemoteCluster) -> String {
     let member = |member: &MemberRecord| {
         format!(
             "&{{ID:{} RaftAttributes:{{PeerURLs:[{}] IsLearner:{}}} Attributes:{{Name:{} ClientURLs:[{}]}}}}",

@@ -25,14 +25,14 @@ const FULL: &str = "discovery: cluster is full";
 
 /// Why an attempt failed.
 #[derive(Debug)]
-enum Failure {
+enum AttemptError {
     /// The registry does not accept this member.
     Refused(&'static str),
     /// The registry cannot be reached, so the attempt is repeated.
     Unreachable(client::Error),
 }
 
-impl From<client::Error> for Failure {
+impl From<client::Error> for AttemptError {
     fn from(error: client::Error) -> Self {
         Self::Unreachable(error)
     }
@@ -62,8 +62,8 @@ pub(super) async fn join(
     loop {
         match attempt(registry, id, own).await {
             Ok(cluster) => return parsed(&cluster),
-            Err(Failure::Refused(why)) => return Err(advised(why, registry)),
-            Err(Failure::Unreachable(error)) => {
+            Err(AttemptError::Refused(why)) => return Err(advised(why, registry)),
+            Err(AttemptError::Unreachable(error)) => {
                 pause = (pause * 2).min(PAUSE_MAX);
                 tracing::warn!(
                     error = error.to_string(),
@@ -101,7 +101,7 @@ fn parsed(cluster: &str) -> Result<InitialCluster, Error> {
     Ok(cluster)
 }
 
-async fn attempt(registry: &Registry, id: MemberId, own: &InitialCluster) -> Result<String, Failure> {
+async fn attempt(registry: &Registry, id: MemberId, own: &InitialCluster) -> Result<String, AttemptError> {
     let client = Client::connect(options(registry)).await?;
     let own_key = format!("{}{id}", members_prefix(registry));
     let before = registered(&client, registry).await?;
@@ -118,19 +118,19 @@ async fn attempt(registry: &Registry, id: MemberId, own: &InitialCluster) -> Res
 }
 
 /// Checks that this member is, or can become, one of the initial members.
-fn is_among_the_first(registered: &Registered, own_key: &str) -> Result<(), Failure> {
+fn is_among_the_first(registered: &Registered, own_key: &str) -> Result<(), AttemptError> {
     let first = registered.members.iter().take(registered.size);
     if registered.members.len() >= registered.size && !first.into_iter().any(|(key, _)| key == own_key) {
-        return Err(Failure::Refused(FULL));
+        return Err(AttemptError::Refused(FULL));
     }
     Ok(())
 }
 
-async fn registered(client: &Client, registry: &Registry) -> Result<Registered, Failure> {
+async fn registered(client: &Client, registry: &Registry) -> Result<Registered, AttemptError> {
     let size = client.get(size_key(registry)).await?;
-    let size = size.kvs.first().ok_or(Failure::Refused("discovery: size key not found"))?;
+    let size = size.kvs.first().ok_or(AttemptError::Refused("discovery: size key not found"))?;
     let size = std::str::from_utf8(&size.value).ok().and_then(|size| size.parse().ok());
-    let size = size.filter(|size| *size > 0).ok_or(Failure::Refused("discovery: size key is bad"))?;
+    let size = size.filter(|size| *size > 0).ok_or(AttemptError::Refused("discovery: size key is bad"))?;
     let found =
         client.get(members_prefix(registry)).prefix().sort(SortTarget::Create, SortOrder::Ascend).await?;
     let revision = found.header.map_or(0, |header| header.revision);
@@ -157,7 +157,7 @@ async fn wait_for_the_rest(
     client: &Client,
     registry: &Registry,
     registered: &mut Registered,
-) -> Result<(), Failure> {
+) -> Result<(), AttemptError> {
     let mut events =
         client.watch(members_prefix(registry)).prefix().start_revision(registered.revision + 1).await?;
     while registered.members.len() < registered.size {

@@ -20,7 +20,7 @@ const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A running cluster, as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cluster {
+pub(super) struct RemoteCluster {
     pub(super) id: ClusterId,
     pub(super) members: Vec<MemberRecord>,
     /// Whether the reporting member runs etcd instead of etcd-rs.
@@ -31,7 +31,11 @@ pub(super) struct Cluster {
 ///
 /// # Errors
 /// Fails if no URL responds, or the response contains no members.
-pub(super) async fn cluster(dial: &dyn Dial, urls: &[Url], timeout: Duration) -> Result<Cluster, String> {
+pub(super) async fn cluster(
+    dial: &dyn Dial,
+    urls: &[Url],
+    timeout: Duration,
+) -> Result<RemoteCluster, String> {
     for url in urls {
         let error = match ask(dial, url, timeout).await {
             Ok(cluster) if cluster.members.is_empty() => {
@@ -49,13 +53,13 @@ pub(super) async fn cluster(dial: &dyn Dial, urls: &[Url], timeout: Duration) ->
 ///
 /// # Errors
 /// Fails if there is no valid response within `timeout`.
-pub(super) async fn ask(dial: &dyn Dial, url: &Url, timeout: Duration) -> Result<Cluster, String> {
+pub(super) async fn ask(dial: &dyn Dial, url: &Url, timeout: Duration) -> Result<RemoteCluster, String> {
     let (head, body) = get(dial, url, "/members", timeout).await?;
     let mut members: Vec<MemberRecord> = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
     let id = head.get(CLUSTER_ID).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
     let id = id.ok_or("the response has no cluster id")?;
     members.sort_by_key(|member| member.id);
-    Ok(Cluster { id: ClusterId::new(id), members, is_etcd: is_etcd(dial, url, timeout).await })
+    Ok(RemoteCluster { id: ClusterId::new(id), members, is_etcd: is_etcd(dial, url, timeout).await })
 }
 
 /// Whether the member at this URL runs etcd. etcd accepts raft messages at `/raft` by POST, so it rejects a

@@ -11,7 +11,7 @@ use api::status::{self, Status};
 
 /// The leader's view of the cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cluster {
+pub(super) struct ClusterView {
     pub(super) members: BTreeMap<u64, Member>,
     pub(super) removed: BTreeSet<u64>,
     /// The leader, which makes the checks.
@@ -28,7 +28,7 @@ fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-impl Cluster {
+impl ClusterView {
     fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| !member.is_learner)
     }
@@ -157,8 +157,8 @@ mod tests {
 
     /// Builds a cluster from members 1, 2, ...: `V` is a connected voter, `v` a disconnected one, `n` one
     /// that was never started, and `L` a learner. Member 1 is the leader.
-    fn cluster(members: &str) -> Cluster {
-        let mut cluster = Cluster { leader: 1, strict: true, learners_max: 1, ..Cluster::default() };
+    fn cluster(members: &str) -> ClusterView {
+        let mut cluster = ClusterView { leader: 1, strict: true, learners_max: 1, ..ClusterView::default() };
         for (id, kind) in (1..).zip(members.chars()) {
             let name = if kind == 'n' { String::new() } else { format!("m{id}") };
             let peer_ur_ls = vec![format!("http://m{id}:1")];
@@ -193,7 +193,7 @@ mod tests {
             ("VVVL", Ok(())),
         ] {
             assert_eq!(add(members), expected, "{members}");
-            let loose = Cluster { strict: false, ..cluster(members) };
+            let loose = ClusterView { strict: false, ..cluster(members) };
             assert_eq!(loose.may_add(&new(9, "http://new:1", false)), Ok(()), "{members}");
         }
     }
@@ -237,7 +237,7 @@ mod tests {
         ] {
             assert_eq!(cluster(members).may_remove(id), expected, "{id} of {members}");
         }
-        let loose = Cluster { strict: false, ..cluster("VVv") };
+        let loose = ClusterView { strict: false, ..cluster("VVv") };
         assert_eq!(loose.may_remove(2), Ok(()));
         assert_eq!(loose.may_remove(9), Err(status::MEMBER_NOT_FOUND));
     }

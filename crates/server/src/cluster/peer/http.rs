@@ -19,7 +19,7 @@ use super::{PeerSource, PortState, ServedMember};
 use crate::cluster::bootstrap::MemberRecord;
 use crate::net::guard::HEAD_TIMEOUT;
 
-type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
 /// The response header with the cluster id.
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
@@ -27,7 +27,7 @@ pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles a request from another member.
-pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming>) -> Response<Body> {
+pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming>) -> Response<PeerBody> {
     let Some(ServedMember { source, .. }) = port_state.serving.get() else {
         if let Some((id, members)) = port_state.founding.get()
             && request.uri().path() == "/members"
@@ -46,14 +46,14 @@ pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming
 }
 
 /// Adds the cluster id to a response.
-fn of_cluster(id: ClusterId, mut response: Response<Body>) -> Response<Body> {
+fn of_cluster(id: ClusterId, mut response: Response<PeerBody>) -> Response<PeerBody> {
     if let Ok(id) = HeaderValue::from_str(&id.to_string()) {
         response.headers_mut().insert(CLUSTER_ID, id);
     }
     response
 }
 
-async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<Body> {
+async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<PeerBody> {
     let path = request.uri().path();
     if !matches!(path, "/members" | "/members/hashkv" | "/version" | "/raft/probing" | "/downgrade/enabled") {
         return text(StatusCode::NOT_FOUND, "404 page not found\n");
@@ -73,7 +73,7 @@ async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<Body
 }
 
 /// Returns the members in the replicated state. If it does not contain any yet, returns the initial members.
-async fn members(source: &PeerSource) -> Response<Body> {
+async fn members(source: &PeerSource) -> Response<PeerBody> {
     // The calling member may have lost its data, and must learn that it was already part of the cluster. So
     // wait until all entries from before the restart are applied.
     if let Some(replayed) = source.replayed
@@ -106,7 +106,7 @@ struct HashKvHeader {
     revision: i64,
 }
 
-async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Body> {
+async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<PeerBody> {
     let (head, body) = request.into_parts();
     let cluster = source.member.cluster_id.to_string();
     if head.headers.get(CLUSTER_ID).is_some_and(|asked| asked.as_bytes() != cluster.as_bytes()) {
@@ -133,7 +133,7 @@ async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Bo
 }
 
 /// Whether a downgrade is enabled, after a linearizable read.
-async fn downgrade_enabled(source: &PeerSource) -> Response<Body> {
+async fn downgrade_enabled(source: &PeerSource) -> Response<PeerBody> {
     match crate::propose::read::barrier(&source.node, source.request_timeout).await {
         Ok(()) => text(StatusCode::OK, source.member.members.downgrade().is_some().to_string()),
         Err(status) => {
@@ -149,22 +149,22 @@ fn probing() -> String {
 }
 
 /// Encodes a value as one line of JSON, with the fields in etcd's order.
-fn json_line(value: &impl Serialize) -> Response<Body> {
+fn json_line(value: &impl Serialize) -> Response<PeerBody> {
     match serde_json::to_string(value) {
         Ok(line) => json(line + "\n"),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     }
 }
 
-fn json(body: impl Into<Bytes>) -> Response<Body> {
+fn json(body: impl Into<Bytes>) -> Response<PeerBody> {
     respond(StatusCode::OK, "application/json", body)
 }
 
-fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
+fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<PeerBody> {
     respond(status, "text/plain; charset=utf-8", body)
 }
 
-fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Body> {
+fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<PeerBody> {
     let mut response = Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -109,13 +109,13 @@ pub(super) struct Contents {
     /// Unknown keys with their lines.
     pub(super) unknown: Vec<(String, u64)>,
     /// The flags in the file with their lines.
-    pub(super) lines: Lines,
+    pub(super) lines: KeyLines,
 }
 
-pub(super) type Lines = Vec<(&'static str, u64)>;
+pub(super) type KeyLines = Vec<(&'static str, u64)>;
 
 /// Adds the file, and the lines of the flags that the error names, to the error of a check of several flags.
-pub(super) fn locate(path: &str, lines: &Lines, error: &str) -> String {
+pub(super) fn locate(path: &str, lines: &KeyLines, error: &str) -> String {
     let words: Vec<&str> = error.split(|c: char| c != '-' && !c.is_ascii_alphanumeric()).collect();
     let named = lines.iter().filter(|(flag, _)| words.contains(&format!("--{flag}").as_str()));
     let lines: Vec<String> = named.map(|(_, line)| format!("line {line}")).collect();
@@ -156,7 +156,7 @@ fn contents(text: &str) -> Result<Contents, String> {
             given.add(flag, &text);
         }
     }
-    let mut lines: Lines = found.flags.iter().map(|(flag, _, node)| (flag.name, node.line)).collect();
+    let mut lines: KeyLines = found.flags.iter().map(|(flag, _, node)| (flag.name, node.line)).collect();
     lines.sort_by_key(|(_, line)| *line);
     Ok(Contents { config, given, unknown: found.unknown, lines })
 }

@@ -57,7 +57,7 @@ fn outputs(value: &str) -> Result<Vec<LogOutput>, String> {
 /// The rotation settings in JSON. `localtime` is accepted but has no effect.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct RotationJson {
     maxsize: u64,
     maxage: u64,
     maxbackups: usize,
@@ -65,7 +65,7 @@ struct Written {
 }
 
 fn rotation(value: &str) -> Result<LogRotation, String> {
-    let written: Written = serde_json::from_str(value).map_err(|error| {
+    let written: RotationJson = serde_json::from_str(value).map_err(|error| {
         let what = if error.is_data() { "invalid" } else { "improperly formatted" };
         format!("{what} log rotation config: {error}")
     })?;

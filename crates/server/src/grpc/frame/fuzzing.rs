@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Buffer, Encoding, Messages, Partial, push};
+use super::{Encoding, Messages, Partial, ReceiveBuffer, push};
 
 const LIMIT: usize = 64;
 
@@ -23,7 +23,7 @@ pub fn frame(bytes: &[u8]) {
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
     let mut messages = Messages {
         source: None,
-        buffer: Buffer::Whole(Bytes::new()),
+        buffer: ReceiveBuffer::Whole(Bytes::new()),
         encoding: Encoding::Identity,
         limit: LIMIT,
         taken: 0,

@@ -25,7 +25,7 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, PADDIN
 ///
 /// # Errors
 /// The text is not valid JSON, or does not fit the message.
-pub(super) fn parse(message: &MessageDescriptor, object: &[u8]) -> std::result::Result<Vec<u8>, Failure> {
+pub(super) fn parse(message: &MessageDescriptor, object: &[u8]) -> Result<Vec<u8>, Failure> {
     serde_json::from_slice::<IgnoredAny>(object).map_err(|error| malformed(&error))?;
     let text = str::from_utf8(object).map_err(|_| Failure::invalid("proto: invalid UTF-8 in string"))?;
     let (mut parser, mut wire) = (Parser { text, at: 0, depth: 0 }, Vec::with_capacity(object.len()));
@@ -59,7 +59,7 @@ struct Token<'a> {
 }
 
 /// The error text is sent to the client.
-type Result = std::result::Result<(), String>;
+type ParseResult = Result<(), String>;
 
 impl<'a> Parser<'a> {
     /// Returns the text from the next token on. Commas and colons are skipped, because the syntax is already
@@ -102,7 +102,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads the next token, which must be this bracket.
-    fn expect(&mut self, bracket: &str) -> Result {
+    fn expect(&mut self, bracket: &str) -> ParseResult {
         let token = self.next();
         if token.text == bracket {
             return Ok(());
@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
         Err(format!("syntax error {}: unexpected token {}", self.place(token), token.text))
     }
 
-    fn message(&mut self, message: &MessageDescriptor, wire: &mut Vec<u8>) -> Result {
+    fn message(&mut self, message: &MessageDescriptor, wire: &mut Vec<u8>) -> ParseResult {
         self.expect("{")?;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -159,7 +159,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn value(&mut self, field: &FieldDescriptor, wire: &mut Vec<u8>) -> Result {
+    fn value(&mut self, field: &FieldDescriptor, wire: &mut Vec<u8>) -> ParseResult {
         if let Kind::Message(message) = field.kind() {
             let mut nested = Vec::new();
             self.message(&message, &mut nested)?;
@@ -266,13 +266,13 @@ mod tests {
 
     use super::*;
 
-    fn read<M: Message + Default>(name: &str, json: &str) -> std::result::Result<M, String> {
+    fn read<M: Message + Default>(name: &str, json: &str) -> Result<M, String> {
         let message = POOL.get_message_by_name(&format!("etcdserverpb.{name}")).unwrap();
         let wire = parse(&message, json.as_bytes()).map_err(|failure| failure.text.into_owned())?;
         Ok(M::decode(&wire[..]).unwrap())
     }
 
-    fn put(json: &str) -> std::result::Result<PutRequest, String> {
+    fn put(json: &str) -> Result<PutRequest, String> {
         read("PutRequest", json)
     }
 

@@ -2,10 +2,10 @@
 
 use super::Page;
 use crate::counter::Counter;
-use crate::grpc::metrics::{CODES, GrpcMetrics, Method};
+use crate::grpc::metrics::{CODES, GrpcMetrics, MethodMetrics};
 
 /// Returns the labels of a method, followed by a comma.
-fn labels(method: &Method) -> String {
+fn labels(method: &MethodMetrics) -> String {
     let (service, name) = method.name();
     format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{}\",", method.kind)
 }
@@ -13,11 +13,11 @@ fn labels(method: &Method) -> String {
 /// Writes the metrics of all methods and status codes, including those that are 0: a rate needs an earlier
 /// value.
 pub(super) fn write(page: &mut Page, metrics: &GrpcMetrics, extensive: bool) {
-    type Value = fn(&Method) -> u64;
+    type Value = fn(&MethodMetrics) -> u64;
     let numbers: [(&str, &str, Value); 3] = [
         ("started_total", "RPCs started on the server.", |method| method.started.get()),
-        ("msg_received_total", "RPC stream messages received on the server.", Method::received),
-        ("msg_sent_total", "RPC stream messages sent by the server.", Method::sent),
+        ("msg_received_total", "RPC stream messages received on the server.", MethodMetrics::received),
+        ("msg_sent_total", "RPC stream messages sent by the server.", MethodMetrics::sent),
     ];
     for (name, help, value) in numbers {
         page.about(&format!("grpc_server_{name}"), "counter", help);
@@ -47,8 +47,9 @@ pub(super) fn write(page: &mut Page, metrics: &GrpcMetrics, extensive: bool) {
             page.series(name, &labels(method), &method.took.get());
         }
     }
-    let sum =
-        |of: fn(&Method) -> &Counter| metrics.methods().iter().map(|method| of(method).get()).sum::<u64>();
+    let sum = |of: fn(&MethodMetrics) -> &Counter| {
+        metrics.methods().iter().map(|method| of(method).get()).sum::<u64>()
+    };
     page.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "Bytes received from grpc clients.",

@@ -5,7 +5,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use wal::{Entry, EntryKind};
 
-use super::{Attributes, ConfChange, Meaning, MemberAttrSet, MemberChange, Raft, read};
+use super::{ConfChange, Meaning, MemberAttrSet, MemberChange, PublishedAttributes, Raft, read};
 
 /// Checks that a parsed entry can be encoded and parsed again without changes. The first byte selects its
 /// type.
@@ -46,7 +46,8 @@ pub(in crate::migrate) fn said(change: &MemberChange) -> Entry {
             conf_change(2, *id, json!({ "id": id, "peerURLs": peer_urls }))
         }
         MemberChange::Publish { id, name, client_urls } => {
-            let attributes = Some(Attributes { name: name.clone(), client_urls: client_urls.clone() });
+            let attributes =
+                Some(PublishedAttributes { name: name.clone(), client_urls: client_urls.clone() });
             normal(&Raft { member_attr_set: Some(MemberAttrSet { id: *id, attributes }), ..Raft::default() })
         }
     }

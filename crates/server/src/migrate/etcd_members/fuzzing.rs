@@ -4,13 +4,13 @@ use prost::Message as _;
 use serde_json::{Map, Value, json};
 use wal::ConfState;
 
-use super::{Checked, Members, Metadata, Snapshot};
+use super::{Members, Snapshot, SnapshotFile, SnapshotMetadata};
 use crate::cluster::bootstrap::MemberRecord;
 
 /// Checks that a parsed membership can be written and parsed again without changes. The data is used as a
 /// whole snapshot and as the v2 store in one, each with a valid checksum.
 pub fn etcd_snapshot(bytes: &[u8]) {
-    let metadata = Some(Metadata { conf_state: Some(ConfState::default()), index: 1 });
+    let metadata = Some(SnapshotMetadata { conf_state: Some(ConfState::default()), index: 1 });
     let with_store = Snapshot { store: bytes.to_vec().into(), metadata }.encode_to_vec();
     for data in [bytes.to_vec(), with_store] {
         let Some(members) = Members::decode(checked(data).into()) else { continue };
@@ -24,7 +24,7 @@ pub fn etcd_snapshot(bytes: &[u8]) {
 
 /// Returns a snapshot file with this data.
 fn checked(data: Vec<u8>) -> Vec<u8> {
-    Checked { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec()
+    SnapshotFile { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec()
 }
 
 /// Returns a snapshot file as of entry `index`, as etcd writes it.
@@ -45,6 +45,6 @@ pub(in crate::migrate) fn snapshot(index: u64, voters: &[u64], members: &[Member
     let root = json!({ "0": { "Children": cluster }, "1": { "Children": {} } });
     let store = json!({ "Root": { "Path": "/", "Children": root }, "CurrentIndex": 7 });
     let conf_state = Some(ConfState { voters: voters.to_vec(), ..ConfState::default() });
-    let metadata = Some(Metadata { conf_state, index });
+    let metadata = Some(SnapshotMetadata { conf_state, index });
     checked(Snapshot { store: store.to_string().into(), metadata }.encode_to_vec())
 }

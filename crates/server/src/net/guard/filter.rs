@@ -178,7 +178,7 @@ impl Filter {
             Some(frame) => return Next::Pass(FRAME_HEAD + frame.length),
             None => return Next::Partial,
         }
-        let headers = match Headers::read(bytes) {
+        let headers = match HeaderBlock::read(bytes) {
             Ok(None) if bytes.len() <= HEADERS_MAX => return Next::Partial,
             Ok(headers) => headers.filter(|headers| headers.length <= HEADERS_MAX),
             Err(Malformed) => None,
@@ -246,7 +246,7 @@ impl Frame {
 struct Malformed;
 
 /// A header block: a HEADERS frame and its CONTINUATION frames.
-struct Headers<'a> {
+struct HeaderBlock<'a> {
     first: Frame,
     /// The total size of these frames.
     length: usize,
@@ -255,7 +255,7 @@ struct Headers<'a> {
     block: Cow<'a, [u8]>,
 }
 
-impl<'a> Headers<'a> {
+impl<'a> HeaderBlock<'a> {
     /// Returns `None` if the header block is incomplete.
     fn read(bytes: &'a [u8]) -> Result<Option<Self>, Malformed> {
         let Some((first, payload)) = Self::frame(bytes)? else { return Ok(None) };

@@ -23,11 +23,11 @@ use super::writes::Hold;
 pub(super) const LONG_CALL: Duration = Duration::from_micros(200);
 
 /// A call, until its response has been passed to the connection.
-type Call = Pin<Box<dyn Future<Output = ()> + Send>>;
+type OpenCall = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 thread_local! {
     /// The calls that were accepted while the current connection was polled.
-    static ACCEPTED: RefCell<Vec<Call>> = const { RefCell::new(Vec::new()) };
+    static ACCEPTED: RefCell<Vec<OpenCall>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The executor for hyper, which passes it each accepted call while the connection is polled.
@@ -42,7 +42,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Accept 
 
 /// The open calls of a connection. Dropping this cancels those in the task of the connection.
 pub(super) struct Calls {
-    open: FuturesUnordered<Call>,
+    open: FuturesUnordered<OpenCall>,
     writes: Arc<Hold>,
 }
 

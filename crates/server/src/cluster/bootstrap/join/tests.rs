@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::net::dial::Dialler;
 
-fn running(members: &[(u64, &str)]) -> Cluster {
+fn running(members: &[(u64, &str)]) -> RemoteCluster {
     let record = |(id, url): &(u64, &str)| MemberRecord {
         id: *id,
         peer_urls: vec![(*url).to_owned()],
@@ -15,7 +15,7 @@ fn running(members: &[(u64, &str)]) -> Cluster {
         name: "x".to_owned(),
         ..MemberRecord::default()
     };
-    Cluster { id: ClusterId::new(0xc1), members: members.iter().map(record).collect(), is_etcd: false }
+    RemoteCluster { id: ClusterId::new(0xc1), members: members.iter().map(record).collect(), is_etcd: false }
 }
 
 async fn assign(initial: &str, members: &[(u64, &str)]) -> std::result::Result<Vec<(u64, String)>, String> {

@@ -97,3 +97,18 @@ impl From<::state::Fatal> for Error {
         }
     }
 }
+
+impl From<::migrate::Error> for Error {
+    fn from(error: ::migrate::Error) -> Self {
+        use ::migrate::Error as Source;
+        match error {
+            Source::Io { what, source } => Self::Io { what, source },
+            Source::Diverged(why) => Self::Diverged(why),
+            Source::State(fatal) => fatal.into(),
+            Source::Snapshot(error) => error.into(),
+            Source::EtcdLog(error) => error.into(),
+            Source::Log(error) => error.into(),
+            other => Self::DataDir(other.to_string()),
+        }
+    }
+}

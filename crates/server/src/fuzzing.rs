@@ -3,7 +3,6 @@
 
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::gateway;
-pub use crate::migrate::fuzzing::{etcd_entry, etcd_snapshot};
 pub use crate::net::guard::filter::fuzz as filter;
 pub use crate::services::fuzzing::{frame, request, timeout};
 
@@ -19,8 +18,6 @@ mod tests {
         smoke::run("server_gateway", gateway);
         smoke::run("server_filter", filter);
         smoke::run("server_config_file", config_file);
-        smoke::run("server_etcd_entry", etcd_entry);
-        smoke::run("server_etcd_snapshot", etcd_snapshot);
         smoke::run("server_timeout", timeout);
     }
 }

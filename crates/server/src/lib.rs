@@ -23,7 +23,7 @@
 //! | `startup` | starts a member and stops it; the only folder that knows all others |
 //! | `http` | the JSON gateway, health checks and metrics |
 //! | `services` | the gRPC services: one handler for each method |
-//! | `migrate` | data from etcd's files, and snapshots in etcd's format |
+//! | `migrate` | the settings of the offline tools, which the crate `etcd-rs-migrate` implements |
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
 //! | `cluster` | bootstrap, membership, calls between members, versions, checks for diverged members |
@@ -60,7 +60,6 @@ mod startup;
 mod state;
 mod watch_hub;
 
-pub use cluster::bootstrap::state_dir;
 pub use config::flags::Launch;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
@@ -68,6 +67,8 @@ pub use config::{
 };
 pub use config::{flags, logging};
 pub use error::{Error, Result};
-pub use migrate::{LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, verify_snapshot};
+pub use migrate::{
+    LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
+};
 pub use startup::{Server, main, notify_systemd};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};

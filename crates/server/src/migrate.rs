@@ -1,69 +1,60 @@
-//! Converts data to etcd's files and from them.
+//! The offline tools of `etcd-rs-migrate`, with the settings and errors of a member.
 //!
-//! A snapshot of etcd is its database file followed by a hash. This module and the owners of the tables know
-//! the contents of the buckets; `boltdb` knows the file format.
-//!
-//! | bucket | record | table here |
-//! |---|---|---|
-//! | `alarm` | an encoded `AlarmMember` as the key, no value | `Alarm`, with a different key |
-//! | `auth`, `authUsers`, `authRoles` | users, roles and settings | the same records |
-//! | `cluster` | the cluster version | not converted, see below |
-//! | `key` | a revision of a key | `Rev`, by [`mvcc::Export`] and [`mvcc::Import`] |
-//! | `lease` | a lease | the same records |
-//! | `members`, `members_removed` | JSON, with the hexadecimal ID as the key | `Member`, `RemovedMember` |
-//! | `meta` | position in the log, compactions, storage version | `Meta` |
-//! | `prefix_quotas` | quotas by prefix, if there are any; etcd ignores this bucket | the same records in `Cluster` |
-//!
-//! The *cluster version* is not converted in either direction. A member that starts from a snapshot creates a
-//! new cluster, which agrees on its own version, and an etcd older than the recorded version would refuse to
-//! start. For the same reason the storage version is always 3.6.0: the format has not changed up to 3.7.0,
-//! etcd 3.6 and 3.7 accept it, and older versions ignore it.
+//! This module derives the ids of the new member from its name, URLs and token, as a start does. The other crate
+//! reads and writes the files.
 
-mod disputed;
-mod etcd_dir;
-mod etcd_entry;
-mod etcd_members;
-mod export;
-pub(crate) mod from_etcd;
-#[cfg(any(test, feature = "fuzzing"))]
-pub(crate) mod fuzzing;
-mod import;
+mod from_etcd;
 mod restore;
 mod stopped;
-mod v2_keys;
-mod verify;
 
-pub use self::from_etcd::{Migrate, Migrated};
-pub(crate) use export::{STORAGE_VERSION, write};
-pub use restore::{Restore, Restored};
-pub use stopped::{LogOptions, StoppedMember};
-pub use verify::verify_snapshot;
+use std::path::{Path, PathBuf};
 
-use std::sync::Arc;
+use ::migrate::Founder;
+pub use ::migrate::{LogOptions, Migrated};
 
-use ::state::StateMachine;
-use backend::Backend;
-
+pub use self::from_etcd::Migrate;
+pub use self::restore::{Restore, Restored};
+pub use self::stopped::StoppedMember;
+use crate::cluster::bootstrap;
+use crate::config::Config;
 use crate::error::Result;
-use crate::state::Identity;
+use crate::state::life;
 
-const ALARM: &[u8] = b"alarm";
-const AUTH: &[u8] = b"auth";
-const AUTH_ROLES: &[u8] = b"authRoles";
-const AUTH_USERS: &[u8] = b"authUsers";
-const CLUSTER: &[u8] = b"cluster";
-const KEY: &[u8] = b"key";
-const LEASE: &[u8] = b"lease";
-const MEMBERS: &[u8] = b"members";
-const MEMBERS_REMOVED: &[u8] = b"members_removed";
-const META: &[u8] = b"meta";
-const PREFIX_QUOTAS: &[u8] = b"prefix_quotas";
+/// Makes the checks of [`Restore`] on a snapshot, and writes nothing. Returns whether the file has a hash. The
+/// database file of an etcd has none, and is restored only with `skip_hash_check`.
+///
+/// # Errors
+/// The file is damaged or not a snapshot.
+pub fn verify_snapshot(path: &Path) -> Result<bool> {
+    Ok(::migrate::verify_snapshot(path)?)
+}
 
-/// Keys in the bucket `meta`.
-const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
-const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
+/// The directory of the replicated state of a stopped member, for offline tools. `None` if `data_dir` is not
+/// from etcd-rs.
+///
+/// # Errors
+/// Fails if the directory is from a newer etcd-rs, or cannot be read.
+pub fn state_dir(data_dir: &Path) -> Result<Option<PathBuf>> {
+    Ok(::migrate::data_dir::state_dir(data_dir)?)
+}
 
-/// Opens a state to replay a log onto it. The cluster has accepted the entries already, so there is no quota.
-fn open_for_replay(backend: Arc<dyn Backend>, identity: Identity) -> Result<StateMachine> {
-    Ok(StateMachine::open(backend, ::state::Options::new(identity.member_id, identity.cluster_id))?)
+/// The initial member that the settings describe, with a new incarnation.
+async fn founder(config: &Config) -> Result<Founder> {
+    let (identity, origin) = bootstrap::founder(config).await?;
+    Ok(Founder::new(identity, origin, life::random()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only the compiler checks this.
+    #[test]
+    fn a_restore_and_a_migration_can_be_spawned() {
+        fn is_send(_: impl Future + Send) {}
+        let _check = |restore: Restore, migrate: Migrate| {
+            is_send(restore.restore());
+            is_send(migrate.run(&mut |_, _| {}));
+        };
+    }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ::migrate::DataDir;
 use ::state::MemberRole;
 use nix::sys::prctl::set_thp_disable;
 use raftlog::Node;
@@ -18,7 +19,6 @@ use tokio::sync::{mpsc, watch};
 
 pub use self::program::main;
 use self::start::Ports;
-use crate::cluster::bootstrap::DataDir;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::config::Config;

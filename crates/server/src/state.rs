@@ -18,9 +18,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+pub(crate) use ::migrate::Identity;
 use ::state::{AppliedMeta, Hashes, ReplicatedState};
+use api::LeaseId;
 use api::etcdserverpb::ResponseHeader;
-use api::{ClusterId, LeaseId, MemberId};
 use backend::Backend;
 use tokio::sync::{Notify, watch};
 
@@ -36,13 +37,6 @@ use crate::clock::Clock;
 use crate::config::flags::Feature;
 use crate::propose::Proposals;
 use crate::watch_hub::{self, Watches};
-
-/// The ids of this member and its cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
-    pub(crate) member_id: MemberId,
-    pub(crate) cluster_id: ClusterId,
-}
 
 /// The state of a running member. It dereferences to the replicated part, which only the Applier writes.
 pub(crate) struct MemberState {

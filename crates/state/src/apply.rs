@@ -23,8 +23,9 @@ use self::reads::Awaited;
 pub use self::reads::RESPONSE_BYTES_MAX;
 pub use self::txn::{compared, evaluate};
 use crate::prefix_quotas::set as set_prefix_quota;
-use crate::{Error, Event, Fatal, Observer, Output, Permit, Position, ReplicatedState};
-use crate::{alarms, members, nested_txn};
+use crate::{
+    Error, Event, Fatal, Observer, Output, Permit, Position, ReplicatedState, alarms, members, nested_txn,
+};
 
 /// What all requests of a batch share.
 #[derive(Clone, Copy)]

@@ -15,7 +15,7 @@ use crate::state::parts::Parts;
 
 /// The components of member `id`, with the state in `backend`.
 pub(crate) fn parts(id: u64, backend: &Arc<MemBackend>) -> Parts {
-    let identity = Identity { member_id: MemberId::new(id), cluster_id: ClusterId::new(2) };
+    let identity = Identity::new(MemberId::new(id), ClusterId::new(2));
     let backend = Arc::clone(backend) as Arc<dyn Backend>;
     Parts::open(&Config::default(), backend, identity).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Determines the ids of a member and of its cluster before it runs, and checks its data directory.
+//! Determines the ids of a member and of its cluster before it runs.
 //!
 //! ```text
 //! data directory with ids ───► use them; flags for the first start are ignored
@@ -11,7 +11,6 @@
 //!
 //! The rules, their order and the messages are etcd's (`server/etcdserver/bootstrap.go`).
 
-mod data_dir;
 mod founders;
 mod initial_cluster;
 mod join;
@@ -20,67 +19,16 @@ mod remote;
 mod resolve;
 mod srv;
 
-use api::etcdserverpb::Member;
+use ::migrate::{DataDir, MemberRecord, Origin};
 use api::{ClusterId, MemberId};
 use raftlog::Dial;
-use serde::{Deserialize, Deserializer, Serialize};
 
-pub use data_dir::state_dir;
-pub(crate) use data_dir::{DataDir, Origin, check_unmixed, fence, private_dir};
 pub(crate) use initial_cluster::{InitialCluster, member_id};
 
 use crate::cluster::peer::PeerPort;
 use crate::config::{ClusterState, Config};
 use crate::error::{Error, Result};
 use crate::state::Identity;
-
-/// The record of a member in etcd's JSON format for peers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemberRecord {
-    pub(crate) id: u64,
-    #[serde(rename = "peerURLs", default, deserialize_with = "null_is_empty")]
-    pub(crate) peer_urls: Vec<String>,
-    #[serde(rename = "isLearner", default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_learner: bool,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) name: String,
-    #[serde(
-        rename = "clientURLs",
-        default,
-        deserialize_with = "null_is_empty",
-        skip_serializing_if = "Vec::is_empty"
-    )]
-    pub(crate) client_urls: Vec<String>,
-}
-
-/// Go sometimes encodes an empty list as `null`.
-fn null_is_empty<'de, D: Deserializer<'de>>(list: D) -> std::result::Result<Vec<String>, D::Error> {
-    Option::deserialize(list).map(Option::unwrap_or_default)
-}
-
-impl From<MemberRecord> for Member {
-    fn from(record: MemberRecord) -> Self {
-        Self {
-            id: record.id,
-            name: record.name,
-            peer_ur_ls: record.peer_urls,
-            client_ur_ls: record.client_urls,
-            is_learner: record.is_learner,
-        }
-    }
-}
-
-impl From<Member> for MemberRecord {
-    fn from(member: Member) -> Self {
-        Self {
-            id: member.id,
-            peer_urls: member.peer_ur_ls,
-            is_learner: member.is_learner,
-            name: member.name,
-            client_urls: member.client_ur_ls,
-        }
-    }
-}
 
 /// Returns the ids of this member and its cluster, and the initial members. At the first start they are
 /// determined from the flags and stored.
@@ -123,7 +71,7 @@ pub(crate) async fn founder(config: &Config) -> Result<(Identity, Origin)> {
     let member_id = cluster.member_id(&config.name, token);
     let members = cluster.members(token)?;
     let cluster_id = initial_cluster::cluster_id(&members);
-    Ok((Identity { member_id, cluster_id }, Origin { joined: false, members }))
+    Ok((Identity::new(member_id, cluster_id), Origin::founded(members)))
 }
 
 /// The identity of an initial member of a new cluster. Waits for a majority of the initial members. Meanwhile
@@ -147,9 +95,9 @@ async fn found(
     let members = cluster.members(token)?;
     let cluster_id = initial_cluster::cluster_id(&members);
     peers.found(cluster_id, members.clone());
-    let identity = Identity { member_id, cluster_id };
+    let identity = Identity::new(member_id, cluster_id);
     founders::agree(dial, &cluster, &config.name, identity).await?;
-    Ok((identity, Origin { joined: false, members }))
+    Ok((identity, Origin::founded(members)))
 }
 
 /// The error for a member that has lost its data: it cannot rejoin with the same id.

@@ -27,7 +27,6 @@ use mvcc::KvHash;
 use raftlog::{CallError, Node};
 use tokio::task::JoinSet;
 
-use crate::cluster::bootstrap;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -322,7 +321,7 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
         data_dir.display()
     );
     let record = why.clone();
-    let recorded = tokio::task::spawn_blocking(move || bootstrap::fence(&data_dir, &record)).await;
+    let recorded = tokio::task::spawn_blocking(move || ::migrate::data_dir::fence(&data_dir, &record)).await;
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }

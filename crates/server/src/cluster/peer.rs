@@ -10,6 +10,7 @@ mod http;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ::migrate::MemberRecord;
 use api::ClusterId;
 use raftlog::{Node, PeerService};
 use tls::Acceptor;
@@ -18,7 +19,6 @@ use tokio::task::JoinSet;
 
 pub(crate) use http::CLUSTER_ID;
 
-use crate::cluster::bootstrap::MemberRecord;
 use crate::error::Result;
 use crate::net::listener::Listener;
 use crate::net::serve::Port;

@@ -1,42 +1,12 @@
-//! Migrates the data directory of a stopped etcd.
-//!
-//! ```text
-//! member/snap/db ──────► the state as of its consistent index, imported as by a restore
-//! member/wal ──────────► later entries, applied by the state machine like entries of this server's log
-//! member/snap/*.snap ──► the keys of the v2 API, with the requests in the log behind them
-//!                        not migrated, as in a restore: members, versions, the position in the log
-//! ```
-//!
-//! All entries that are known to be committed are migrated. For a single voter these are all entries, because
-//! it would commit them when it starts again. In a cluster, a member may lack entries that the others have
-//! committed. So stop all members properly, and migrate the directory of the member that was the last leader.
-//!
-//! By default, the new member keeps its name and URLs, and is the only one of its cluster. IDs are derived
-//! from the URLs and the token as in etcd, so they stay the same if these do. Terms continue to increase,
-//! because some clients, such as Patroni, treat a member with the same cluster ID and a lower term as lagging
-//! behind.
+//! The settings of a migration from the data directory of a stopped etcd.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::PathBuf;
 
-use ::auth::Passwords;
-use ::state::{AppliedMeta, StateMachine, Unobserved};
-use backend::Backend;
-use mvcc::Compaction;
+use ::migrate::{MemberRecord, Migrated, Migration};
 
-use super::etcd_dir::{EtcdDir, ever_known};
-use super::etcd_entry::{self, Meaning};
-use super::restore::{check_empty, place, precede};
-use super::{disputed, import, open_for_replay, v2_keys};
-use crate::cluster::bootstrap;
+use super::founder;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::Identity;
-
-/// Progress is reported after this number of entries.
-const PROGRESS_ENTRIES: u64 = 1000;
 
 /// Creates the data directory of a new cluster's member from that of a stopped etcd 3, which is not changed.
 #[derive(Clone, Debug)]
@@ -57,28 +27,6 @@ pub struct Migrate {
     pub initial_advertise_peer_urls: Vec<String>,
 }
 
-/// The result of a migration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Migrated {
-    /// The current revision of the store.
-    pub revision: i64,
-    /// The name of the member in the new cluster.
-    pub name: String,
-    /// The ID of the member in the new cluster.
-    pub member_id: u64,
-    /// The ID of the new cluster.
-    pub cluster_id: u64,
-    /// The number of entries that were applied from the log.
-    pub entries: u64,
-    /// The number of later entries that were left out, because they may not be committed.
-    pub left_out: u64,
-    /// The number of voters in the old cluster.
-    pub voters: usize,
-    /// The position of an incomplete record at the end of the log, if there was one.
-    pub torn: Option<String>,
-}
-
 impl Migrate {
     /// Runs the migration. `progress` is called with the number of applied entries and their total number. If
     /// the migration fails, the new files are deleted.
@@ -87,50 +35,13 @@ impl Migrate {
     /// The source does not belong to an etcd, is in use or is damaged; the result of an entry in its log
     /// depends on the release of etcd; the settings are inconsistent; or the new data directory is not empty.
     pub async fn run(&self, progress: &mut (dyn FnMut(u64, u64) + Send)) -> Result<Migrated> {
-        self.check_apart()?;
-        check_empty(&self.data_dir)?;
-        let source = EtcdDir::open(&self.source, self.source_wal_dir.as_deref())?;
-        let config = self.config(&source)?;
-        let (identity, origin) = bootstrap::founder(&config).await?;
-        let revision = place(&self.data_dir, identity, &origin, async |state: &Path| {
-            replay(&source, &config, identity, state, progress).await
-        })
-        .await?;
-        Ok(Migrated {
-            revision,
-            name: config.name,
-            member_id: identity.member_id.get(),
-            cluster_id: identity.cluster_id.get(),
-            entries: source.last - source.applied,
-            left_out: source.left_out,
-            voters: source.voters,
-            torn: source.torn.as_ref().map(ToString::to_string),
-        })
-    }
-
-    /// Checks that the new directory is not the old one or inside it.
-    fn check_apart(&self) -> Result<()> {
-        let source =
-            fs::canonicalize(&self.source).map_err(Error::io(format!("open {}", self.source.display())))?;
-        let mut target = std::path::absolute(&self.data_dir)
-            .map_err(Error::io(format!("find {}", self.data_dir.display())))?;
-        // A directory that does not exist yet is located by its first existing parent.
-        while !target.exists() && target.pop() {}
-        let target = fs::canonicalize(&target).map_err(Error::io(format!("open {}", target.display())))?;
-        if target.starts_with(&source) {
-            return Err(Error::DataDir(format!(
-                "the new data directory {} is inside the old one, {}, which must not change; choose another \
-                 --data-dir",
-                self.data_dir.display(),
-                self.source.display()
-            )));
-        }
-        Ok(())
+        let migration = Migration::open(&self.source, self.source_wal_dir.as_deref(), &self.data_dir)?;
+        let config = self.config(migration.member())?;
+        Ok(migration.run(&founder(&config).await?, config.name, progress).await?)
     }
 
     /// Returns the configuration of the new member, from the settings and the old member.
-    fn config(&self, source: &EtcdDir) -> Result<Config> {
-        let old = &source.member;
+    fn config(&self, old: &MemberRecord) -> Result<Config> {
         let name = match &self.name {
             Some(name) => name.clone(),
             None if old.name.is_empty() => {
@@ -151,124 +62,5 @@ impl Migrate {
             name,
             ..Config::default()
         })
-    }
-}
-
-/// Writes the state and applies the entries of the log. Returns the revision.
-async fn replay(
-    source: &EtcdDir,
-    config: &Config,
-    identity: Identity,
-    state: &Path,
-    progress: &mut (dyn FnMut(u64, u64) + Send),
-) -> Result<i64> {
-    let (disk, _) = import::create(state, &source.database, None)?;
-    let backend = Arc::clone(&disk) as Arc<dyn Backend>;
-    let machine = open_for_replay(Arc::clone(&backend), identity)?;
-    let applied = apply_log(source, machine, config, progress).await?;
-    let store = source.v2_store()?;
-    let (revision, keys) = if store.is_empty() { applied } else { v2_keys::add(&store, identity, backend)? };
-    let mut members = ever_known(&source.database)?;
-    members.insert(source.member.id);
-    import::adopt_quota_alarms(&*disk, &members)?;
-    let mut tx = disk.begin();
-    AppliedMeta::forget(&mut tx);
-    disk.commit(tx)?;
-    precede(&disk, identity.member_id, source.term, revision, keys)?;
-    Ok(revision)
-}
-
-/// Applies the entries of the log. Returns the revision and the number of keys.
-async fn apply_log(
-    source: &EtcdDir,
-    mut machine: StateMachine,
-    config: &Config,
-    progress: &mut (dyn FnMut(u64, u64) + Send),
-) -> Result<(i64, u64)> {
-    let state = Arc::clone(machine.state());
-    compact(machine.interrupted_compaction(), config)?;
-    let passwords = Passwords::new(config.bcrypt_cost)?;
-    let mut entries = source.entries()?;
-    let total = source.last - source.applied;
-    let stored_revision = state.users.rules().revision();
-    // Entries are applied one by one, because each is judged by the state before it.
-    while let Some(entry) = entries.next()? {
-        let request = match etcd_entry::read(&entry)? {
-            Meaning::Request(request) => Some(*request),
-            Meaning::Members(_) | Meaning::Nothing => None,
-        };
-        let index = entry.index;
-        if let Some(what) =
-            request.as_ref().and_then(|request| disputed::describe(&state, stored_revision, request))
-        {
-            return Err(undecidable(index, what));
-        }
-        let entry = etcd_entry::translate(&entry, request, &passwords).await?;
-        let outcome = machine
-            .apply([entry], Duration::ZERO, &Unobserved)
-            .map_err(|error| Error::DataDir(format!("applying entry {index} of the log failed: {error}")))?;
-        compact(outcome.compactions, config)?;
-        if index.is_multiple_of(PROGRESS_ENTRIES) {
-            progress(index - source.applied, total);
-        }
-    }
-    progress(total, total);
-    Ok((state.reader.revision(), state.reader.keys()))
-}
-
-/// Deletes the records of compactions. No clients are served, so there are no pauses.
-fn compact(compactions: impl IntoIterator<Item = Compaction>, config: &Config) -> Result<()> {
-    for compaction in compactions {
-        while compaction.run_chunk(config.compaction_batch_limit)? {}
-        tracing::info!(compact_revision = compaction.revision(), "finished scheduled compaction");
-    }
-    Ok(())
-}
-
-/// The error for an entry whose result is unknown.
-fn undecidable(index: u64, what: &str) -> Error {
-    Error::DataDir(format!(
-        "entry {index} of the log is {what}, and the log does not show whether etcd has applied it. Let etcd decide: \
-         start it on this directory, put any key, stop it with SIGTERM, and migrate again"
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use ::state::Command;
-    use api::authpb::UserAddOptions;
-    use api::etcdserverpb as pb;
-    use api::internal::auth_change::Change;
-    use api::{ClusterId, LeaseId, MemberId};
-    use backend::MemBackend;
-
-    use super::*;
-
-    /// Up to at least version 3.4.23, etcd granted leases without authentication, and revoked those without
-    /// keys. It does not check permissions when it applies such an entry, so the migration must not either.
-    #[test]
-    fn leases_granted_without_authentication_are_migrated() {
-        let identity = Identity { member_id: MemberId::new(1), cluster_id: ClusterId::new(2) };
-        let backend = Arc::new(MemBackend::new());
-        let mut machine = open_for_replay(backend, identity).unwrap();
-        let state = Arc::clone(machine.state());
-        let (name, role) = ("root".to_owned(), "root".to_owned());
-        let options = Some(UserAddOptions { no_password: true });
-        let user = pb::AuthUserAddRequest { name: name.clone(), options, ..Default::default() };
-        let commands = [
-            Command::auth_change(Change::UserAdd(user)),
-            Command::auth_change(Change::UserGrantRole(pb::AuthUserGrantRoleRequest { user: name, role })),
-            Command::auth_change(Change::Enable(pb::AuthEnableRequest {})),
-            Command::lease_grant(&pb::LeaseGrantRequest { ttl: 100, id: 7 }),
-            Command::lease_grant(&pb::LeaseGrantRequest { ttl: 100, id: 8 }),
-            Command::lease_revoke(&pb::LeaseRevokeRequest { id: 7 }),
-        ];
-        for (index, command) in (0..).zip(&commands) {
-            machine
-                .apply([::state::Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved)
-                .unwrap();
-        }
-        assert!(state.users.enabled());
-        assert_eq!(state.lessor.leases(), [LeaseId::new(8)]);
     }
 }

@@ -269,7 +269,7 @@ fn count_reads(access_sampler: &AccessSampler, request: &TxnRequest, output: &Tx
                 access_sampler.read(&range.key, &range.range_end, found.kvs.iter().map(Bytes::len).sum());
             }
             (Some(Op::RequestTxn(nested)), OpOutput::Txn(output)) => {
-                count_reads(access_sampler, nested, output)
+                count_reads(access_sampler, nested, output);
             }
             _ => {}
         }

@@ -26,7 +26,6 @@ use super::methods::Opened;
 use crate::error::Error;
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages, blocking, frame};
-use crate::migrate;
 use crate::state::MemberState;
 
 /// The size of a piece.
@@ -113,7 +112,7 @@ impl Client {
 
 fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     let view = backend.read()?;
-    let (_, shape) = migrate::write(&*view, Writer::measure())?;
+    let (_, shape) = migrate::write_snapshot(&*view, Writer::measure())?;
     let total_bytes = shape.len_bytes();
     tracing::info!(total_bytes, "sending database snapshot to client");
     let pieces = SnapshotPieces {
@@ -123,7 +122,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
         client,
     };
     let writer = Writer::with_shape(pieces, shape).map_err(Error::from)?;
-    let (pieces, _) = migrate::write(&*view, writer)?;
+    let (pieces, _) = migrate::write_snapshot(&*view, writer)?;
     pieces.finish().map_err(boltdb::Error::from)?;
     tracing::info!(total_bytes, "successfully sent database snapshot to client");
     Ok(())

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ::migrate::DataDir;
 use ::state::{AppliedMeta, Life};
 use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
@@ -12,7 +13,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::apply::log_position;
-use crate::cluster::bootstrap::DataDir;
 use crate::config::Config;
 use crate::error::{Error, Result};
 
@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 /// Fails if a file is damaged or missing. The error names the way back.
 pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
     let stored = data_dir.identity().and_then(|identity| Ok((identity, data_dir.origin()?)));
-    let (identity, origin) = match stored {
+    let (identity, origin) = match stored.map_err(Error::from) {
         Ok((Some(identity), origin)) => (identity, origin),
         // The first start stores the identity before it creates the state.
         Ok((None, _)) if !data_dir.state.exists() => return Ok(Size::default()),

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::migrate::data_dir::private_dir;
+use ::migrate::{DataDir, Origin};
 use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
@@ -16,7 +18,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::{Server, Threads, check_files};
 use crate::apply::Applier;
-use crate::cluster::bootstrap::{self, DataDir, Origin};
+use crate::cluster::bootstrap;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
@@ -97,7 +99,7 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
     let data_dir = open_dir(&config.data_dir)?;
     data_dir.check_log(config.wal_dir.as_deref())?;
     let state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
-    config.wal_dir.as_deref().map_or(Ok(()), bootstrap::private_dir)?;
+    config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
     let (identity, origin) = tokio::select! {
@@ -171,7 +173,7 @@ async fn open_log(
     }
     if let Err(error) = recorded {
         drop(node.shutdown().await);
-        return Err(error);
+        return Err(error.into());
     }
     if config.force_new_cluster
         && let Some(forced) = node.status().committed

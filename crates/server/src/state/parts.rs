@@ -102,7 +102,7 @@ mod tests {
 
     fn parts_on(backend: Arc<dyn Backend>) -> Parts {
         let config = Config::default();
-        let identity = Identity { member_id: MemberId::new(1), cluster_id: ClusterId::new(2) };
+        let identity = Identity::new(MemberId::new(1), ClusterId::new(2));
         Parts::open(&config, backend, identity).unwrap()
     }
 

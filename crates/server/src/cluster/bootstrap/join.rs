@@ -51,7 +51,7 @@ pub(super) async fn join(
     if learners > config.max_learners {
         return Err(Error::config("membership: too many learner members in cluster"));
     }
-    Ok((Identity { member_id: own, cluster_id: running.id }, Origin { joined: true, members }))
+    Ok((Identity::new(own, running.id), Origin::joined(members)))
 }
 
 /// Assigns the ids of the running cluster to the members of `--initial-cluster`. They are matched by their

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use ::migrate::MemberRecord;
 use api::{ClusterId, status};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -16,7 +17,6 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::{PeerSource, PortState, ServedMember};
-use crate::cluster::bootstrap::MemberRecord;
 use crate::net::guard::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;

@@ -18,32 +18,31 @@ use boltdb::Reader;
 use prost::Message;
 use wal::{Entry, EntryKind, HardState, Log, Place, Record};
 
-use super::etcd_entry::{Meaning, MemberChange, StoreChange, read};
-use super::etcd_members::Members;
-use super::import::each;
-use super::{MEMBERS, MEMBERS_REMOVED, META};
-use crate::cluster::bootstrap::{self, MemberRecord};
 use crate::error::{Error, Result};
+use crate::etcd_entry::{Meaning, MemberChange, StoreChange, read};
+use crate::etcd_members::Members;
+use crate::import::each;
+use crate::{MEMBERS, MEMBERS_REMOVED, META, MemberRecord, data_dir};
 
 /// An examined and locked data directory.
 #[derive(Debug)]
-pub(super) struct EtcdDir {
+pub(crate) struct EtcdDir {
     /// The database with the state.
-    pub(super) database: Reader<File>,
+    pub(crate) database: Reader<File>,
     /// The last entry that is applied in the database.
-    pub(super) applied: u64,
+    pub(crate) applied: u64,
     /// The last entry to migrate.
-    pub(super) last: u64,
+    pub(crate) last: u64,
     /// The number of later entries that are left out, because they may not be committed.
-    pub(super) left_out: u64,
+    pub(crate) left_out: u64,
     /// The newest term that the member has seen.
-    pub(super) term: u64,
+    pub(crate) term: u64,
     /// The member as of the last committed entry.
-    pub(super) member: MemberRecord,
+    pub(crate) member: MemberRecord,
     /// The number of voters.
-    pub(super) voters: usize,
+    pub(crate) voters: usize,
     /// The position of an incomplete record at the end of the log, if there is one.
-    pub(super) torn: Option<Place>,
+    pub(crate) torn: Option<Place>,
     /// The members and the v2 store as of the last snapshot file.
     snapshot: Members,
     log_dir: PathBuf,
@@ -65,8 +64,8 @@ impl EtcdDir {
     ///
     /// # Errors
     /// The directory does not belong to an etcd, an etcd is running on it, or a file is damaged.
-    pub(super) fn open(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
-        bootstrap::check_unmixed(dir)?;
+    pub(crate) fn open(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
+        data_dir::check_unmixed(dir)?;
         let snap = dir.join("member/snap");
         let path = snap.join("db");
         if !path.try_exists().map_err(Error::io(format!("read {}", path.display())))? {
@@ -141,7 +140,7 @@ impl EtcdDir {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub(super) fn entries(&self) -> Result<LogEntries> {
+    pub(crate) fn entries(&self) -> Result<LogEntries> {
         LogEntries::open(&self.log_dir, self.applied, self.last)
     }
 
@@ -150,7 +149,7 @@ impl EtcdDir {
     ///
     /// # Errors
     /// The snapshot or the log cannot be read.
-    pub(super) fn v2_store(&self) -> Result<v2::Replay> {
+    pub(crate) fn v2_store(&self) -> Result<v2::Replay> {
         let mut members = self.snapshot.clone();
         let mut store = members.v2_store()?;
         let mut entries = LogEntries::open(&self.log_dir, self.snapshot.index, self.last)?;
@@ -212,7 +211,7 @@ fn members(mut members: Members, log_dir: &Path, database: &Reader<File>, applie
 }
 
 /// Returns the IDs of all members in a database, including removed ones.
-pub(super) fn ever_known(database: &Reader<File>) -> Result<BTreeSet<u64>> {
+pub(crate) fn ever_known(database: &Reader<File>) -> Result<BTreeSet<u64>> {
     let mut known = BTreeSet::new();
     for bucket in [MEMBERS, MEMBERS_REMOVED] {
         each(database, bucket, |record| {
@@ -295,7 +294,7 @@ impl Survey {
 
 /// A range of entries.
 #[derive(Debug)]
-pub(super) struct LogEntries {
+pub(crate) struct LogEntries {
     log: Option<Log>,
     rest: std::vec::IntoIter<Entry>,
     through: u64,
@@ -313,7 +312,7 @@ impl LogEntries {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub(super) fn next(&mut self) -> Result<Option<Entry>> {
+    pub(crate) fn next(&mut self) -> Result<Option<Entry>> {
         if let Some(log) = &mut self.log {
             if let Some(entry) = log.next_committed()? {
                 return Ok(Some(entry));
@@ -332,8 +331,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::migrate::etcd_entry::fuzzing::said;
-    use crate::migrate::etcd_members::fuzzing::snapshot;
+    use crate::etcd_entry::fuzzing::said;
+    use crate::etcd_members::fuzzing::snapshot;
 
     /// The member to which the directory belongs.
     const ID: u64 = 0xa;

@@ -7,15 +7,15 @@ use std::path::Path;
 use boltdb::Reader;
 use sha2::{Digest as _, Sha256};
 
-use super::import;
 use crate::error::{Error, Result};
+use crate::import;
 
 /// The size of the hash after a snapshot, in bytes.
 const TRAILER: u64 = 32;
 /// The length of a snapshot without a hash is a multiple of this.
 const SECTOR: u64 = 512;
 
-/// Makes the checks of [`Restore`](super::Restore) on a snapshot, and writes nothing. Returns whether the file
+/// Makes the checks of [`restore`](crate::restore()) on a snapshot, and writes nothing. Returns whether the file
 /// has a hash. The database file of an etcd has none, and is restored only with `skip_hash_check`.
 ///
 /// # Errors
@@ -30,7 +30,7 @@ pub fn verify_snapshot(path: &Path) -> Result<bool> {
 }
 
 /// Opens a snapshot, and returns it with its length.
-pub(super) fn open(path: &Path) -> Result<(File, u64)> {
+pub(crate) fn open(path: &Path) -> Result<(File, u64)> {
     let open = || format!("open {}", path.display());
     let file = match File::open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -43,7 +43,7 @@ pub(super) fn open(path: &Path) -> Result<(File, u64)> {
 }
 
 /// Compares the hash at the end of the file with the hash of its contents.
-pub(super) fn check_hash(path: &Path) -> Result<()> {
+pub(crate) fn check_hash(path: &Path) -> Result<()> {
     let (file, len) = open(path)?;
     if len % SECTOR != TRAILER {
         return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));

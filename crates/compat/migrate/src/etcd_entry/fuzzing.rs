@@ -31,7 +31,7 @@ fn normal(raft: &Raft) -> Entry {
 }
 
 /// Encodes a membership change as an entry of etcd.
-pub(in crate::migrate) fn said(change: &MemberChange) -> Entry {
+pub(crate) fn said(change: &MemberChange) -> Entry {
     let conf_change = |kind, node_id, context: Value| {
         let data = ConfChange { kind, node_id, context: context.to_string().into() }.encode_to_vec();
         Entry { kind: EntryKind::ConfChange.into(), data: data.into(), ..Entry::default() }

@@ -22,17 +22,17 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use wal::ConfState;
 
-use super::etcd_entry::MemberChange;
-use crate::cluster::bootstrap::MemberRecord;
+use crate::MemberRecord;
 use crate::error::{Error, Result};
+use crate::etcd_entry::MemberChange;
 
 /// The membership as of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Members {
+pub(crate) struct Members {
     /// The index of the entry; 0 before the first one.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// The IDs of the voters.
-    pub(super) voters: BTreeSet<u64>,
+    pub(crate) voters: BTreeSet<u64>,
     /// The whole v2 store as of the entry, in JSON; empty without a snapshot.
     store: Bytes,
     records: BTreeMap<u64, MemberRecord>,
@@ -121,7 +121,7 @@ impl Members {
     ///
     /// # Errors
     /// The directory or a file cannot be read.
-    pub(super) fn of_snapshot(dir: &Path, committed: u64) -> Result<Self> {
+    pub(crate) fn of_snapshot(dir: &Path, committed: u64) -> Result<Self> {
         let list = || format!("list {}", dir.display());
         let mut paths = Vec::new();
         for file in fs::read_dir(dir).map_err(Error::io(list()))? {
@@ -163,7 +163,7 @@ impl Members {
     ///
     /// # Errors
     /// The snapshot is invalid.
-    pub(super) fn v2_store(&self) -> Result<v2::Replay> {
+    pub(crate) fn v2_store(&self) -> Result<v2::Replay> {
         if self.store.is_empty() {
             return Ok(v2::Replay::default());
         }
@@ -176,13 +176,13 @@ impl Members {
     }
 
     /// Returns the record of a member.
-    pub(super) fn into_record(mut self, id: u64) -> Option<MemberRecord> {
+    pub(crate) fn into_record(mut self, id: u64) -> Option<MemberRecord> {
         self.records.remove(&id)
     }
 
     /// Applies a change from the log. Like etcd, this checks the change first, because the log also contains
     /// changes that were refused. Returns the number of changes in etcd's v2 store.
-    pub(super) fn change(&mut self, change: MemberChange) -> i64 {
+    pub(crate) fn change(&mut self, change: MemberChange) -> i64 {
         match change {
             MemberChange::Add(member) => {
                 if self.records.contains_key(&member.id) || self.is_taken(&member.peer_urls, member.id) {

@@ -5,19 +5,19 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use ::state::alarms::{self, alarm_key};
-use ::state::{Alarms, PrefixQuotas, prefix_quotas};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Backend, DiskBackend, MemBackend, Table, WriteTx};
 use boltdb::{Reader, Record};
 use mvcc::{Import, Imported};
 use prost::Message as _;
+use state::alarms::{self, alarm_key};
+use state::{Alarms, PrefixQuotas, prefix_quotas};
 
-use super::{
+use crate::error::{Error, Result};
+use crate::{
     ALARM, AUTH, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACT_REV, KEY, LEASE, META, PREFIX_QUOTAS,
     SCHEDULED_COMPACT_REV,
 };
-use crate::error::{Error, Result};
 
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;
@@ -30,7 +30,7 @@ const WRITE_BUFFER_BYTES_MIN: usize = 16 << 20;
 
 /// Creates the state of a member at `path` from a database, and checks that a member can open it. It is not
 /// flushed yet.
-pub(super) fn create(
+pub(crate) fn create(
     path: &Path,
     reader: &Reader<File>,
     bump: Option<i64>,
@@ -45,7 +45,7 @@ pub(super) fn create(
 }
 
 /// Fails if [`create`] would refuse the database. The keys are imported in pieces, and each piece is dropped.
-pub(super) fn check(reader: &Reader<File>) -> Result<()> {
+pub(crate) fn check(reader: &Reader<File>) -> Result<()> {
     let (scheduled, finished) = compactions(reader)?;
     let mut records = reader.bucket(KEY)?.ok_or(boltdb::Error::Invalid)?.cursor();
     let mut is_complete = false;
@@ -68,7 +68,7 @@ pub(super) fn check(reader: &Reader<File>) -> Result<()> {
 
 /// Lets the NOSPACE alarms of the old cluster's `members` end when the new cluster has space. An alarm with
 /// another id was raised by a client, and stays.
-pub(super) fn adopt_quota_alarms(backend: &dyn Backend, members: &BTreeSet<u64>) -> Result<()> {
+pub(crate) fn adopt_quota_alarms(backend: &dyn Backend, members: &BTreeSet<u64>) -> Result<()> {
     let mut tx = backend.begin();
     for alarm in Alarms::open(backend)?.list(AlarmType::Nospace) {
         if members.contains(&alarm.member_id) {
@@ -146,7 +146,7 @@ fn compactions(reader: &Reader<File>) -> Result<(i64, i64)> {
 }
 
 /// Visits the records of a bucket. It may be missing, because older versions of etcd do not have all buckets.
-pub(super) fn each(
+pub(crate) fn each(
     reader: &Reader<File>,
     bucket: &[u8],
     mut visit: impl FnMut(&Record<'_>) -> Result<()>,

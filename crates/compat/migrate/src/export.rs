@@ -3,23 +3,22 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use ::state::alarms::alarm_of;
-use ::state::{AppliedMeta, prefix_quotas};
 use api::etcdserverpb::{AlarmMember, Member};
 use backend::{ReadTx, Table};
 use boltdb::{Shape, Writer};
 use mvcc::{Export, Revision};
 use prost::Message as _;
+use state::alarms::alarm_of;
+use state::{AppliedMeta, prefix_quotas};
 
-use super::{
-    ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, FINISHED_COMPACT_REV, KEY, LEASE, MEMBERS, MEMBERS_REMOVED,
-    META, PREFIX_QUOTAS, SCHEDULED_COMPACT_REV,
-};
-use crate::cluster::bootstrap::MemberRecord;
 use crate::error::{Error, Result};
+use crate::{
+    ALARM, AUTH, AUTH_ROLES, AUTH_USERS, CLUSTER, FINISHED_COMPACT_REV, KEY, LEASE, MEMBERS, MEMBERS_REMOVED,
+    META, MemberRecord, PREFIX_QUOTAS, SCHEDULED_COMPACT_REV,
+};
 
 /// The version of etcd's storage format that is written.
-pub(crate) const STORAGE_VERSION: &str = "3.6.0";
+pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// The records of a small bucket, which must be written in order.
 type SortedRecords = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -28,7 +27,7 @@ type SortedRecords = BTreeMap<Vec<u8>, Vec<u8>>;
 ///
 /// # Errors
 /// Reading the backend or writing the file failed, or the backend is corrupt.
-pub(crate) fn write<W: Write>(view: &dyn ReadTx, mut writer: Writer<W>) -> Result<(W, Shape)> {
+pub fn write<W: Write>(view: &dyn ReadTx, mut writer: Writer<W>) -> Result<(W, Shape)> {
     let members = members(view)?;
     sorted(&mut writer, ALARM, alarms(view)?)?;
     sorted(&mut writer, AUTH, auth(view)?)?;

@@ -10,11 +10,11 @@
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 
-use ::auth::Passwords;
 use api::etcdserverpb as pb;
 use api::internal::auth_change::Change;
 use api::internal::request::Command;
 use api::internal::{AuthChange, Batch, Request};
+use auth::Passwords;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -22,12 +22,12 @@ use prost::Message;
 use serde::Deserialize;
 use wal::{Entry, EntryKind};
 
-use crate::cluster::bootstrap::MemberRecord;
+use crate::MemberRecord;
 use crate::error::{Error, Result};
 
 /// The effect of an entry.
 #[derive(Debug)]
-pub(super) enum Meaning {
+pub(crate) enum Meaning {
     /// The entry has no effect here.
     Nothing,
     /// The entry changes the state.
@@ -38,7 +38,7 @@ pub(super) enum Meaning {
 
 /// What an entry changes in the v2 store of etcd up to 3.5.
 #[derive(Debug)]
-pub(super) enum StoreChange {
+pub(crate) enum StoreChange {
     /// An encoded `etcdserverpb.Request`.
     Request(Bytes),
     Member(MemberChange),
@@ -49,7 +49,7 @@ pub(super) enum StoreChange {
 
 /// A change of the membership.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum MemberChange {
+pub(crate) enum MemberChange {
     Add(MemberRecord),
     Promote(u64),
     Remove(u64),
@@ -205,7 +205,7 @@ struct V2Attributes {
 ///
 /// # Errors
 /// The entry is invalid or of an unknown type.
-pub(super) fn read(entry: &Entry) -> Result<Meaning> {
+pub(crate) fn read(entry: &Entry) -> Result<Meaning> {
     let bad = |what: String| Error::DataDir(format!("entry {} of the log {what}", entry.index));
     match EntryKind::try_from(entry.kind) {
         Ok(EntryKind::Normal) if entry.data.is_empty() => Ok(Meaning::Nothing),
@@ -218,7 +218,7 @@ pub(super) fn read(entry: &Entry) -> Result<Meaning> {
 impl StoreChange {
     /// # Errors
     /// As [`read`].
-    pub(super) fn of(entry: &Entry) -> Result<Self> {
+    pub(crate) fn of(entry: &Entry) -> Result<Self> {
         if entry.kind == i32::from(EntryKind::Normal) && !entry.data.is_empty() {
             match Raft::decode(entry.data.clone()) {
                 // Any other request is one to the v2 store.
@@ -356,11 +356,11 @@ fn conf_change(data: Bytes) -> std::result::Result<MemberChange, String> {
 ///
 /// # Errors
 /// Hashing a password failed.
-pub(super) async fn translate(
+pub(crate) async fn translate(
     entry: &Entry,
     request: Option<Request>,
     passwords: &Passwords,
-) -> Result<::state::Entry> {
+) -> Result<state::Entry> {
     let mut requests = Vec::from_iter(request);
     for request in &mut requests {
         if let Some(Command::AuthChange(AuthChange { change: Some(change) })) = &mut request.command {
@@ -377,7 +377,7 @@ pub(super) async fn translate(
         }
     }
     let data = Batch { requests, proposer: 0 }.encode_to_vec().into();
-    Ok(::state::Entry::new(entry.term, entry.index, data))
+    Ok(state::Entry::new(entry.term, entry.index, data))
 }
 
 async fn hide(

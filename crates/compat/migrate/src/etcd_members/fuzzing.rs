@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use wal::ConfState;
 
 use super::{Members, Snapshot, SnapshotFile, SnapshotMetadata};
-use crate::cluster::bootstrap::MemberRecord;
+use crate::MemberRecord;
 
 /// Checks that a parsed membership can be written and parsed again without changes. The data is used as a
 /// whole snapshot and as the v2 store in one, each with a valid checksum.
@@ -28,7 +28,7 @@ fn checked(data: Vec<u8>) -> Vec<u8> {
 }
 
 /// Returns a snapshot file as of entry `index`, as etcd writes it.
-pub(in crate::migrate) fn snapshot(index: u64, voters: &[u64], members: &[MemberRecord]) -> Vec<u8> {
+pub(crate) fn snapshot(index: u64, voters: &[u64], members: &[MemberRecord]) -> Vec<u8> {
     let leaf = |value: Value| json!({ "Value": value.to_string(), "Children": null });
     let member = |member: &MemberRecord| {
         let MemberRecord { id, peer_urls, is_learner, name, client_urls } = member;

@@ -6,9 +6,8 @@ use std::time::Duration;
 use api::LeaseId;
 use backend::Backend;
 
-use super::open_for_replay;
 use crate::error::Result;
-use crate::state::Identity;
+use crate::{Identity, open_for_replay};
 
 /// The first ID for leases of v2 nodes. etcd chooses IDs at random, and clients small ones.
 const FIRST_LEASE: i64 = 0x7632_0000_0000_0000;
@@ -16,7 +15,7 @@ const FIRST_LEASE: i64 = 0x7632_0000_0000_0000;
 /// Adds the keys, users and roles of the v2 API in one revision. Its clients remember indexes, which are
 /// revisions here, so the revision rises to the last index if it is lower. Returns the revision and the number
 /// of keys.
-pub(super) fn add(old: &v2::Replay, identity: Identity, backend: Arc<dyn Backend>) -> Result<(i64, u64)> {
+pub(crate) fn add(old: &v2::Replay, identity: Identity, backend: Arc<dyn Backend>) -> Result<(i64, u64)> {
     mvcc::raise_revision(&*backend, old.index() - 1)?;
     let machine = open_for_replay(backend, identity)?;
     let (state, mut store) = (Arc::clone(machine.state()), machine.into_store());

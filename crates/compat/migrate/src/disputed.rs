@@ -4,18 +4,18 @@
 //! releases of etcd, and a data directory does not name the patch release. Skipping such an entry could lose an
 //! acknowledged write, and applying it could grant a write that etcd denied. So the migration stops.
 
-use ::auth::{Access, Error, Identity};
-use ::state::{Permit, ReplicatedState, nested_txn};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use api::internal::auth_change::Change;
 use api::internal::request::Command;
 use api::internal::{AuthChange, Request};
+use auth::{Access, Error, Identity};
 use prost::Message as _;
+use state::{Permit, ReplicatedState, nested_txn};
 
 /// Describes the request if its result depends on the release of etcd. `state` is the state before the
 /// request, and `stored_revision` the auth revision in etcd's database.
-pub(super) fn describe(
+pub(crate) fn describe(
     state: &ReplicatedState,
     stored_revision: u64,
     request: &Request,
@@ -45,7 +45,7 @@ pub(super) fn describe(
         Command::AuthChange(AuthChange { change: Some(Change::RoleGrantPermission(grant)) }) => {
             let range = grant.perm.as_ref()?;
             let is_otherwise_valid = permit.root().is_ok() && rules.role(&grant.name).is_some();
-            return (is_otherwise_valid && !::auth::is_valid_range(&range.key, &range.range_end))
+            return (is_otherwise_valid && !auth::is_valid_range(&range.key, &range.range_end))
                 .then_some("a permission for a range that only older releases of etcd accept");
         }
         _ => return None,
@@ -74,14 +74,26 @@ fn checked_by_every_release(mut txn: TxnRequest) -> TxnRequest {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
-    use ::state::Command as Proposal;
     use api::authpb::Permission;
     use api::authpb::permission::Type;
     use api::etcdserverpb as pb;
+    use api::{ClusterId, MemberId};
+    use state::{Command as Proposal, Entry, StateMachine, Unobserved};
 
     use super::*;
-    use crate::apply::testing::Member;
+    use crate::open_for_replay;
+
+    fn empty() -> StateMachine {
+        let identity = crate::Identity::new(MemberId::new(1), ClusterId::new(2));
+        open_for_replay(Arc::new(backend::MemBackend::new()), identity).unwrap()
+    }
+
+    fn apply(member: &mut StateMachine, command: &Proposal) {
+        let index = member.meta().last().map_or(0, |last| last.index + 1);
+        member.apply([Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved).unwrap();
+    }
 
     fn grant(key: &'static str) -> Change {
         let perm = Permission { perm_type: Type::Write.into(), key: key.into(), ..Permission::default() };
@@ -92,8 +104,8 @@ mod tests {
     }
 
     /// A member on which the user `app` may write the key `own`, but not read it.
-    fn member() -> Member {
-        let mut member = Member::new(1, &Arc::default());
+    fn member() -> StateMachine {
+        let mut member = empty();
         let users = ["root", "app"].into_iter().flat_map(|name| {
             let (user, role) = (name.to_owned(), name.to_owned());
             [
@@ -103,7 +115,7 @@ mod tests {
             ]
         });
         for change in users.chain([grant("own"), Change::Enable(pb::AuthEnableRequest {})]) {
-            member.apply(1, Proposal::auth_change(change).entry());
+            apply(&mut member, &Proposal::auth_change(change));
         }
         member
     }
@@ -122,11 +134,11 @@ mod tests {
 
     /// Whether a request is disputed. Its auth revision is `age` below the current one, and that of the
     /// database is `replayed` below it.
-    fn is_disputed(member: &Member, user: &str, command: Command, (age, replayed): (u64, u64)) -> bool {
-        let revision = member.state.users.rules().revision();
+    fn is_disputed(member: &StateMachine, user: &str, command: Command, (age, replayed): (u64, u64)) -> bool {
+        let revision = member.state().users.rules().revision();
         let (username, auth_revision) = (user.to_owned(), revision - age);
         let request = Request { username, auth_revision, command: Some(command), ..Default::default() };
-        describe(&member.state, revision - replayed, &request).is_some()
+        describe(member.state(), revision - replayed, &request).is_some()
     }
 
     #[test]
@@ -158,9 +170,9 @@ mod tests {
 
     #[test]
     fn a_nested_put_without_space_is_disputed() {
-        let mut member = Member::new(1, &Arc::default());
+        let mut member = empty();
         let alarm = api::internal::QuotaAlarm { member_id: 1, raised: true };
-        member.apply(1, Proposal::quota_alarm(&alarm).entry());
+        apply(&mut member, &Proposal::quota_alarm(&alarm));
         assert!(!is_disputed(&member, "", txn(put("k", false)), (0, 0)));
         assert!(is_disputed(&member, "", txn(Op::RequestTxn(with(put("k", false)))), (0, 0)));
     }

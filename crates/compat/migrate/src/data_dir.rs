@@ -11,9 +11,8 @@ use api::{ClusterId, MemberId};
 use raftlog::Member;
 use serde::{Deserialize, Serialize};
 
-use super::MemberRecord;
+use crate::MemberRecord;
 use crate::error::{Error, Result};
-use crate::state::Identity;
 
 /// The format version of the directory `member/`. Newer versions are rejected.
 const FORMAT: u32 = 1;
@@ -32,31 +31,62 @@ const ETCD_WAL: &str = "wal";
 const NOTICE: &str =
     "The data in this directory belongs to etcd-rs. This file keeps etcd from starting here.\n";
 
+/// The ids of a member and its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Identity {
+    /// The id of the member.
+    pub member_id: MemberId,
+    /// The id of the cluster.
+    pub cluster_id: ClusterId,
+}
+
+impl Identity {
+    /// Creates an identity.
+    #[must_use]
+    pub const fn new(member_id: MemberId, cluster_id: ClusterId) -> Self {
+        Self { member_id, cluster_id }
+    }
+}
+
 /// The locked data directory of a member.
 #[derive(Debug)]
-pub(crate) struct DataDir {
+pub struct DataDir {
     /// `<data-dir>/member`, which also contains the log.
-    pub(crate) member: PathBuf,
+    pub member: PathBuf,
     /// The directory of the replicated state.
-    pub(crate) state: PathBuf,
+    pub state: PathBuf,
     /// Whether the directory was used before.
-    pub(crate) initialized: bool,
+    pub initialized: bool,
     #[expect(dead_code, reason = "the lock is held while the file is open")]
     lock: fs::File,
 }
 
 /// Information about the cluster from the first start. It is needed until the log has its own entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+#[non_exhaustive]
+pub struct Origin {
     /// Whether this member joined an existing cluster.
-    pub(crate) joined: bool,
+    pub joined: bool,
     /// The members according to the flags or the running cluster.
-    pub(crate) members: Vec<MemberRecord>,
+    pub members: Vec<MemberRecord>,
 }
 
 impl Origin {
+    /// The origin of an initial member of a new cluster.
+    #[must_use]
+    pub const fn founded(members: Vec<MemberRecord>) -> Self {
+        Self { joined: false, members }
+    }
+
+    /// The origin of a member that joins a running cluster.
+    #[must_use]
+    pub const fn joined(members: Vec<MemberRecord>) -> Self {
+        Self { joined: true, members }
+    }
+
     /// The initial members for the log; none if this member joined an existing cluster.
-    pub(crate) fn founders(&self) -> BTreeMap<u64, Member> {
+    pub fn founders(&self) -> BTreeMap<u64, Member> {
         if self.joined {
             return BTreeMap::new();
         }
@@ -70,13 +100,13 @@ impl DataDir {
     ///
     /// # Errors
     /// Fails if the directory cannot be created or read, is in use, contains the data of etcd, or is fenced.
-    pub(crate) fn open(data_dir: &Path) -> Result<Self> {
+    pub fn open(data_dir: &Path) -> Result<Self> {
         Self::open_unless_fenced(data_dir, true)
     }
 
     /// Like [`open`](Self::open), for a member that forces a new cluster: no majority is left from which its data
     /// could differ.
-    pub(crate) fn open_to_force(data_dir: &Path) -> Result<Self> {
+    pub fn open_to_force(data_dir: &Path) -> Result<Self> {
         Self::open_unless_fenced(data_dir, false)
     }
 
@@ -112,7 +142,7 @@ impl DataDir {
     }
 
     /// Lets a diverged member start again, after it has become the only member.
-    pub(crate) fn unfence(&self) -> Result<()> {
+    pub fn unfence(&self) -> Result<()> {
         let fence = self.member.join(FENCE);
         match fs::remove_file(&fence) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -130,7 +160,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Fails if the log is missing. The error contains its previous location.
-    pub(crate) fn check_log(&self, wal_dir: Option<&Path>) -> Result<()> {
+    pub fn check_log(&self, wal_dir: Option<&Path>) -> Result<()> {
         let mark = self.member.join(LOG);
         let log = self.log(wal_dir);
         // RocksDB creates this file first. If its existence cannot be determined, opening the log reports the
@@ -152,7 +182,7 @@ impl DataDir {
     }
 
     /// Records that the log was created, and its current location.
-    pub(crate) fn remember_log(&self, wal_dir: Option<&Path>) -> Result<()> {
+    pub fn remember_log(&self, wal_dir: Option<&Path>) -> Result<()> {
         let log = self.log(wal_dir);
         let log = std::path::absolute(&log).unwrap_or(log);
         let (mark, text) = (self.member.join(LOG), format!("{}\n", log.display()));
@@ -178,7 +208,7 @@ impl DataDir {
     }
 
     /// The identity stored at the first start; `None` if that start did not complete.
-    pub(crate) fn identity(&self) -> Result<Option<Identity>> {
+    pub fn identity(&self) -> Result<Option<Identity>> {
         let path = self.member.join("IDENTITY");
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -198,7 +228,7 @@ impl DataDir {
     }
 
     /// The cluster information from the first start; empty if it was not stored.
-    pub(crate) fn origin(&self) -> Result<Origin> {
+    pub fn origin(&self) -> Result<Origin> {
         let path = self.member.join("ORIGIN");
         match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| {
@@ -213,7 +243,7 @@ impl DataDir {
     }
 
     /// Stores the cluster information and then the identity, before the identity is used.
-    pub(crate) fn remember(&self, identity: Identity, origin: &Origin) -> Result<()> {
+    pub fn remember(&self, identity: Identity, origin: &Origin) -> Result<()> {
         write_synced(
             &self.member.join("ORIGIN"),
             format!("{}\n", serde_json::to_string(origin).expect("an origin is plain data")).as_bytes(),
@@ -280,7 +310,7 @@ fn keep_etcd_out(member: &Path) {
 ///
 /// # Errors
 /// Fails if the record cannot be written.
-pub(crate) fn fence(data_dir: &Path, why: &str) -> Result<()> {
+pub fn fence(data_dir: &Path, why: &str) -> Result<()> {
     write_synced(&data_dir.join("member").join(FENCE), format!("{why}\n").as_bytes())
 }
 
@@ -318,7 +348,7 @@ fn check_format(path: &Path) -> Result<()> {
 /// Creates a directory that only this user can access, like etcd. If it exists and other users have access, a
 /// warning is logged. The names of new directories are synced in their parents: otherwise a crash could lose
 /// a directory with all its synced files.
-pub(crate) fn private_dir(path: &Path) -> Result<()> {
+pub fn private_dir(path: &Path) -> Result<()> {
     use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
     let missing = path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
     let make = || {

@@ -1,0 +1,15 @@
+//! Fuzz targets for etcd's files.
+
+pub use crate::etcd_entry::fuzzing::etcd_entry;
+pub use crate::etcd_members::fuzzing::etcd_snapshot;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_and_mutated_seeds_violate_no_invariant() {
+        smoke::run("migrate_etcd_entry", etcd_entry);
+        smoke::run("migrate_etcd_snapshot", etcd_snapshot);
+    }
+}

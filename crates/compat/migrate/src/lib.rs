@@ -1,0 +1,85 @@
+//! The data directory of etcd-rs, and its conversion from and to etcd's files.
+//!
+//! | item | purpose |
+//! |---|---|
+//! | [`DataDir`] | the layout, lock and format version of a member's directory |
+//! | [`restore()`], [`verify_snapshot`] | creates a directory from a snapshot; checks a snapshot |
+//! | [`Migration`] | creates a directory from that of a stopped etcd |
+//! | [`StoppedMember`] | reads the directory of a stopped etcd-rs |
+//! | [`write_snapshot`] | writes a state in etcd's format |
+//!
+//! Logs are replayed by the [state machine](StateMachine) of the server, so no member is started.
+//!
+//! A snapshot of etcd is its database file followed by a hash. This crate and the owners of the tables know
+//! the contents of the buckets; `boltdb` knows the file format.
+//!
+//! | bucket | record | table here |
+//! |---|---|---|
+//! | `alarm` | an encoded `AlarmMember` as the key, no value | `Alarm`, with a different key |
+//! | `auth`, `authUsers`, `authRoles` | users, roles and settings | the same records |
+//! | `cluster` | the cluster version | not converted, see below |
+//! | `key` | a revision of a key | `Rev`, by [`mvcc::Export`] and [`mvcc::Import`] |
+//! | `lease` | a lease | the same records |
+//! | `members`, `members_removed` | JSON, with the hexadecimal ID as the key | `Member`, `RemovedMember` |
+//! | `meta` | position in the log, compactions, storage version | `Meta` |
+//! | `prefix_quotas` | quotas by prefix, if there are any; etcd ignores this bucket | the same records in `Cluster` |
+//!
+//! The *cluster version* is not converted in either direction. A member that starts from a snapshot creates a
+//! new cluster, which agrees on its own version, and an etcd older than the recorded version would refuse to
+//! start. For the same reason the storage version is always 3.6.0: the format has not changed up to 3.7.0,
+//! etcd 3.6 and 3.7 accept it, and older versions ignore it.
+
+pub mod data_dir;
+mod disputed;
+mod error;
+mod etcd_dir;
+mod etcd_entry;
+mod etcd_members;
+mod export;
+mod founder;
+mod from_etcd;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
+mod import;
+mod member_record;
+mod restore;
+mod stopped;
+mod v2_keys;
+mod verify;
+
+use std::sync::Arc;
+
+use backend::Backend;
+use state::StateMachine;
+
+pub use self::data_dir::{DataDir, Identity, Origin};
+pub use self::error::{Error, Result};
+pub use self::export::{STORAGE_VERSION, write as write_snapshot};
+pub use self::founder::Founder;
+pub use self::from_etcd::{Migrated, Migration};
+pub use self::member_record::MemberRecord;
+pub use self::restore::{RestoreOptions, Restored, restore};
+pub use self::stopped::{LogOptions, StoppedMember};
+pub use self::verify::verify_snapshot;
+
+const ALARM: &[u8] = b"alarm";
+const AUTH: &[u8] = b"auth";
+const AUTH_ROLES: &[u8] = b"authRoles";
+const AUTH_USERS: &[u8] = b"authUsers";
+const CLUSTER: &[u8] = b"cluster";
+const KEY: &[u8] = b"key";
+const LEASE: &[u8] = b"lease";
+const MEMBERS: &[u8] = b"members";
+const MEMBERS_REMOVED: &[u8] = b"members_removed";
+const META: &[u8] = b"meta";
+const PREFIX_QUOTAS: &[u8] = b"prefix_quotas";
+
+/// Keys in the bucket `meta`.
+const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
+const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
+
+/// Opens a state to replay a log onto it. The cluster has accepted the entries already, so there is no quota.
+fn open_for_replay(backend: Arc<dyn Backend>, identity: Identity) -> Result<StateMachine> {
+    Ok(StateMachine::open(backend, state::Options::new(identity.member_id, identity.cluster_id))?)
+}

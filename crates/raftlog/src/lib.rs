@@ -125,8 +125,10 @@ mod types;
 pub use application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 pub use config::{Config, Member};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
+pub use host::Host;
 pub use leadership::Leadership;
 pub use log_store::check::check_log;
+pub use log_store::memory::MemoryLog;
 pub use membership::{Change, ChangeError, Membership};
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 #[doc(hidden)]

@@ -15,12 +15,13 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
+use host::Host;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use self::disk::{Disk, Meta};
 use self::durable::Durable;
@@ -42,6 +43,7 @@ pub(crate) mod disk;
 pub(crate) mod durable;
 mod identity;
 mod log;
+pub(crate) mod memory;
 mod queue;
 mod reclaimer;
 pub(crate) mod recovery;
@@ -62,6 +64,7 @@ pub(crate) struct LogStore {
 }
 
 struct Shared {
+    host: Host,
     /// Lock order: this before the queue's lock.
     log: Mutex<Log>,
     queue: Queue,
@@ -73,12 +76,13 @@ struct Shared {
     /// The queue to which a sole voter's entries are passed as soon as they are durable.
     apply: Arc<ApplyQueue>,
     cache_bytes: usize,
+    read_bytes: usize,
     /// When the current write began; `None` if there is none.
     writing: Mutex<Option<Instant>>,
 }
 
 /// The writer thread; joined when the log is closed.
-pub(crate) type WriterThread = JoinHandle<()>;
+pub(crate) type WriterThread = host::Worker;
 
 impl LogStore {
     /// Loads the log from disk and starts the writer thread.
@@ -87,6 +91,7 @@ impl LogStore {
     ///
     /// Fails if the disk does, or if entries are missing within the log.
     pub(crate) fn open(
+        host: Host,
         disk: Arc<dyn Disk>,
         cache_bytes: usize,
         failure: Failure,
@@ -96,6 +101,7 @@ impl LogStore {
         let log = load(&*disk, cache_bytes)?;
         let riders = Riders { committed: log.committed, purged: log.purged };
         let shared = Arc::new(Shared {
+            host,
             durable: Arc::new(Durable::new(log.end())),
             log: Mutex::new(log),
             queue: Queue::default(),
@@ -104,12 +110,13 @@ impl LogStore {
             metrics: Arc::default(),
             sole_voter,
             apply,
-            cache_bytes,
+            cache_bytes: host.limit("log cache bytes", cache_bytes),
+            read_bytes: host.limit("log read bytes", READ_BYTES),
             writing: Mutex::default(),
         });
         shared.queue.ride(|queued| *queued = riders);
         let writer = Writer::new(Arc::clone(&shared), riders, Reclaimer::start(Arc::clone(&shared))?);
-        let thread = thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
+        let thread = host.worker("raftlog-writer", writer.run());
         let thread =
             thread.map_err(|error| Error::Core(format!("cannot start the writer thread: {error}")))?;
         Ok((Self { shared }, thread))
@@ -118,6 +125,10 @@ impl LogStore {
     /// Lets the writer finish the queued work and close the disk.
     pub(crate) fn close(&self) {
         self.shared.queue.close();
+    }
+
+    pub(crate) fn host(&self) -> Host {
+        self.shared.host
     }
 
     pub(crate) fn durable(&self) -> Arc<Durable> {
@@ -178,7 +189,7 @@ impl LogStore {
         }
         // Only the position on disk counts: after a crash the log must not lack its beginning.
         let Some(purged) = position(&*disk, Meta::Purged)? else { return Ok(()) };
-        let freed = tokio::task::spawn_blocking(move || disk.shrink(purged.index + 1)).await;
+        let freed = self.shared.host.blocking(move || disk.shrink(purged.index + 1)).await;
         freed.map_err(|error| Error::Core(format!("cannot shrink the log: {error}")))?
     }
 
@@ -188,7 +199,7 @@ impl LogStore {
 
     /// Reads entries `from..to`, limited to a moderate size. Returns at least the first one if it exists.
     pub(crate) async fn read(&self, from: u64, to: u64) -> Result<Vec<LogEntry>> {
-        self.shared.read(from, to, READ_BYTES).await
+        self.shared.read(from, to, self.shared.read_bytes).await
     }
 }
 
@@ -260,7 +271,7 @@ impl Shared {
             (from, to.min(log.recent_start()))
         };
         let shared = Arc::clone(self);
-        let read = tokio::task::spawn_blocking(move || shared.read_disk(from, older, limit));
+        let read = self.host.blocking(move || shared.read_disk(from, older, limit));
         read.await.map_err(|error| Error::Core(format!("cannot read the log: {error}")))?
     }
 
@@ -330,7 +341,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        let entries = self.shared.read(start, end, READ_BYTES).await;
+        let entries = self.shared.read(start, end, self.shared.read_bytes).await;
         // A stream that is being closed may still request entries that were purged meanwhile. openraft would
         // send the entries after them in their place, as if they began at `start`. For an empty result it
         // sends a heartbeat.
@@ -352,7 +363,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
                 if let Some(entry) = piece.next() {
                     return Ok(Some((entry, (shared, from, piece))));
                 }
-                let more = shared.read(from, to, READ_BYTES).await.map_err(io::Error::other)?;
+                let more = shared.read(from, to, shared.read_bytes).await.map_err(io::Error::other)?;
                 match more.last() {
                     Some(last) => from = last.index + 1,
                     None => return Ok(None),

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The upper bounds of the buckets for syncs, in seconds. Longer syncs are counted in one more bucket.
 pub(crate) const BOUNDS: &[f64] = &[

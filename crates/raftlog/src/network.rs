@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
+use host::Host;
 use http::uri::PathAndQuery;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -60,12 +61,9 @@ pub(crate) mod wire;
 /// The pause before an unreachable member is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The number of the next snapshot to send. Each has a directory of its own, because that of the previous one
-/// may still be in use.
-static NEXT_SNAPSHOT: AtomicU64 = AtomicU64::new(0);
-
 /// Creates openraft's clients for other members.
 pub(crate) struct Network {
+    pub(crate) host: Host,
     pub(crate) links: Arc<Links>,
     pub(crate) handler: Arc<dyn RequestHandler>,
     /// How often a heartbeat is repeated until it is answered.
@@ -74,6 +72,9 @@ pub(crate) struct Network {
     pub(crate) confirm_timeout: Duration,
     /// The directory in which snapshots are written before they are sent.
     pub(crate) snapshot_dir: PathBuf,
+    /// The number of the next snapshot to send. Each has a directory of its own, because that of the previous one
+    /// may still be in use.
+    pub(crate) next_snapshot: Arc<AtomicU64>,
     pub(crate) lag: Arc<Lag>,
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) reach: Arc<Reach>,
@@ -82,6 +83,7 @@ pub(crate) struct Network {
 
 /// The client for one member.
 pub(crate) struct Peer {
+    host: Host,
     target: u64,
     purpose: Purpose,
     links: Arc<Links>,
@@ -89,6 +91,7 @@ pub(crate) struct Peer {
     heartbeat: Duration,
     confirm_timeout: Duration,
     snapshot_dir: PathBuf,
+    next_snapshot: Arc<AtomicU64>,
     lag: Arc<Lag>,
     clock: Arc<LeaderClock>,
     reach: Arc<Reach>,
@@ -102,6 +105,8 @@ impl Network {
     fn peer(&self, target: u64, member: &Member, purpose: Purpose) -> Peer {
         self.links.introduce(target, member);
         Peer {
+            host: self.host,
+            next_snapshot: Arc::clone(&self.next_snapshot),
             target,
             purpose,
             links: Arc::clone(&self.links),
@@ -297,10 +302,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreachable = |status: &Status| StreamingError::Unreachable(Unreachable::from_string(status));
         snapshot::reach(&self.links, self.target).await.map_err(|status| unreachable(&status))?;
-        let number = NEXT_SNAPSHOT.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_snapshot.fetch_add(1, Ordering::Relaxed);
         let dir = self.snapshot_dir.join(format!("to-{:x}-{number}", self.target));
+        let dir = snapshot::Outgoing { host: self.host, dir };
         let (state, handler) = (&snapshot.snapshot, &*self.handler);
-        let sent = snapshot::send(&self.links, handler, &self.lag, self.target, vote, state, &dir);
+        let sent = snapshot::send(&self.links, handler, &self.lag, self.target, vote, state, dir);
         let sent = self.links.snapshots_sent.count(self.target, sent);
         tokio::select! {
             sent = sent => match sent {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use host::Host;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
@@ -21,6 +22,7 @@ use crate::forward::Proposer;
 use crate::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::log_store::disk::{Disk, RocksDisk};
+use crate::log_store::memory::MemoryLog;
 use crate::membership::{self, Change, ChangeError, Membership};
 use crate::metrics::{ApplyMetrics, Metrics};
 use crate::network::dial::RequestHandler;
@@ -120,11 +122,26 @@ impl Node {
     /// Panics outside a tokio runtime.
     pub async fn open(config: Config, application: impl Application) -> Result<Self> {
         let disk = RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?;
-        Self::open_on(Arc::new(disk), config, application).await
+        Self::open_on(Host::REAL, Arc::new(disk), config, application).await
     }
 
-    /// Like [`open`](Self::open), with a disk that a test may provide.
+    /// Like [`open`](Self::open), with the log in memory and the threads of `host`: for tests and simulations.
+    /// Snapshots still pass through `config.dir`.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    pub async fn open_in_memory(
+        host: Host,
+        log: MemoryLog,
+        config: Config,
+        application: impl Application,
+    ) -> Result<Self> {
+        Self::open_on(host, Arc::new(log), config, application).await
+    }
+
     pub(crate) async fn open_on(
+        host: Host,
         disk: Arc<dyn Disk>,
         config: Config,
         application: impl Application,
@@ -133,8 +150,9 @@ impl Node {
         runtime::raise_min_timeout(config.election_timeout);
         let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(config.id));
-        let queue = Arc::new(ApplyQueue::default());
+        let queue = Arc::new(ApplyQueue::new(host));
         let (log, writer) = LogStore::open(
+            host,
             disk,
             config.cache_bytes,
             failure.clone(),

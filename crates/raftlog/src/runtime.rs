@@ -142,7 +142,8 @@ impl AsyncRuntime for Runtime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        tokio::task::spawn_blocking(f).await.map_err(io::Error::other)
+        // openraft itself never calls this.
+        host::Host::REAL.blocking(f).await.map_err(io::Error::other)
     }
 }
 

@@ -76,9 +76,8 @@ pub(crate) async fn stop(parts: Parts) {
     stopped.send_replace(true);
 }
 
-async fn join(thread: std::thread::JoinHandle<()>, what: &str, failure: &Failure) {
-    let joined = tokio::task::spawn_blocking(move || thread.join()).await;
-    if !matches!(joined, Ok(Ok(()))) {
+async fn join(thread: host::Worker, what: &str, failure: &Failure) {
+    if thread.join().await.is_err() {
         failure.set(Error::Core(format!("{what} panicked")));
     }
 }

@@ -1,21 +1,24 @@
 //! The clock for leases, tokens, schedules and ids.
 //!
-//! The libraries take the time as a [`Duration`] since an origin, which is the start of the process. Only
-//! connection and response timeouts, and the log's timestamps, read the system clocks directly.
+//! The libraries take the time as a [`Duration`] since an origin, which is the start of the member. The clock is
+//! that of the tokio runtime, so a simulation controls it.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use host::Host;
 use raftlog::Durations;
+use tokio::time::Instant;
 
 /// A monotonic clock that starts at zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: Instant,
+    pub(crate) host: Host,
 }
 
 impl Clock {
-    pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
+    pub(crate) fn start(host: Host) -> Self {
+        Self { origin: Instant::now(), host }
     }
 
     /// The time since the clock was started.
@@ -32,18 +35,17 @@ impl Clock {
     }
 
     /// Converts a time of this clock to an instant for timers.
-    pub(crate) fn instant(&self, at: Duration) -> tokio::time::Instant {
-        (self.origin + at).into()
+    pub(crate) fn instant(&self, at: Duration) -> Instant {
+        self.origin + at
     }
-}
 
-/// The system's time since 1970. It may be set back or forward, so it is only for values that outlive the
-/// process or are read outside it.
-pub(crate) fn unix() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
+    /// The time since 1970; see [`Host::unix_time`].
+    pub(crate) fn unix(&self) -> Duration {
+        self.host.unix_time()
+    }
 
-/// [`unix`] in milliseconds, for ids that must differ between two starts of the process.
-pub(crate) fn unix_millis() -> u64 {
-    u64::try_from(unix().as_millis()).unwrap_or(u64::MAX)
+    /// [`unix`](Self::unix) in milliseconds, for ids that must differ between two starts of the process.
+    pub(crate) fn unix_millis(&self) -> u64 {
+        u64::try_from(self.unix().as_millis()).unwrap_or(u64::MAX)
+    }
 }

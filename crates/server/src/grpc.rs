@@ -10,6 +10,7 @@ pub(crate) mod status;
 
 use api::status as texts;
 use bytes::Bytes;
+use host::Host;
 use http::{HeaderValue, Request};
 
 pub(crate) use body::{Body, Frames};
@@ -26,9 +27,10 @@ pub(crate) type Framed = Result<Bytes, Failure>;
 
 /// Runs work that may read from disk for long on a thread for blocking work.
 pub(crate) async fn blocking<T: Send + 'static>(
+    host: Host,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| texts::STOPPED.into())
+    host.blocking(work).await.map_err(|_| texts::STOPPED.into())
 }
 
 /// Whether the request is a gRPC call: it uses HTTP/2, and its content type is `application/grpc`, which a

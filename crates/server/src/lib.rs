@@ -67,8 +67,10 @@ pub use config::{
 };
 pub use config::{flags, logging};
 pub use error::{Error, Result};
+pub use host::Host;
 pub use migrate::{
     LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
 };
-pub use startup::{Server, main, notify_systemd};
+pub use net::listener::Network;
+pub use startup::{Environment, Server, main, notify_systemd};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};

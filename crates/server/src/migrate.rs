@@ -41,7 +41,7 @@ pub fn state_dir(data_dir: &Path) -> Result<Option<PathBuf>> {
 /// The initial member that the settings describe, with a new incarnation.
 async fn founder(config: &Config) -> Result<Founder> {
     let (identity, origin) = bootstrap::founder(config).await?;
-    Ok(Founder::new(identity, origin, life::random()))
+    Ok(Founder::new(identity, origin, life::random(host::Host::REAL)))
 }
 
 #[cfg(test)]

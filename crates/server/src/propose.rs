@@ -32,7 +32,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use self::waiting::{Entry, Waiter, Waiting};
-use crate::clock::{Clock, unix_millis};
+use crate::clock::Clock;
 use crate::counter::Counter;
 use crate::spans::Proposal;
 
@@ -106,7 +106,7 @@ impl Proposals {
     pub(crate) fn new(member_id: u64, clock: Clock, request_bytes_max: usize, timeout: Duration) -> Self {
         // Built as in etcd from the member id, the start time and a counter. The lower 48 bits are
         // incremented for each request.
-        let origin = (member_id & 0xffff) << 48 | (unix_millis() & 0xff_ffff_ffff) << 8;
+        let origin = (member_id & 0xffff) << 48 | (clock.unix_millis() & 0xff_ffff_ffff) << 8;
         Self {
             log: OnceLock::new(),
             runtime: OnceLock::new(),
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     fn proposals() -> Arc<Proposals> {
-        Arc::new(Proposals::new(1, Clock::start(), 1024, Duration::from_secs(7)))
+        Arc::new(Proposals::new(1, Clock::start(host::Host::REAL), 1024, Duration::from_secs(7)))
     }
 
     /// A log with the given number of unapplied entries. It counts the entries it receives.

@@ -90,7 +90,7 @@ impl Tracer {
 
     /// Sends the last spans, and stops. The wait is limited.
     pub(crate) async fn stop(self) {
-        let stopped = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(FLUSH_TIMEOUT));
+        let stopped = host::Host::REAL.blocking(move || self.provider.shutdown_with_timeout(FLUSH_TIMEOUT));
         if let Ok(Err(error)) = stopped.await {
             tracing::warn!(%error, "the last spans could not be sent");
         }

@@ -1,6 +1,7 @@
 //! A running member: start, supervision and shutdown.
 
 mod check_files;
+mod environment;
 mod program;
 mod start;
 pub(crate) mod systemd;
@@ -8,15 +9,16 @@ pub(crate) mod systemd;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ::migrate::DataDir;
 use ::state::MemberRole;
+use host::{Host, Worker};
 use nix::sys::prctl::set_thp_disable;
-use raftlog::Node;
-use tokio::sync::{mpsc, watch};
+use raftlog::{Dial, Node};
+use tokio::sync::{mpsc, oneshot, watch};
 
+pub use self::environment::Environment;
 pub use self::program::main;
 use self::start::Ports;
 use crate::cluster::membership::Membership;
@@ -72,14 +74,19 @@ pub struct Server {
 /// The member's dedicated threads.
 #[derive(Debug, Default)]
 struct Threads {
-    handles: Vec<JoinHandle<()>>,
+    handles: Vec<Worker>,
     /// Dropping this stops the thread that flushes.
-    flusher: Option<std::sync::mpsc::Sender<()>>,
+    flusher: Option<oneshot::Sender<()>>,
 }
 
 impl Threads {
-    fn start(&mut self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<()> {
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
+    fn start(
+        &mut self,
+        host: Host,
+        name: &str,
+        run: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<()> {
+        let thread = host.worker(name, run);
         self.handles.push(thread.map_err(Error::io(format!("start thread {name}")))?);
         Ok(())
     }
@@ -92,11 +99,20 @@ impl Server {
     /// Fails if the configuration, the data directory or an address cannot be used. Then nothing is left
     /// running.
     pub async fn start(config: Config) -> Result<Self> {
+        Self::start_in(config, Environment::default()).await
+    }
+
+    /// Like [`start`](Self::start), in an environment that may be simulated.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub async fn start_in(config: Config, environment: Environment) -> Result<Self> {
         config.check()?;
         let capacity = Capacity::of_process()?;
         let security = Security::prepare(&config)?;
-        let ports = Ports::bind(&config, &security, capacity)?;
-        start::start(Arc::new(config), security.dial, ports).await
+        let ports = Ports::bind(&config, &security, capacity, environment.network.as_deref())?;
+        let dial = environment.network.clone().map_or(security.dial as Arc<dyn Dial>, |network| network);
+        start::start(Arc::new(config), environment, dial, ports).await
     }
 
     /// The addresses on which clients are served, one for each URL that is not a Unix socket.
@@ -157,12 +173,9 @@ impl Server {
         drop(self.node);
         drop(self.membership);
         drop(self.proposals);
-        let joined = tokio::task::spawn_blocking(move || {
-            for thread in threads {
-                drop(thread.join());
-            }
-        });
-        drop(joined.await);
+        for thread in threads {
+            drop(thread.join().await);
+        }
         Ok(stopped?)
     }
 

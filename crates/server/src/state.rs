@@ -42,6 +42,7 @@ use crate::watch_hub::{self, Watches};
 pub(crate) struct MemberState {
     replicated: Arc<ReplicatedState>,
     pub(crate) signals: Signals,
+    pub(crate) host: host::Host,
     pub(crate) clock: Clock,
     pub(crate) backend: CurrentBackend,
     /// The leases whose checkpoints are in flight. Lock order: this before the lessor's lock.

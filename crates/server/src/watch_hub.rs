@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use host::Host;
 use mvcc::Commit;
 use tokio::sync::oneshot;
 use watch::{Hub, Stats};
@@ -47,8 +48,8 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub(crate) fn new() -> Self {
-        Self { hub_handle: Arc::new(HubHandle::new()) }
+    pub(crate) fn new(host: Host) -> Self {
+        Self { hub_handle: Arc::new(HubHandle::new(host)) }
     }
 
     /// Passes a commit to the hub. Readers must already see it.
@@ -71,7 +72,7 @@ impl Watches {
     /// Opens a stream. Dropping it closes it.
     pub(crate) fn open(&self) -> Stream {
         let id = self.hub_handle.next_stream.fetch_add(1, Ordering::Relaxed);
-        let outbox = Arc::new(StreamOutbox::default());
+        let outbox = Arc::new(StreamOutbox::new(self.hub_handle.host));
         self.hub_handle.streams.fetch_add(1, Ordering::Relaxed);
         self.hub_handle.send(Message::Open(id, Arc::clone(&outbox)));
         Stream::new(id, Arc::clone(&self.hub_handle), outbox)
@@ -99,16 +100,20 @@ impl Watches {
     /// Stops the thread, which ends all streams.
     pub(crate) fn stop(&self) {
         self.hub_handle.inbox().stopped = true;
-        self.hub_handle.wake.notify_all();
+        self.hub_handle.wake.notify_one();
     }
 
     /// Runs the hub until [`stop`](Self::stop).
     ///
     /// # Errors
     /// Fails if the history cannot be read. The member must then stop, because watchers would miss events.
-    pub(crate) fn run(source: HubSource<'_>, hub: Hub, progress_interval: Duration) -> watch::Result<()> {
+    pub(crate) async fn run(
+        source: HubSource<'_>,
+        hub: Hub,
+        progress_interval: Duration,
+    ) -> watch::Result<()> {
         let mut thread = Thread::new(source, hub, progress_interval);
-        let outcome = thread.serve();
+        let outcome = thread.serve().await;
         for open in thread.streams.into_values() {
             open.outbox.end();
         }

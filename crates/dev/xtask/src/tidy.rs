@@ -29,13 +29,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
     ("golden", &[]),
     ("histogram", &[]),
+    ("host", &[]),
     ("lease", &["api", "backend"]),
     ("migrate", &["api", "auth", "backend", "boltdb", "lease", "mvcc", "raftlog", "state", "v2", "wal"]),
     ("mvcc", &["api", "backend"]),
     ("powerfail", &[]),
     ("profile", &[]),
     ("proxy", &["api", "client", "dns", "profile", "tls"]),
-    ("raftlog", &["rocksdb"]),
+    ("raftlog", &["host", "rocksdb"]),
     ("rocksdb", &[]),
     (
         "server",
@@ -48,6 +49,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "console",
             "dns",
+            "host",
             "lease",
             "migrate",
             "mvcc",
@@ -75,7 +77,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["raftlog"]),
     ("rocksdb-upstream", &["rocksdb"]),
     ("tonic", &["api", "client", "e2e", "proxy", "raftlog"]),
-    ("tokio", &["bench", "client", "ctl", "dns", "e2e", "proxy", "raftlog", "server", "tls", "examples"]),
+    (
+        "tokio",
+        &["bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "server", "tls", "examples"],
+    ),
 ];
 
 /// A text file of the project.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use host::Host;
+
 use super::disk::{Meta, RocksDisk};
 use super::{LogStore, damaged};
 use crate::application::Applied;
@@ -29,10 +31,11 @@ pub async fn check_log(config: &Config, state: &Applied) -> Result<bool> {
         };
     };
     let sole_voter = Arc::new(SoleVoter::new(config.id));
-    let (log, writer) = LogStore::open(Arc::new(disk), 0, Failure::new(), sole_voter, Arc::default())?;
+    let (log, writer) =
+        LogStore::open(Host::REAL, Arc::new(disk), 0, Failure::new(), sole_voter, Arc::default())?;
     let checked = check_open(&log, config, state).await;
     log.close();
-    writer.join().map_err(|_| Error::Core("the writer panicked".to_owned()))?;
+    writer.join().await.map_err(|_| Error::Core("the writer panicked".to_owned()))?;
     checked.map(|()| log.positions().last.is_some())
 }
 

@@ -29,7 +29,7 @@ use crate::types::LogEntry;
 const FORMAT: u64 = 1;
 
 /// The values in column family `meta`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Meta {
     Identity,
     Vote,
@@ -59,7 +59,7 @@ pub(crate) enum Change<'a> {
     Meta(Meta, Vec<u8>),
 }
 
-/// The storage of the log. The only implementation besides those of tests is [`RocksDisk`].
+/// The storage of the log. A real member uses [`RocksDisk`].
 pub(crate) trait Disk: Send + Sync {
     /// Applies all changes atomically and durably. Returns the number of bytes written.
     fn write(&self, changes: &[Change<'_>]) -> Result<u64>;

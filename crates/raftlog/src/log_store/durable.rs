@@ -1,6 +1,8 @@
 //! Tracks which entries of the log are durable.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
+
+use tokio::sync::Notify;
 
 /// The boundary between entries that are durable and entries that a crash may lose.
 ///
@@ -15,7 +17,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     state: Mutex<State>,
-    advanced: Condvar,
+    advanced: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -23,15 +25,13 @@ struct State {
     /// Entries below this index are durable.
     next: u64,
     epoch: u64,
-    /// The number of threads in [`Durable::wait`]. If it is 0, advancing costs no system call.
-    waiting: usize,
     /// Whether the writer has ended.
     closed: bool,
 }
 
 impl Durable {
     pub(crate) fn new(next: u64) -> Self {
-        Self { state: Mutex::new(State { next, ..State::default() }), advanced: Condvar::new() }
+        Self { state: Mutex::new(State { next, ..State::default() }), advanced: Notify::new() }
     }
 
     /// Starts a new epoch, in which no entry from `next` on is durable.
@@ -51,16 +51,15 @@ impl Durable {
         let mut state = self.lock();
         if epoch == state.epoch && next > state.next {
             state.next = next;
-            if state.waiting > 0 {
-                self.advanced.notify_all();
-            }
+            drop(state);
+            self.advanced.notify_waiters();
         }
     }
 
     /// Wakes all waiting threads, because the writer has ended.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
-        self.advanced.notify_all();
+        self.advanced.notify_waiters();
     }
 
     /// The first index that is not durable.
@@ -70,14 +69,16 @@ impl Durable {
 
     /// Waits until the entry at `index` is durable. Returns the first index that is not, or `None` if the
     /// writer ends before.
-    pub(crate) fn wait(&self, index: u64) -> Option<u64> {
-        let mut state = self.lock();
-        state.waiting += 1;
-        while state.next <= index && !state.closed {
-            state = self.advanced.wait(state).unwrap_or_else(PoisonError::into_inner);
+    pub(crate) async fn wait(&self, index: u64) -> Option<u64> {
+        loop {
+            // Created before the check, so that no later change is missed.
+            let advanced = self.advanced.notified();
+            let State { next, closed, .. } = *self.lock();
+            if next > index || closed {
+                return (next > index).then_some(next);
+            }
+            advanced.await;
         }
-        state.waiting -= 1;
-        (state.next > index).then_some(state.next)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -97,14 +98,14 @@ mod tests {
         durable.advance(0, 8);
         assert_eq!(durable.next(), 3);
         durable.advance(epoch, 4);
-        assert_eq!(durable.wait(3), Some(4));
+        assert_eq!(host::block_on(durable.wait(3)), Some(4));
     }
 
     #[test]
     fn closing_wakes_waiting_threads() {
         let durable = Durable::new(0);
         std::thread::scope(|scope| {
-            let waiter = scope.spawn(|| durable.wait(0));
+            let waiter = scope.spawn(|| host::block_on(durable.wait(0)));
             durable.close();
             assert_eq!(waiter.join().unwrap(), None);
         });

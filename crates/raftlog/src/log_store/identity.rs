@@ -1,7 +1,5 @@
 //! The record of the member to which a log belongs.
 
-use std::hash::{BuildHasher as _, RandomState};
-
 use prost::Message as _;
 
 use super::disk::Meta;
@@ -42,6 +40,6 @@ impl LogStore {
     pub(super) fn random_number(&self) -> u64 {
         let uuid = std::fs::read_to_string(self.path().join("IDENTITY")).unwrap_or_default();
         let digits: String = uuid.chars().filter(char::is_ascii_hexdigit).take(16).collect();
-        u64::from_str_radix(&digits, 16).unwrap_or_else(|_| RandomState::new().hash_one(0)).max(1)
+        u64::from_str_radix(&digits, 16).unwrap_or_else(|_| self.host().random()).max(1)
     }
 }

@@ -1,10 +1,10 @@
 //! The queue of the writer thread.
 
 use std::mem;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use openraft::storage::IOFlushed;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::disk::Meta;
 use crate::application::LogId;
@@ -53,15 +53,13 @@ pub(crate) struct Drain {
 struct State {
     drain: Drain,
     bytes: usize,
-    /// Whether the writer sleeps and must be woken.
-    idle: bool,
 }
 
 /// The queue between openraft and the writer thread. Its length is limited by the limit on pending proposals.
 #[derive(Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
-    filled: Condvar,
+    filled: Notify,
 }
 
 impl Queue {
@@ -70,7 +68,8 @@ impl Queue {
         let mut state = self.lock();
         state.bytes += step.bytes();
         state.drain.steps.push(step);
-        self.wake(state);
+        drop(state);
+        self.filled.notify_one();
     }
 
     /// Changes the positions to add to the next batch.
@@ -80,9 +79,8 @@ impl Queue {
 
     /// Lets the writer finish the queued work and end.
     pub(crate) fn close(&self) {
-        let mut state = self.lock();
-        state.drain.last = true;
-        self.wake(state);
+        self.lock().drain.last = true;
+        self.filled.notify_one();
     }
 
     /// The approximate number of queued bytes.
@@ -91,24 +89,23 @@ impl Queue {
     }
 
     /// Waits for changes and takes all of them.
-    pub(crate) fn take(&self) -> Drain {
-        let mut state = self.lock();
-        while state.drain.steps.is_empty() && !state.drain.last {
-            state.idle = true;
-            state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
+    pub(crate) async fn take(&self) -> Drain {
+        loop {
+            if let Some(drain) = self.try_take() {
+                return drain;
+            }
+            self.filled.notified().await;
         }
-        state.idle = false;
-        state.bytes = 0;
-        let riders = state.drain.riders;
-        let last = state.drain.last;
-        mem::replace(&mut state.drain, Drain { steps: Vec::new(), riders, last })
     }
 
-    fn wake(&self, mut state: MutexGuard<'_, State>) {
-        if mem::take(&mut state.idle) {
-            drop(state);
-            self.filled.notify_one();
+    fn try_take(&self) -> Option<Drain> {
+        let mut state = self.lock();
+        let Drain { riders, last, .. } = state.drain;
+        if state.drain.steps.is_empty() && !last {
+            return None;
         }
+        state.bytes = 0;
+        Some(mem::replace(&mut state.drain, Drain { steps: Vec::new(), riders, last }))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -4,29 +4,31 @@
 //! for the files of a busy log. The writer thread, and with it every client, would have to wait for that.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, Sender};
-use std::thread::{self, JoinHandle};
+
+use host::{Work, Worker};
+use tokio::sync::mpsc;
 
 use super::Shared;
 use crate::error::{Error, Result};
 
 pub(super) struct Reclaimer {
     /// For each purge, the first index to keep.
-    kept_from: Sender<u64>,
-    thread: JoinHandle<()>,
+    kept_from: mpsc::UnboundedSender<u64>,
+    thread: Worker,
 }
 
 impl Reclaimer {
     pub(super) fn start(shared: Arc<Shared>) -> Result<Self> {
-        let (kept_from, purges) = mpsc::channel();
-        let run = move || {
-            for index in purges {
+        let (host, (kept_from, mut purges)) = (shared.host, mpsc::unbounded_channel());
+        let run = async move {
+            while let Some(index) = purges.recv().await {
+                host.stall(Work::Disk).await;
                 if let Err(error) = shared.disk.reclaim(index) {
                     return shared.failure.set(error);
                 }
             }
         };
-        let thread = thread::Builder::new().name("raftlog-reclaim".to_owned()).spawn(run);
+        let thread = host.worker("raftlog-reclaim", run);
         let thread =
             thread.map_err(|error| Error::Core(format!("cannot start the reclaim thread: {error}")))?;
         Ok(Self { kept_from, thread })
@@ -40,8 +42,8 @@ impl Reclaimer {
     }
 
     /// Waits until all requests are done.
-    pub(super) fn finish(self) {
+    pub(super) async fn finish(self) {
         drop(self.kept_from);
-        self.thread.join().ok();
+        self.thread.join().await.ok();
     }
 }

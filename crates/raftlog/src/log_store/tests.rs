@@ -27,7 +27,8 @@ const CACHE: usize = 1 << 20;
 fn open_on(disk: Arc<dyn Disk>, cache_bytes: usize) -> Result<Opened> {
     let failure = Failure::new();
     let sole_voter = Arc::new(SoleVoter::new(1));
-    let (log, writer) = LogStore::open(disk, cache_bytes, failure.clone(), sole_voter, Arc::default())?;
+    let (log, writer) =
+        LogStore::open(Host::REAL, disk, cache_bytes, failure.clone(), sole_voter, Arc::default())?;
     Ok(Opened { log, writer: Some(writer), failure })
 }
 
@@ -45,7 +46,7 @@ struct Opened {
 impl Drop for Opened {
     fn drop(&mut self) {
         self.log.close();
-        self.writer.take().unwrap().join().unwrap();
+        host::block_on(tokio::task::unconstrained(self.writer.take().unwrap().join())).unwrap();
     }
 }
 
@@ -259,11 +260,13 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             let failure = Failure::new();
             let disk = Arc::new(RocksDisk::open(dir.path()).unwrap());
             let sole_voter = Arc::new(SoleVoter::new(0));
-            let (log, _) = LogStore::open(disk, CACHE, failure.clone(), sole_voter, Arc::default()).unwrap();
+            let (log, _) =
+                LogStore::open(Host::REAL, disk, CACHE, failure.clone(), sole_voter, Arc::default()).unwrap();
             (log, failure)
         };
         let queue = Arc::new(ApplyQueue::default());
         let worker = Worker {
+            host: Host::REAL,
             application: Positions::default(),
             queue: Arc::clone(&queue),
             durable: Arc::new(Durable::new(u64::MAX)),
@@ -553,7 +556,7 @@ async fn after_a_failed_write_all_operations_fail() {
         assert!(opened.log.append(entries(1, 5..6), IOFlushed::noop()).await.is_err());
         assert!(opened.log.save_vote(&Vote::new(2, 1)).await.is_err());
         assert_eq!(opened.log.durable().next(), 3);
-        assert_eq!(opened.log.durable().wait(3), None);
+        assert_eq!(opened.log.durable().wait(3).await, None);
         assert!(matches!(opened.failure.get(), Some(Error::Io { operation: "writing", .. })));
         drop(opened);
         drop(disk);
@@ -566,7 +569,9 @@ async fn a_failed_write_stops_the_node_and_loses_no_acknowledged_entry() {
     let dir = TempDir::new().unwrap();
     let disk = FaultyDisk::new(dir.path(), None);
     let config = Config::single(1, 1, dir.path());
-    let node = Node::open_on(Arc::clone(&disk) as Arc<dyn Disk>, config, Positions::default()).await.unwrap();
+    let node = Node::open_on(Host::REAL, Arc::clone(&disk) as Arc<dyn Disk>, config, Positions::default())
+        .await
+        .unwrap();
     node.leadership().wait_for(|leadership| leadership.is_leader).await.unwrap();
     let acknowledged = node.propose("a".into()).await.unwrap();
     disk.set_fault(Some(Fault::Full));

@@ -10,10 +10,11 @@
 
 use std::mem;
 use std::sync::{Arc, PoisonError};
-use std::time::Instant;
 
+use host::Work;
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::Shared;
 use super::disk::{Change, Meta};
@@ -54,31 +55,32 @@ impl Writer {
     }
 
     /// Writes until the queue is closed or a write fails, then closes the disk.
-    pub(super) fn run(mut self) {
+    pub(super) async fn run(mut self) {
+        let batch_bytes = self.shared.host.limit("log batch bytes", BATCH_BYTES);
         loop {
-            let Drain { mut steps, riders, last } = self.shared.queue.take();
+            let Drain { mut steps, riders, last } = self.shared.queue.take().await;
             while !steps.is_empty() {
-                let rest = steps.split_off(batch_length(&steps));
-                self.write(mem::replace(&mut steps, rest), riders);
+                let rest = steps.split_off(batch_length(&steps, batch_bytes));
+                self.write(mem::replace(&mut steps, rest), riders).await;
             }
             if last {
                 if riders != self.written {
-                    self.write(Vec::new(), riders);
+                    self.write(Vec::new(), riders).await;
                 }
                 break;
             }
             self.reclaim();
         }
         self.shared.durable.close();
-        self.reclaimer.finish();
+        self.reclaimer.finish().await;
         self.shared.disk.close();
     }
 
-    fn write(&mut self, steps: Vec<Step>, riders: Riders) {
+    async fn write(&mut self, steps: Vec<Step>, riders: Riders) {
         let result = match self.shared.failure.get() {
             // After a failed write the content of the disk is unknown. Further writes could leave a gap.
             Some(failure) => Err(failure),
-            None => self.write_batch(&steps, riders),
+            None => self.write_batch(&steps, riders).await,
         };
         if let Err(error) = &result {
             self.shared.failure.set(error.clone());
@@ -89,11 +91,13 @@ impl Writer {
         waiting.notify(&self.shared, &result);
     }
 
-    fn write_batch(&mut self, steps: &[Step], riders: Riders) -> Result<(), Error> {
+    async fn write_batch(&mut self, steps: &[Step], riders: Riders) -> Result<(), Error> {
         let changes = changes(steps, riders, self.written);
         let watch = Stopwatch::start();
         self.writing(Some(Instant::now()));
+        self.shared.host.stall(Work::Disk).await;
         let written = self.shared.disk.write(&changes);
+        self.shared.host.stall(Work::Processor).await;
         self.writing(None);
         let bytes = written?;
         self.shared.metrics.written(watch.elapsed(), bytes, changes.len());
@@ -115,12 +119,12 @@ impl Writer {
 }
 
 /// How many of the changes fit into one batch.
-fn batch_length(steps: &[Step]) -> usize {
+fn batch_length(steps: &[Step], limit: usize) -> usize {
     let mut bytes = 0;
     let fits = steps.iter().take_while(|step| {
         let first = bytes == 0;
         bytes += step.bytes();
-        first || bytes <= BATCH_BYTES
+        first || bytes <= limit
     });
     fits.count()
 }

@@ -340,7 +340,7 @@ impl Inner {
         checked.map_err(Status::failed_precondition)?;
         // The data of a dropped call may still be written or installed.
         let mut incoming = Arc::clone(&self.incoming).lock_owned().await;
-        let accepted = tokio::task::spawn_blocking(move || incoming.accept(from, offer)).await;
+        let accepted = incoming.host.blocking(move || incoming.accept(from, offer)).await;
         accepted.map_err(internal)?
     }
 

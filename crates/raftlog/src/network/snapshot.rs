@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryFutureExt as _};
+use host::{Host, Work};
 use http::uri::PathAndQuery;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -52,7 +53,7 @@ pub(crate) async fn reach(links: &Links, to: u64) -> Result<(), Status> {
     Ok(())
 }
 
-/// Lets the application write the state to `dir`, and sends it. Returns the vote of the receiver.
+/// Lets the application write the state to files, and sends it. Returns the vote of the receiver.
 pub(crate) async fn send(
     links: &Links,
     handler: &dyn RequestHandler,
@@ -60,14 +61,14 @@ pub(crate) async fn send(
     to: u64,
     vote: Vote,
     snapshot: &SnapshotData,
-    dir: &Path,
+    outgoing: Outgoing,
 ) -> Result<Vote, Status> {
-    let _outgoing = Outgoing(dir);
+    let (host, dir) = (outgoing.host, &outgoing.dir);
     let transfer = lag.send_state(to);
     let applied = snapshot.write(dir).await.map_err(internal)?;
     let Some(last) = applied.last else { return Err(internal("there is no state to send")) };
-    let (listed, from) = (dir.to_owned(), dir.to_owned());
-    let files = blocking(move || list(&listed)).await?;
+    let (listed, from) = (dir.clone(), dir.clone());
+    let files = blocking(host, move || list(&listed)).await?;
     let total: u64 = files.iter().map(|file| file.size).sum();
     transfer.set_size(total);
     tracing::info!(to = %format!("{to:x}"), %last, files = files.len(), bytes = total, "sending a snapshot");
@@ -80,7 +81,12 @@ pub(crate) async fn send(
     };
     let have: SnapshotHave = links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, offer).await?;
     let (reader, read) = mpsc::channel(PIECES_WAITING);
-    let reading = blocking(move || read_files(&from, &files, &have.bytes, &reader));
+    let reading = async move { read_files(host, &from, &files, &have.bytes, &reader).await };
+    let reading = async {
+        let worker = host.worker("raftlog-send", reading)?;
+        worker.join().await?
+    };
+    let reading = reading.map_err(internal);
     let (sender, pieces) = mpsc::channel(1);
     let link = links.link(to, Purpose::Bulk)?;
     let request = link.request(ReceiverStream::new(pieces));
@@ -118,22 +124,26 @@ async fn pass_on(
 }
 
 /// The files of a snapshot that is being sent. They are deleted when the transfer ends for any reason.
-struct Outgoing<'a>(&'a Path);
+pub(crate) struct Outgoing {
+    pub(crate) host: Host,
+    pub(crate) dir: PathBuf,
+}
 
-impl Drop for Outgoing<'_> {
+impl Drop for Outgoing {
     fn drop(&mut self) {
-        let dir = self.0.to_owned();
+        let dir = self.dir.clone();
         // Without a runtime the node has stopped, and its next start deletes the files.
-        if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn_blocking(move || fs::remove_dir_all(dir));
+        if Handle::try_current().is_ok() {
+            self.host.blocking(move || fs::remove_dir_all(dir));
         }
     }
 }
 
 async fn blocking<T: Send + 'static>(
+    host: Host,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(internal)?.map_err(internal)
+    host.blocking(work).await.map_err(internal)?.map_err(internal)
 }
 
 /// The files in `dir`, sorted by name. It contains no directories.
@@ -150,19 +160,23 @@ fn list(dir: &Path) -> io::Result<Vec<FileRecord>> {
 }
 
 /// Reads all files, and sends what the receiver lacks and the checksum of each file.
-fn read_files(
+async fn read_files(
+    host: Host,
     dir: &Path,
     files: &[FileRecord],
     have: &[u64],
     pieces: &mpsc::Sender<SnapshotPiece>,
 ) -> io::Result<()> {
+    // Smaller pieces would only make a simulation slow.
+    let piece_bytes = host.limit("snapshot piece bytes", PIECE_BYTES).max(PIECE_BYTES / 128);
     for (number, record) in files.iter().enumerate() {
         let number = u32::try_from(number).map_err(io::Error::other)?;
         let there = have.get(number as usize).copied().unwrap_or(0).min(record.size);
         let mut file = File::open(dir.join(&record.name))?;
         let (mut at, mut checksum) = (0, 0);
         loop {
-            let mut data = vec![0; PIECE_BYTES];
+            host.stall(Work::Processor).await;
+            let mut data = vec![0; piece_bytes];
             let length = fill(&mut file, &mut data)?;
             data.truncate(length);
             checksum = crc32c::crc32c_append(checksum, &data);
@@ -173,7 +187,7 @@ fn read_files(
             if skip < length || is_last {
                 let data = Bytes::from(data).slice(skip..);
                 let piece = SnapshotPiece { file: number, data, checksum: is_last.then_some(checksum) };
-                if pieces.blocking_send(piece).is_err() {
+                if pieces.send(piece).await.is_err() {
                     // The call has ended and contains the reason.
                     return Ok(());
                 }
@@ -200,13 +214,14 @@ fn fill(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
 /// A snapshot that this member is receiving.
 #[derive(Debug)]
 pub(crate) struct Incoming {
+    pub(crate) host: Host,
     dir: PathBuf,
     offer: Option<(u64, SnapshotOffer)>,
 }
 
 impl Incoming {
-    pub(crate) fn new(dir: PathBuf) -> Self {
-        Self { dir, offer: None }
+    pub(crate) fn new(host: Host, dir: PathBuf) -> Self {
+        Self { host, dir, offer: None }
     }
 
     /// The directory of the files.
@@ -218,7 +233,7 @@ impl Incoming {
     /// the state has deleted.
     pub(crate) async fn clear(&self) -> Result<(), Status> {
         let dir = self.dir.clone();
-        blocking(move || fs::remove_dir_all(dir)).await
+        blocking(self.host, move || fs::remove_dir_all(dir)).await
     }
 
     /// Accepts an offer from a member. Returns how much of each file exists already. Replaces an earlier
@@ -259,7 +274,8 @@ impl Incoming {
         };
         let (sender, mut waiting) = mpsc::channel(PIECES_WAITING);
         let (dir, files) = (self.dir.clone(), offer.files.clone());
-        let writing = tokio::task::spawn_blocking(move || write_files(&dir, &files, &mut waiting));
+        let writing = async move { write_files(&dir, &files, &mut waiting).await };
+        let writing = self.host.worker("raftlog-receive", writing).map_err(internal)?;
         let mut ended = None;
         while let Some(piece) = pieces.next().await {
             match piece {
@@ -276,7 +292,7 @@ impl Incoming {
             }
         }
         drop(sender);
-        let written = writing.await.map_err(internal)?;
+        let written = writing.join().await.map_err(internal)?;
         if let Some(status) = ended {
             return Err(status);
         }
@@ -296,7 +312,7 @@ fn is_plain(name: &str) -> bool {
     !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\\', '\0'])
 }
 
-fn write_files(
+async fn write_files(
     dir: &Path,
     files: &[FileRecord],
     pieces: &mut mpsc::Receiver<SnapshotPiece>,
@@ -308,7 +324,7 @@ fn write_files(
         let (mut length, mut checksum) = checksum_of(&mut file)?;
         file.seek(SeekFrom::Start(length))?;
         loop {
-            let piece = pieces.blocking_recv().ok_or_else(|| {
+            let piece = pieces.recv().await.ok_or_else(|| {
                 io::Error::new(
                     io::ErrorKind::UnexpectedEof,
                     format!("the transfer ended within {}", record.name),
@@ -347,9 +363,8 @@ fn checksum_of(file: &mut File) -> io::Result<(u64, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use futures_util::stream;
+    use tokio::task::unconstrained;
     use tonic::Code;
 
     use super::*;
@@ -358,9 +373,7 @@ mod tests {
     fn pieces_of(dir: &Path, have: Vec<u64>) -> (Vec<FileRecord>, Vec<SnapshotPiece>) {
         let files = list(dir).unwrap();
         let (sender, mut receiver) = mpsc::channel(10_000);
-        // `read_files` blocks, so it must not run on a thread of the runtime.
-        thread::scope(|scope| scope.spawn(|| read_files(dir, &files, &have, &sender)).join().unwrap())
-            .unwrap();
+        host::block_on(unconstrained(read_files(Host::REAL, dir, &files, &have, &sender))).unwrap();
         drop(sender);
         (files, std::iter::from_fn(|| receiver.try_recv().ok()).collect())
     }
@@ -396,7 +409,7 @@ mod tests {
     #[tokio::test]
     async fn received_files_are_identical() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
         let (files, pieces) = pieces_of(from.path(), vec![]);
         let have = incoming.accept(1, offer(files)).unwrap();
         assert_eq!(have.bytes, [0, 0, 0]);
@@ -407,7 +420,7 @@ mod tests {
     #[tokio::test]
     async fn an_interrupted_transfer_is_resumed() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         pieces.truncate(2);
@@ -423,7 +436,7 @@ mod tests {
     #[tokio::test]
     async fn after_a_wrong_checksum_the_next_transfer_starts_over() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         let mut data = pieces[1].data.to_vec();
@@ -436,7 +449,7 @@ mod tests {
     #[tokio::test]
     async fn a_transfer_from_another_sender_starts_over() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         pieces.truncate(1);
@@ -464,7 +477,7 @@ mod tests {
     #[test]
     fn a_file_outside_the_directory_is_refused() {
         let to = tempfile::tempdir().unwrap();
-        let mut incoming = Incoming::new(to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
         for name in ["../x", "/etc/x", "..", "", "a/b"] {
             let file = FileRecord { name: name.to_owned(), size: 1 };
             assert!(incoming.accept(1, offer(vec![file])).is_err(), "{name:?}");

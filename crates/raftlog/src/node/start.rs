@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use host::Host;
 use openraft::errors::{InitializeError, RaftError};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -66,7 +67,7 @@ pub(super) async fn start(
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
-    let shared = Shared::new(&config, &parts.failure)?;
+    let shared = Shared::new(log.host(), &config, &parts.failure)?;
     let (raft, snapshots_installed) = shared.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
     tokio::spawn(flush_when_due(raft.clone(), flush_due));
@@ -165,6 +166,7 @@ fn start_application(
     let (published, applied) = watch::channel(state.last);
     let (flush_policy, flush_due) = FlushPolicy::new(snapshot_bytes);
     let worker = Worker {
+        host: parts.log.host(),
         application,
         queue: Arc::clone(queue),
         durable: parts.log.durable(),
@@ -181,6 +183,7 @@ fn start_application(
 
 /// What openraft and the tasks of the node use together.
 struct Shared {
+    host: Host,
     links: Arc<Links>,
     handler: Arc<dyn RequestHandler>,
     contact: Arc<Contact>,
@@ -191,7 +194,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(config: &Config, failure: &Failure) -> Result<Self> {
+    fn new(host: Host, config: &Config, failure: &Failure) -> Result<Self> {
         let links = Links::new(
             config.cluster_id,
             config.id,
@@ -203,6 +206,7 @@ impl Shared {
         .introduced_by(config.handler());
         links.learn(config.bootstrap.iter().map(|(&id, member)| (id, member)));
         Ok(Self {
+            host,
             links: Arc::new(links),
             handler: config.handler(),
             contact: Arc::default(),
@@ -226,6 +230,8 @@ impl Shared {
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();
         let network = Network {
+            host: self.host,
+            next_snapshot: Arc::default(),
             links: Arc::clone(&self.links),
             handler: Arc::clone(&self.handler),
             heartbeat: config.heartbeat,
@@ -284,7 +290,7 @@ impl Shared {
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
     ) -> PeerService {
-        let incoming = Incoming::new(self.snapshot_dir.join("incoming"));
+        let incoming = Incoming::new(self.host, self.snapshot_dir.join("incoming"));
         PeerService::new(service::Inner {
             cluster: config.cluster_id,
             member: config.id,

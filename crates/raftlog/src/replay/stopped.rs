@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use host::Host;
+
 use crate::application::{Application, ApplicationError, Entry};
 use crate::error::{Error, Result};
 use crate::failure::Failure;
@@ -36,7 +38,7 @@ impl Node {
     ) -> Result<()> {
         let (disk, failure) = (Arc::new(RocksDisk::open(dir)?), Failure::new());
         let sole_voter = Arc::new(SoleVoter::new(0));
-        let (log, writer) = LogStore::open(disk, 0, failure.clone(), sole_voter, Arc::default())?;
+        let (log, writer) = LogStore::open(Host::REAL, disk, 0, failure.clone(), sole_voter, Arc::default())?;
         let replayed = async {
             if let Some((member, cluster)) = owner {
                 log.identify(cluster, member, &NoHandler).await?;

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::mem;
 use std::path::PathBuf;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use host::Host;
 use openraft::storage::ApplyResponder;
 use tokio::sync::{Notify, oneshot};
 
@@ -36,10 +37,10 @@ pub(crate) enum Command {
 }
 
 /// The queue between openraft and the apply thread.
-#[derive(Default)]
 pub(crate) struct ApplyQueue {
+    bytes_max: usize,
     state: Mutex<State>,
-    filled: Condvar,
+    filled: Notify,
     emptied: Notify,
 }
 
@@ -47,8 +48,6 @@ pub(crate) struct ApplyQueue {
 struct State {
     jobs: Vec<Job>,
     bytes: usize,
-    /// Whether the apply thread sleeps and must be woken.
-    idle: bool,
     closed: bool,
 }
 
@@ -58,7 +57,18 @@ impl fmt::Debug for ApplyQueue {
     }
 }
 
+impl Default for ApplyQueue {
+    fn default() -> Self {
+        Self::new(Host::REAL)
+    }
+}
+
 impl ApplyQueue {
+    pub(crate) fn new(host: Host) -> Self {
+        let bytes_max = host.limit("apply queue bytes", WAITING_BYTES);
+        Self { bytes_max, state: Mutex::default(), filled: Notify::new(), emptied: Notify::new() }
+    }
+
     /// Adds jobs. If the queue is closed, they are dropped.
     pub(crate) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
         let mut state = self.lock();
@@ -71,10 +81,8 @@ impl ApplyQueue {
             }
             state.jobs.push(job);
         }
-        if mem::take(&mut state.idle) {
-            drop(state);
-            self.filled.notify_one();
-        }
+        drop(state);
+        self.filled.notify_one();
     }
 
     /// Waits until the queue has room.
@@ -83,7 +91,7 @@ impl ApplyQueue {
             let emptied = self.emptied.notified();
             {
                 let state = self.lock();
-                if state.bytes <= WAITING_BYTES || state.closed {
+                if state.bytes <= self.bytes_max || state.closed {
                     return;
                 }
             }
@@ -99,20 +107,23 @@ impl ApplyQueue {
     }
 
     /// Waits for jobs and takes all of them. Returns `None` if the queue is closed and empty.
-    pub(crate) fn take(&self) -> Option<Vec<Job>> {
-        let mut state = self.lock();
-        while state.jobs.is_empty() {
-            if state.closed {
-                return None;
+    pub(crate) async fn take(&self) -> Option<Vec<Job>> {
+        loop {
+            match self.try_take() {
+                (jobs, _) if !jobs.is_empty() => return Some(jobs),
+                (_, true) => return None,
+                (_, false) => self.filled.notified().await,
             }
-            state.idle = true;
-            state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        state.idle = false;
-        if mem::take(&mut state.bytes) > WAITING_BYTES {
+    }
+
+    /// Takes all jobs. Also returns whether the queue is closed.
+    pub(crate) fn try_take(&self) -> (Vec<Job>, bool) {
+        let mut state = self.lock();
+        if mem::take(&mut state.bytes) > self.bytes_max {
             self.emptied.notify_waiters();
         }
-        Some(mem::take(&mut state.jobs))
+        (mem::take(&mut state.jobs), state.closed)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -60,6 +60,7 @@ impl Fixture {
         let (queue, durable) = (Arc::new(ApplyQueue::default()), Arc::new(Durable::new(durable)));
         let batches = Batches::default();
         let worker = Worker {
+            host: host::Host::REAL,
             application: batches.clone(),
             queue: Arc::clone(&queue),
             durable: Arc::clone(&durable),

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 
+use host::{Host, Work};
 use openraft::storage::ApplyResponder;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -18,10 +19,11 @@ use crate::record;
 use crate::types::{LogEntry, TypeConfig};
 
 /// The thread that owns the application; joined when the node stops.
-pub(crate) type ApplyThread = JoinHandle<()>;
+pub(crate) type ApplyThread = host::Worker;
 
 /// The state of the apply thread.
 pub(crate) struct Worker<A> {
+    pub(crate) host: Host,
     pub(crate) application: A,
     pub(crate) queue: Arc<ApplyQueue>,
     /// An entry is only applied once it is durable in the log, so that the state is never ahead of the log.
@@ -34,7 +36,7 @@ pub(crate) struct Worker<A> {
     pub(crate) metrics: Arc<ApplyMetrics>,
     pub(crate) flush_policy: FlushPolicy,
     /// The thread that completes the newest flush; it waits for earlier ones.
-    pub(crate) flushing: Option<JoinHandle<()>>,
+    pub(crate) flushing: Option<host::Worker>,
 }
 
 /// Requests a snapshot after a number of applied bytes. openraft only counts entries.
@@ -75,7 +77,7 @@ impl Drop for Ending {
             self.failure.set(Error::Core("the application panicked".to_owned()));
         }
         self.queue.close();
-        drop(self.queue.take());
+        drop(self.queue.try_take());
     }
 }
 
@@ -88,20 +90,22 @@ struct Batch {
 
 impl<A: Application> Worker<A> {
     pub(crate) fn spawn(self) -> Result<ApplyThread> {
-        let thread = thread::Builder::new().name("raftlog-apply".to_owned()).spawn(move || self.run());
+        let thread = self.host.worker("raftlog-apply", self.run());
         thread.map_err(|error| Error::Core(format!("cannot start the apply thread: {error}")))
     }
 
     /// Processes jobs until the queue is closed. Then makes the state durable and drops the application.
-    fn run(mut self) {
+    async fn run(mut self) {
         let _ending = Ending { queue: Arc::clone(&self.queue), failure: self.failure.clone() };
-        while let Some(jobs) = self.queue.take() {
-            if self.work(jobs).is_err() {
+        while let Some(jobs) = self.queue.take().await {
+            if self.work(jobs).await.is_err() {
                 break;
             }
         }
         // A running flush still uses the application's files.
-        if self.flushing.take().is_some_and(|flushing| flushing.join().is_err()) {
+        if let Some(flushing) = self.flushing.take()
+            && flushing.join().await.is_err()
+        {
             self.failure.set(Error::Core("a flush panicked".to_owned()));
         }
         if self.failure.get().is_none()
@@ -119,7 +123,7 @@ impl<A: Application> Worker<A> {
         error
     }
 
-    fn work(&mut self, jobs: Vec<Job>) -> Result<()> {
+    async fn work(&mut self, jobs: Vec<Job>) -> Result<()> {
         let mut batch = Batch::default();
         for job in jobs {
             match job {
@@ -137,12 +141,13 @@ impl<A: Application> Worker<A> {
                     }
                 }
                 Job::Command(command) => {
-                    self.apply(std::mem::take(&mut batch))?;
+                    self.apply(std::mem::take(&mut batch)).await?;
+                    self.host.stall(Work::Processor).await;
                     self.command(command)?;
                 }
             }
         }
-        self.apply(batch)
+        self.apply(batch).await
     }
 
     /// The index of the last entry that will have been applied with `batch`.
@@ -152,11 +157,12 @@ impl<A: Application> Worker<A> {
     }
 
     /// Applies a batch, in parts if not all of it is durable yet.
-    fn apply(&mut self, mut batch: Batch) -> Result<()> {
+    async fn apply(&mut self, mut batch: Batch) -> Result<()> {
         while let Some(first) = batch.entries.first() {
+            self.host.stall(Work::Processor).await;
             // The writer only ends after a failure or when the node stops. The next start then replays these
             // entries.
-            let Some(durable) = self.durable.wait(first.index) else { return Ok(()) };
+            let Some(durable) = self.durable.wait(first.index).await else { return Ok(()) };
             let rest = batch.split_off(durable);
             self.apply_durable(std::mem::replace(&mut batch, rest))?;
         }
@@ -213,10 +219,14 @@ impl<A: Application> Worker<A> {
             return Ok(());
         };
         let (before, failure) = (self.flushing.take(), self.failure.clone());
-        let run = move || {
-            if before.is_some_and(|before| before.join().is_err()) {
+        let host = self.host;
+        let run = async move {
+            if let Some(before) = before
+                && before.join().await.is_err()
+            {
                 failure.set(Error::Core("a flush panicked".to_owned()));
             }
+            host.stall(Work::Disk).await;
             match finish() {
                 Ok(flushed) => drop(reply.send(Ok(flushed))),
                 // The caller gets an error when the sender is dropped.
@@ -226,7 +236,7 @@ impl<A: Application> Worker<A> {
                 }
             }
         };
-        let thread = thread::Builder::new().name("raftlog-flush".to_owned()).spawn(run);
+        let thread = host.worker("raftlog-flush", run);
         self.flushing = Some(thread.map_err(|error| self.fail("starting a flush", error.into()))?);
         Ok(())
     }

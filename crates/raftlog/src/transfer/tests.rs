@@ -71,7 +71,9 @@ async fn a_leader_whose_disk_stalls_transfers_its_leadership() {
         config.dial = pipes.end(id);
         let disk = Stalling::open(dir.path());
         let node =
-            Node::open_on(Arc::clone(&disk) as Arc<dyn Disk>, config, Position::default()).await.unwrap();
+            Node::open_on(crate::Host::REAL, Arc::clone(&disk) as Arc<dyn Disk>, config, Position::default())
+                .await
+                .unwrap();
         pipes.serve(id, node.peer_service());
         nodes.insert(id, (node, disk));
         dirs.push(dir);

@@ -155,7 +155,7 @@ impl Checker {
     /// The hash of this member's keyspace.
     async fn own(&self) -> mvcc::Result<KvHash> {
         let reader = self.member.reader.clone();
-        tokio::task::spawn_blocking(move || reader.hash_kv(0)).await.unwrap_or(Err(mvcc::Error::Compacted))
+        self.member.host.blocking(move || reader.hash_kv(0)).await.unwrap_or(Err(mvcc::Error::Compacted))
     }
 
     /// The hashes of all members at the revision of this member's hash. Those that cannot be compared are
@@ -315,13 +315,13 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
     }
     let (id, data_dir) = (member.member_id, member.data_dir.clone());
     let why = format!(
-        "member {id} has come to another state than most of its cluster: its rolling hash at entry {index} is \
+        "member {id} has diverged from the majority: its rolling hash at entry {index} is \
          {hash:016x}, theirs is {majority:016x}; it stops serving clients. Run `etcd-rs-ctl member remove {id}` on \
          another member, move {} aside, and add this member again. If its data is the right one, see docs/recovery.md",
         data_dir.display()
     );
     let record = why.clone();
-    let recorded = tokio::task::spawn_blocking(move || ::migrate::data_dir::fence(&data_dir, &record)).await;
+    let recorded = member.host.blocking(move || ::migrate::data_dir::fence(&data_dir, &record)).await;
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }

@@ -22,7 +22,6 @@ use tokio::sync::Mutex;
 
 use self::checks::ClusterView;
 use self::reconciler::{Reconciler, Seen};
-use crate::clock::unix_millis;
 use crate::cluster::bootstrap;
 use crate::config::Config;
 use crate::config::url::Url;
@@ -82,7 +81,7 @@ impl Membership {
     pub(crate) async fn add(&self, request: MemberAddRequest) -> Result<MembersChanged, Failure> {
         let urls = peer_urls(&request.peer_ur_ls)?;
         let _changing = self.changing.lock().await;
-        let id = bootstrap::member_id(&urls, &(unix_millis() / 1000).to_string()).get();
+        let id = bootstrap::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
         let peer_ur_ls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
         let new = Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() };
         self.cluster().await?.may_add(&new)?;

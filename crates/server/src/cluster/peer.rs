@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 pub(crate) use http::CLUSTER_ID;
 
 use crate::error::Result;
-use crate::net::listener::Listener;
+use crate::net::listener::{Binding, Listener};
 use crate::net::serve::Port;
 use crate::state::MemberState;
 
@@ -87,10 +87,10 @@ impl PeerPort {
     pub(crate) fn open(
         urls: &[String],
         acceptor: Option<&Arc<Acceptor>>,
-        reuse_port: bool,
+        binding: Binding<'_>,
         connections_max: usize,
     ) -> Result<Self> {
-        let listeners = Listener::bind_all(urls, acceptor, reuse_port)?;
+        let listeners = Listener::bind_all(urls, acceptor, binding)?;
         let connections_max = (connections_max / listeners.len().max(1)).max(1);
         let port_state: Arc<PortState> = Arc::default();
         let (stopping, stop) = watch::channel(false);
@@ -149,7 +149,8 @@ mod tests {
     async fn a_member_without_ids_responds_unavailable_at_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer");
-        let port = PeerPort::open(&[format!("unix://{}", path.display())], None, false, 8).unwrap();
+        let port =
+            PeerPort::open(&[format!("unix://{}", path.display())], None, Binding::default(), 8).unwrap();
         let ask = async |asked: &str| {
             let mut socket = UnixStream::connect(&path).await.unwrap();
             let request = format!("GET {asked} HTTP/1.0\r\n\r\n");

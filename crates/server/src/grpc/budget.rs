@@ -188,9 +188,10 @@ impl Share {
     /// The member is stopping.
     pub(crate) async fn during<T: Send + 'static>(
         self,
+        host: host::Host,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(T, Self), Failure> {
-        blocking(move || (work(), self)).await
+        blocking(host, move || (work(), self)).await
     }
 
     /// Returns the same bytes, which now hold the share until the last of them is dropped. The surplus is
@@ -303,7 +304,7 @@ mod tests {
     async fn responses_of_canceled_calls_count_until_they_are_created() {
         let budget = Budget::new(MIB);
         let (finish, finished) = std::sync::mpsc::channel::<()>();
-        let mut call = Box::pin(budget.reserve(MIB).await.during(move || finished.recv()));
+        let mut call = Box::pin(budget.reserve(MIB).await.during(host::Host::REAL, move || finished.recv()));
         assert!(call.as_mut().now_or_never().is_none());
         drop(call);
         let mut next = Box::pin(budget.reserve(MIB));

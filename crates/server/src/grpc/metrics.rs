@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_their_status_code() {
-        let metrics = Arc::new(GrpcMetrics::new(Clock::start()));
+        let metrics = Arc::new(GrpcMetrics::new(Clock::start(host::Host::REAL)));
         let put = || metrics.begin("/etcdserverpb.KV/Put").unwrap();
         put().end(10, &Ok(Bytes::from_static(&[0; PREFIX_BYTES + 20])));
         put().end(10, &Err(api::status::LEASE_NOT_FOUND.into()));

@@ -154,7 +154,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 /// The response of a unary method.
 async fn one(server: &Arc<GrpcServer>, message: MessageDescriptor, frame: Bytes) -> Response<Body> {
     let (is_small, write) = (frame.len() < SMALL_BYTES, move || json::text(&message, frame));
-    let written = if is_small { Ok(write()) } else { blocking(write).await };
+    let written = if is_small { Ok(write()) } else { blocking(server.member.host, write).await };
     match written.flatten() {
         Ok(text) if is_small => ok(Body::Full(text)),
         Ok(text) => ok(Body::Plain(Box::new(server.budget.leave(text)))),

@@ -16,7 +16,7 @@ pub(super) async fn serve(name: &str, query: &str) -> Response<Body> {
         Some(Answer::Record(profile, duration)) => (profile, duration),
     };
     tokio::time::sleep(duration).await;
-    match blocking(move || profile.finish()).await {
+    match blocking(host::Host::REAL, move || profile.finish()).await {
         Ok(profile) => {
             let mut response = respond(StatusCode::OK, "application/octet-stream", profile);
             let name = HeaderValue::from_static("attachment; filename=\"profile\"");

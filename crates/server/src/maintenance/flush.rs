@@ -3,10 +3,10 @@
 //! Many writes need a large buffer. But a few fill it, too, in the end, and then it is most of the memory of a
 //! small installation.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use backend::Size;
+use tokio::sync::oneshot;
 
 use super::rewrite::Rewriter;
 use crate::state::MemberState;
@@ -24,9 +24,9 @@ const DATABASE_PER_FLUSH: u64 = 32;
 ///
 /// # Errors
 /// Fails if the backend does; the member must then stop.
-pub(crate) fn run(member: &MemberState, running: &Receiver<()>) -> backend::Result<()> {
+pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>) -> backend::Result<()> {
     let (mut before, mut rewriter) = (0, Rewriter::default());
-    while running.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+    while member.host.timeout(INTERVAL, &mut running).await.is_none() {
         rewriter.step(member)?;
         let backend = member.backend.get();
         let size = backend.size()?;

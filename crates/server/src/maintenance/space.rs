@@ -107,7 +107,7 @@ impl Space {
     /// The result is `None` if the backend fails or the runtime shuts down.
     async fn measure(&self) -> Option<Room> {
         let member = Arc::clone(&self.member);
-        let measured = tokio::task::spawn_blocking(move || member.disk.measure(&*member.backend.get())).await;
+        let measured = member.host.blocking(move || member.disk.measure(&*member.backend.get())).await;
         measured
             .ok()?
             .inspect_err(|error| tracing::warn!(%error, "cannot determine the size of the state"))

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog::{Dial, Io};
 use tls::Acceptor;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
+use tokio::sync::{Mutex, mpsc};
 
 use crate::config::url::{Address, Url};
 use crate::error::{Error, Result};
@@ -16,6 +18,24 @@ use crate::error::{Error, Result};
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 /// The length of the queue of connections to be accepted.
 const BACKLOG: u32 = 1024;
+
+/// A network that takes the place of TCP, for tests and simulations.
+pub trait Network: Dial {
+    /// Returns the connections to an address, until the receiver is dropped.
+    ///
+    /// # Errors
+    /// Fails if the address cannot be used.
+    fn listen(&self, address: SocketAddr) -> io::Result<mpsc::UnboundedReceiver<Box<dyn Io + Sync>>>;
+}
+
+/// How TCP addresses are bound.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Binding<'a> {
+    /// Whether another process that sets this, too, can listen on the same port.
+    pub(crate) reuse_port: bool,
+    /// `None` for the network of the system.
+    pub(crate) network: Option<&'a dyn Network>,
+}
 
 /// A socket that listens on a URL.
 #[derive(Debug)]
@@ -38,6 +58,8 @@ pub(crate) enum Wire {
 #[derive(Debug)]
 enum Socket {
     Tcp(TcpListener),
+    /// In a [`Network`].
+    Virtual(SocketAddr, Mutex<mpsc::UnboundedReceiver<Box<dyn Io + Sync>>>),
     Unix {
         listener: UnixListener,
         #[expect(dead_code, reason = "its drop deletes the file")]
@@ -59,28 +81,27 @@ impl Drop for SocketFile {
 }
 
 /// An accepted connection.
-#[derive(Debug)]
 pub(crate) enum Accepted {
     Tcp(TcpStream),
-    Unix(UnixStream),
+    /// A connection without a remote address.
+    Other(Box<dyn Io + Sync>),
 }
 
 impl Listener {
-    /// Binds several URLs. Two URLs with the same address, one of them with TLS, share a listener. With
-    /// `reuse_port`, another process that sets it, too, can listen on the same port.
+    /// Binds several URLs. Two URLs with the same address, one of them with TLS, share a listener.
     ///
     /// # Errors
     /// As [`bind`](Self::bind).
     pub(crate) fn bind_all(
         urls: &[String],
         acceptor: Option<&Arc<Acceptor>>,
-        reuse_port: bool,
+        binding: Binding<'_>,
     ) -> Result<Vec<Self>> {
         let mut listeners: Vec<Self> = Vec::new();
         for url in urls {
             match (listeners.iter_mut().find(|listener| listener.differs_in_tls(url)), acceptor) {
                 (Some(listener), Some(acceptor)) => listener.wire = Wire::Either(Arc::clone(acceptor)),
-                _ => listeners.push(Self::bind(url, acceptor, reuse_port)?),
+                _ => listeners.push(Self::bind(url, acceptor, binding)?),
             }
         }
         Ok(listeners)
@@ -100,7 +121,7 @@ impl Listener {
     ///
     /// # Errors
     /// The URL has no valid address, binding fails, or there is no acceptor for a URL with TLS.
-    fn bind(url: &str, acceptor: Option<&Arc<Acceptor>>, reuse_port: bool) -> Result<Self> {
+    fn bind(url: &str, acceptor: Option<&Arc<Acceptor>>, binding: Binding<'_>) -> Result<Self> {
         let url = Url::parse(url).map_err(Error::Config)?;
         let wire = match (url.scheme().is_tls(), acceptor) {
             (false, _) => Wire::Plain,
@@ -110,7 +131,14 @@ impl Listener {
             }
         };
         let socket = match url.address().map_err(Error::Config)? {
-            Address::Tcp(address) => Socket::Tcp(bind_tcp(address, reuse_port)?),
+            Address::Tcp(address) => match binding.network {
+                None => Socket::Tcp(bind_tcp(address, binding.reuse_port)?),
+                Some(network) => {
+                    let accepted =
+                        network.listen(address).map_err(Error::io(format!("listen on {address}")))?;
+                    Socket::Virtual(address, Mutex::new(accepted))
+                }
+            },
             Address::Unix(path) => bind_unix(&path)?,
         };
         Ok(Self { url, socket, wire })
@@ -135,6 +163,7 @@ impl Listener {
             Socket::Tcp(listener) => {
                 listener.local_addr().map(Some).map_err(Error::io("read the address of a listener"))
             }
+            Socket::Virtual(address, _) => Ok(Some(*address)),
             Socket::Unix { .. } => Ok(None),
         }
     }
@@ -155,8 +184,15 @@ impl Listener {
                 Ok(Accepted::Tcp(stream))
             }
             Socket::Unix { listener, .. } => {
-                listener.accept().await.map(|(stream, _)| Accepted::Unix(stream))
+                listener.accept().await.map(|(stream, _)| Accepted::Other(Box::new(stream)))
             }
+            Socket::Virtual(_, accepted) => accepted
+                .lock()
+                .await
+                .recv()
+                .await
+                .map(Accepted::Other)
+                .ok_or(io::ErrorKind::NetworkDown.into()),
         }
     }
 }

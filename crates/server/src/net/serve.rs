@@ -242,7 +242,7 @@ impl Port {
                         wire => open.add(memory, end, serving.serve(wire, socket, remote)),
                     }
                 }
-                Ok(Accepted::Unix(socket)) => {
+                Ok(Accepted::Other(socket)) => {
                     open.add(memory, end, serving.serve(listener.wire().clone(), socket, None));
                 }
                 // The process may have no free file descriptor, or the client has closed the connection. The
@@ -395,6 +395,7 @@ impl<R: Respond> ServedConnection<R> {
 
 #[cfg(test)]
 mod tests {
+    use crate::net::listener::Binding;
     use std::io;
     use std::pin::Pin;
     use std::sync::Mutex;
@@ -640,7 +641,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let url = format!("unix://{}", path.display());
-        let listener = Listener::bind_all(&[url], None, false).unwrap().remove(0);
+        let listener = Listener::bind_all(&[url], None, Binding::default()).unwrap().remove(0);
         let (stop, stopping) = watch::channel(false);
         let answer = |_: Request<Incoming>| async { Response::new(Full::new(Bytes::from_static(b"here"))) };
         let serving = tokio::spawn(Port::new(2).serve(listener, answer, stopping));

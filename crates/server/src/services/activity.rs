@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode};
-use crate::clock;
 use crate::grpc::{Framed, GrpcMetrics, frame};
 use crate::state::MemberState;
 
@@ -49,7 +48,7 @@ impl Activity {
                 samples.pop_front();
             }
             samples.push_back(Sample {
-                time: clock::unix().as_secs().cast_signed(),
+                time: member.clock.unix().as_secs().cast_signed(),
                 writes,
                 reads,
                 write_seconds,

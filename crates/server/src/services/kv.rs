@@ -68,14 +68,16 @@ pub(super) async fn answer_range(
             return read(&server.member, &options, &right).map(GrpcResponse::One);
         }
         let member = Arc::clone(&server.member);
-        return blocking(move || read(&member, &options, &right)).await?.map(GrpcResponse::One);
+        return blocking(server.member.host, move || read(&member, &options, &right))
+            .await?
+            .map(GrpcResponse::One);
     }
     let many = walks || has_many_keys(&server.member.reader, &options);
     let past = options.revision > 0;
     let guess = server.budget.guess();
     let bytes = if many {
         let (reader, options) = (server.member.reader.clone(), options.clone());
-        blocking(move || weigh(&reader, &options, guess)).await?
+        blocking(server.member.host, move || weigh(&reader, &options, guess)).await?
     } else {
         weigh(&server.member.reader, &options, guess)
     };
@@ -92,7 +94,7 @@ pub(super) async fn answer_range(
         let framed;
         (framed, share) = if many || bytes > LARGE_BYTES {
             let (member, options, right) = (Arc::clone(&server.member), options.clone(), right.clone());
-            share.during(move || read(&member, &options, &right)).await?
+            share.during(server.member.host, move || read(&member, &options, &right)).await?
         } else {
             (read(&server.member, &options, &right), share)
         };
@@ -145,7 +147,7 @@ async fn reserve(server: &GrpcServer, request: &TxnRequest) -> Result<Share, Fai
     let (reader, guess) = (server.member.reader.clone(), server.budget.guess());
     let bytes = if walks_far(&reader, request) {
         let request = request.clone();
-        blocking(move || weigh_txn(&reader, &request, guess)).await?
+        blocking(server.member.host, move || weigh_txn(&reader, &request, guess)).await?
     } else {
         weigh_txn(&reader, request, guess)
     };
@@ -220,7 +222,7 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
     if request.prev_kv {
         let (reader, deleted) = (server.member.reader.clone(), deleted(&request));
         let bytes = if has_many_keys(&reader, &deleted) {
-            blocking(move || weigh(&reader, &deleted, 0)).await?
+            blocking(server.member.host, move || weigh(&reader, &deleted, 0)).await?
         } else {
             weigh(&reader, &deleted, 0)
         };
@@ -293,7 +295,7 @@ async fn read_txn(
     let reader = server.member.reader.clone();
     // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
     let evaluate = move || ::state::evaluate(&reader, &request, OVERTAKEN_MAX);
-    let (evaluated, share) = share.during(evaluate).await?;
+    let (evaluated, share) = share.during(server.member.host, evaluate).await?;
     let answer = evaluated?;
     // An empty transaction needs no authentication.
     if !asks_nothing {

@@ -51,7 +51,10 @@ impl ListRequest {
         loop {
             let share = this.server.budget.reserve(estimate).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
-            tokio::task::spawn_blocking(move || reading.read(share, |attempt| drop(reply.send(attempt))));
+            this.server
+                .member
+                .host
+                .blocking(move || reading.read(share, |attempt| drop(reply.send(attempt))));
             match attempt.await.map_err(|_| api::status::STOPPED)?? {
                 Attempt::Begun(frames) => return Ok(frames),
                 Attempt::Again(bytes) => estimate = bytes,

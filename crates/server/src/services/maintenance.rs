@@ -100,7 +100,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
     let member = Arc::clone(&server.member);
     // A call that waits for its turn must not occupy a thread.
     let rewriting = Arc::clone(&member.disk.rewriting).lock_owned().await;
-    let work = blocking(move || rewrite::tables(&member, rewriting));
+    let work = blocking(server.member.host, move || rewrite::tables(&member, rewriting));
     let work = server.member.clock.time(&server.member.counters.times.defrags, work);
     let done = if server.stop_on_defrag {
         health::while_not_serving(&server.health, work).await
@@ -121,7 +121,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
 pub(super) async fn hash(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<HashRequest>(raw)?;
     let backend = server.member.backend.get();
-    let work = blocking(move || hash_tables(&*backend));
+    let work = blocking(server.member.host, move || hash_tables(&*backend));
     let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await??;
     Ok(frame::message(&HashResponse { header: Some(server.member.header_now()), hash }))
 }

@@ -71,7 +71,7 @@ async fn send(
         // The data is in memory twice while it is encoded.
         let share = budget.reserve(2 * chunk_bytes).await;
         let state = Arc::clone(&member);
-        let (chunk, share) = share.during(move || read(&state, chunks)).await?;
+        let (chunk, share) = share.during(member.host, move || read(&state, chunks)).await?;
         let (frame, more) = chunk?;
         member.access_sampler.read(&key, &range_end, frame.len());
         budget.send(share.hold(frame), &client).await?;

@@ -16,6 +16,7 @@ use api::etcdserverpb::SnapshotResponse;
 use backend::Backend;
 use boltdb::Writer;
 use bytes::Bytes;
+use host::Host;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -71,7 +72,8 @@ impl Turns {
 /// Waits for a turn and sends the snapshot.
 async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> {
     let turn = client.turns.take().await;
-    let sent = blocking(move || {
+    // This thread waits for the client, which a simulated host cannot do.
+    let sent = blocking(Host::REAL, move || {
         let _turn = turn;
         let began = member.clock.now();
         let sent = send(&*member.backend.get(), &client);
@@ -218,7 +220,7 @@ mod tests {
             let open = || stream(Arc::clone(&member), &TURNS, READ_STALL_TIMEOUT);
             let mut stalled: Vec<FutureFrames> = (0..10).map(|_| open()).collect();
             assert!(next(&mut stalled[0]).await.unwrap().is_ok());
-            let read = tokio::time::timeout(READ_STALL_TIMEOUT / 2, blocking(|| ()));
+            let read = tokio::time::timeout(READ_STALL_TIMEOUT / 2, blocking(Host::REAL, || ()));
             assert!(read.await.is_ok());
         });
     }

@@ -23,7 +23,7 @@ pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Fr
     let request: TopRequest = decode(raw)?;
     let (ranges, watchers) = server.member.watches.ranges(WATCHERS_MAX).await;
     let member = Arc::clone(&server.member);
-    let entries = blocking(move || {
+    let entries = blocking(server.member.host, move || {
         let (operations, window) = member.access_sampler.recent();
         let mut entries = HeatTable::new(&request);
         for operation in &operations {

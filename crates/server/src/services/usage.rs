@@ -31,7 +31,7 @@ pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     let right = server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
     let view = server.member.reader.read();
     let header = Some(server.member.header(view.revision()));
-    let response = blocking(move || {
+    let response = blocking(server.member.host, move || {
         let total = view.usage(&range.key, &range.range_end);
         let total = to_message(Child { prefix: request.prefix.clone(), is_key: false, usage: total });
         let (children, next) = children(&view, &request);

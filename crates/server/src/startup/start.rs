@@ -11,12 +11,12 @@ use ::migrate::{DataDir, Origin};
 use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
-use backend::DiskBackend;
-use raftlog::{Dial, Node};
-use tokio::sync::{mpsc, watch};
+use backend::{Backend, DiskBackend, Size};
+use raftlog::{Dial, MemoryLog, Node};
+use tokio::sync::{mpsc, oneshot, watch};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Server, Threads, check_files};
+use super::{Environment, Server, Threads, check_files};
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
 use crate::cluster::divergence::Checker;
@@ -36,7 +36,7 @@ use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
 use crate::maintenance::space::Space;
 use crate::net::Access;
-use crate::net::listener::{Listener, Wire};
+use crate::net::listener::{Binding, Listener, Network, Wire};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity, Port, Traffic};
 use crate::services::activity::Activity;
@@ -74,11 +74,16 @@ pub(super) struct Ports {
 impl Ports {
     /// # Errors
     /// Fails if an address cannot be used.
-    pub(super) fn bind(config: &Config, security: &Security, capacity: Capacity) -> Result<Self> {
-        let reuse_port = config.socket_reuse_port;
+    pub(super) fn bind(
+        config: &Config,
+        security: &Security,
+        capacity: Capacity,
+        network: Option<&dyn Network>,
+    ) -> Result<Self> {
+        let binding = Binding { reuse_port: config.socket_reuse_port, network };
         let peers =
-            PeerPort::open(&config.listen_peer_urls, security.peer.as_ref(), reuse_port, capacity.peers)?;
-        let bind = |urls: &[String]| Listener::bind_all(urls, security.client.as_ref(), reuse_port);
+            PeerPort::open(&config.listen_peer_urls, security.peer.as_ref(), binding, capacity.peers)?;
+        let bind = |urls: &[String]| Listener::bind_all(urls, security.client.as_ref(), binding);
         let http = bind(&config.listen_client_http_urls)?;
         let traffic = if http.is_empty() { Traffic::Both } else { Traffic::Grpc };
         let clients = bind(&config.listen_client_urls)?.into_iter().map(|listener| (listener, traffic));
@@ -94,11 +99,20 @@ impl Ports {
 ///
 /// # Errors
 /// Fails if the data directory cannot be used, or the member does not belong to its cluster.
-pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports) -> Result<Server> {
+pub(super) async fn start(
+    config: Arc<Config>,
+    environment: Environment,
+    dial: Arc<dyn Dial>,
+    ports: Ports,
+) -> Result<Server> {
+    let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let data_dir = open_dir(&config.data_dir)?;
-    data_dir.check_log(config.wal_dir.as_deref())?;
-    let state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
+    let mut state_size = Size::default();
+    if given_state.is_none() {
+        data_dir.check_log(config.wal_dir.as_deref())?;
+        state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
+    }
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
@@ -108,24 +122,28 @@ pub(super) async fn start(config: Arc<Config>, dial: Arc<dyn Dial>, ports: Ports
         // does not restart this member.
         never = serve::metrics_until_dropped(&ports.metrics, crate::http::serve_waiting) => match never {},
     };
-    let options =
-        backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
-    let is_full = Disk::new(&config).pauses_compactions(state_size);
-    let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
-    let backend = Arc::new(open(&data_dir.state, options)?);
-    let parts = Parts::open(&config, backend, identity).map_err(check_files::explain)?;
+    let backend = given_state.map_or_else(|| open_state(&config, &data_dir, state_size), Ok)?;
+    let parts = Parts::open(host, &config, backend, identity).map_err(check_files::explain)?;
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
     let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
     announce(&config, &data_dir, &parts.member);
-    let (mut server, starting) = open_log(config, dial, ports, data_dir, origin, parts).await?;
+    let (mut server, starting) = open_log(config, given_log, dial, ports, data_dir, origin, parts).await?;
     if let Err(error) = starting.finish(&mut server).await {
         drop(server.shutdown().await);
         return Err(error);
     }
     Ok(server)
+}
+
+fn open_state(config: &Config, data_dir: &DataDir, size: Size) -> Result<Arc<dyn Backend>> {
+    let options =
+        backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
+    let is_full = Disk::new(config).pauses_compactions(size);
+    let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
+    Ok(Arc::new(open(&data_dir.state, options)?))
 }
 
 fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
@@ -148,6 +166,7 @@ fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
 /// down.
 async fn open_log(
     config: Arc<Config>,
+    given_log: Option<MemoryLog>,
     dial: Arc<dyn Dial>,
     ports: Ports,
     data_dir: DataDir,
@@ -164,7 +183,10 @@ async fn open_log(
     log.bootstrap = origin.founders();
     log.dial = dial;
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
-    let node = Node::open(log, applier).await?;
+    let node = match given_log {
+        None => Node::open(log, applier).await?,
+        Some(given) => Box::pin(Node::open_in_memory(member.host, given, log, applier)).await?,
+    };
     // Record the log's location before the log is used.
     let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());
     if config.force_new_cluster {
@@ -243,7 +265,7 @@ fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raft
     log.cache_bytes = LOG_CACHE_BYTES;
     if config.force_new_cluster {
         let own = member.members.get(member.member_id.get()).unwrap_or_else(|| own_record(config, member));
-        let keep = MembersKeep { member: Some(own), mark: life::random() };
+        let keep = MembersKeep { member: Some(own), mark: life::random(member.host) };
         log.force_new_cluster = Some(Command::members_keep(&keep).entry());
     }
     log
@@ -351,22 +373,22 @@ impl Joined {
     ) -> Result<()> {
         let (member, failures) = (Arc::clone(&self.member), failed.clone());
         let interval = self.config.watch_progress_notify_interval;
-        threads.start("watch-hub", move || {
-            if let Err(error) = Watches::run(member.watch_source(), hub, interval) {
+        threads.start(member.host, "watch-hub", async move {
+            if let Err(error) = Watches::run(member.watch_source(), hub, interval).await {
                 // The send fails only if the member is already stopping.
                 drop(failures.send(error.into()));
             }
         })?;
         let (member, failures) = (Arc::clone(&self.member), failed.clone());
-        let (flusher, running) = std::sync::mpsc::channel();
+        let (flusher, running) = oneshot::channel();
         threads.flusher = Some(flusher);
-        threads.start("flusher", move || {
-            if let Err(error) = flush::run(&member, &running) {
+        threads.start(member.host, "flusher", async move {
+            if let Err(error) = flush::run(&member, running).await {
                 drop(failures.send(error.into()));
             }
         })?;
-        threads.start("compactor", move || {
-            if let Err(error) = compactor.run() {
+        threads.start(self.member.host, "compactor", async move {
+            if let Err(error) = compactor.run().await {
                 drop(failed.send(error.into()));
             }
         })
@@ -516,7 +538,7 @@ fn limits(config: &Config) -> Limits {
 mod tests {
     use std::fs;
 
-    use backend::{Backend as _, Table};
+    use backend::Table;
 
     use super::*;
 
@@ -601,9 +623,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = Config::on_free_ports(dir.path());
         let security = Security::prepare(&config).unwrap();
-        let mut ports = Ports::bind(&config, &security, Capacity::of_process().unwrap()).unwrap();
+        let mut ports = Ports::bind(&config, &security, Capacity::of_process().unwrap(), None).unwrap();
         ports.clients.push((Listener::without_address(&dir.path().join("socket")), Traffic::Both));
-        let failed = start(Arc::new(config.clone()), security.dial, ports).await;
+        let failed = start(Arc::new(config.clone()), Environment::default(), security.dial, ports).await;
         assert!(matches!(failed, Err(Error::Io { .. })), "{failed:?}");
         Server::start(config).await.unwrap().shutdown().await.unwrap();
     }

@@ -70,7 +70,7 @@ impl AccessSampler {
     }
 
     fn count(&self, operation: impl FnOnce() -> Operation) {
-        let halvings_max = fastrand::u64(..).leading_zeros();
+        let halvings_max = self.clock.host.random().leading_zeros();
         if halvings_max < self.halvings.load(Ordering::Relaxed) {
             return;
         }
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn rates_stay_correct_when_operations_are_sampled() {
-        let sampler = AccessSampler::new(Clock::start());
+        let sampler = AccessSampler::new(Clock::start(host::Host::REAL));
         for number in 0..1_000_000 {
             match number % 10 {
                 0 => sampler.read(b"hot/", b"hot0", 100),
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn long_keys_are_cut_and_count_as_prefixes() {
-        let sampler = AccessSampler::new(Clock::start());
+        let sampler = AccessSampler::new(Clock::start(host::Host::REAL));
         sampler.wrote(&[b'k'; 5000], 7);
         let (operations, _) = sampler.recent();
         let expected = Operation {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::auth::{Now, Passwords, Tokens};
 use api::status;
 
-use crate::clock::{self, Clock};
+use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::Error;
 use crate::grpc::Failure;
@@ -72,7 +72,7 @@ impl Authenticator {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { monotonic: self.clock.now(), unix: clock::unix() }
+        Now { monotonic: self.clock.now(), unix: self.clock.unix() }
     }
 
     /// Removes expired tokens and reloads changed signing keys, until the member stops.

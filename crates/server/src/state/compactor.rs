@@ -5,15 +5,15 @@
 //! compaction interrupted by a crash is resumed at the next start.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use mvcc::Compaction;
 use raftlog::Durations;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
-use crate::clock::{self, Clock};
+use crate::clock::Clock;
 use crate::config::Config;
 use crate::counter::{Counter, FROM_1_MS, FROM_100_MS};
 
@@ -21,7 +21,7 @@ use crate::counter::{Counter, FROM_1_MS, FROM_100_MS};
 #[derive(Clone, Debug)]
 pub(crate) struct Compactions {
     /// The queue of the thread. `None` stops the thread, even during a compaction.
-    jobs: mpsc::Sender<Option<Compaction>>,
+    jobs: mpsc::UnboundedSender<Option<Compaction>>,
     /// The highest revision whose compaction was started, and the highest finished one.
     progress: watch::Sender<Progress>,
     pub(crate) times: Arc<CompactionTimes>,
@@ -48,7 +48,7 @@ struct Progress {
 
 /// The receiving side of [`Compactions`], which runs on its own thread.
 pub(crate) struct Worker {
-    jobs: mpsc::Receiver<Option<Compaction>>,
+    jobs: mpsc::UnboundedReceiver<Option<Compaction>>,
     progress: watch::Sender<Progress>,
     batch_limit: usize,
     pause: Duration,
@@ -60,7 +60,7 @@ pub(crate) struct Worker {
 
 /// Creates both sides.
 pub(crate) fn channel(config: &Config, clock: Clock) -> (Compactions, Worker) {
-    let (sender, jobs) = mpsc::channel();
+    let (sender, jobs) = mpsc::unbounded_channel();
     let progress = watch::Sender::new(Progress::default());
     let times = Arc::new(CompactionTimes {
         whole: Durations::new(&FROM_100_MS),
@@ -121,25 +121,26 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the store does; the member must then stop.
-    pub(crate) fn run(self) -> mvcc::Result<()> {
+    pub(crate) async fn run(mut self) -> mvcc::Result<()> {
         let mut next = VecDeque::new();
         loop {
             let compaction = match next.pop_front() {
                 Some(compaction) => compaction,
-                None => match self.jobs.recv() {
-                    Ok(Some(compaction)) => compaction,
-                    Ok(None) | Err(_) => return Ok(()),
+                None => match self.jobs.recv().await.flatten() {
+                    Some(compaction) => compaction,
+                    None => return Ok(()),
                 },
             };
             let compaction = if self.hash { compaction.with_hash() } else { compaction };
             let began = self.clock.now();
+            self.clock.host.stall(host::Work::Disk).await;
             while self.chunk(&compaction)? {
-                if self.stops_in_pause(&mut next) {
+                if self.stops_in_pause(&mut next).await {
                     return Ok(());
                 }
             }
             self.times.whole.add(self.clock.now().saturating_sub(began));
-            self.times.last.store(clock::unix().as_secs(), Ordering::Relaxed);
+            self.times.last.store(self.clock.unix().as_secs(), Ordering::Relaxed);
             let revision = compaction.revision();
             self.progress.send_modify(|progress| progress.finished = progress.finished.max(revision));
             tracing::info!(compact_revision = revision, "finished scheduled compaction");
@@ -148,13 +149,13 @@ impl Worker {
 
     /// Waits between two chunks and queues compactions that arrive meanwhile. Returns whether the member
     /// stops.
-    fn stops_in_pause(&self, next: &mut VecDeque<Compaction>) -> bool {
+    async fn stops_in_pause(&mut self, next: &mut VecDeque<Compaction>) -> bool {
         let end = self.clock.now() + self.pause;
         loop {
-            match self.jobs.recv_timeout(end.saturating_sub(self.clock.now())) {
-                Ok(Some(compaction)) => next.push_back(compaction),
-                Err(mpsc::RecvTimeoutError::Timeout) => return false,
-                Ok(None) | Err(mpsc::RecvTimeoutError::Disconnected) => return true,
+            match self.clock.host.timeout(end.saturating_sub(self.clock.now()), self.jobs.recv()).await {
+                Some(Some(Some(compaction))) => next.push_back(compaction),
+                Some(_) => return true,
+                None => return false,
             }
         }
     }
@@ -194,15 +195,15 @@ mod tests {
             compaction_sleep_interval: Duration::from_secs(1_000_000),
             ..Config::default()
         };
-        let (compactions, worker) = channel(&config, Clock::start());
+        let (compactions, worker) = channel(&config, Clock::start(host::Host::REAL));
         let times = Arc::clone(&compactions.times);
         compactions.start(compaction);
-        let thread = std::thread::spawn(|| worker.run());
+        let thread = host::Host::REAL.worker("compactor", worker.run()).unwrap();
         while times.chunks.get().count() == 0 {
             std::thread::yield_now();
         }
         compactions.stop();
-        thread.join().unwrap().unwrap();
+        host::block_on(thread.join()).unwrap().unwrap();
         assert_eq!(compactions.progress.borrow().finished, 0, "the next start resumes the compaction");
     }
 }

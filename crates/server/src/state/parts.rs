@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ::state::StateMachine;
 use backend::Backend;
+use host::Host;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
@@ -23,6 +24,9 @@ use crate::state::signals::Signals;
 use crate::state::{AppliedPosition, CurrentBackend, MemberState};
 use crate::watch_hub::Watches;
 
+/// How often the leader replicates the remaining TTL of a long lease, as in etcd.
+const CHECKPOINT_MILLIS: usize = 5 * 60 * 1000;
+
 /// The components of a member before it runs.
 pub(crate) struct Parts {
     pub(crate) machine: StateMachine,
@@ -35,14 +39,22 @@ impl Parts {
     ///
     /// # Errors
     /// Fails if the state cannot be read or is invalid.
-    pub(crate) fn open(config: &Config, backend: Arc<dyn Backend>, identity: Identity) -> Result<Self> {
+    pub(crate) fn open(
+        host: Host,
+        config: &Config,
+        backend: Arc<dyn Backend>,
+        identity: Identity,
+    ) -> Result<Self> {
         let mut options = ::state::Options::new(identity.member_id, identity.cluster_id);
         options.lease.min_ttl = Duration::from_secs(config.min_lease_ttl().unsigned_abs());
         options.lease.revoke_retry = config.request_timeout();
+        // A checkpoint interval of a few milliseconds would only flood a simulation.
+        let millis = host.limit("lease checkpoint millis", CHECKPOINT_MILLIS).max(CHECKPOINT_MILLIS / 1000);
+        options.lease.checkpoint_interval = Some(Duration::from_millis(millis as u64));
         options.tokens = authenticator::tokens(config)?;
         options.quota_bytes = config.quota_backend_bytes;
         let machine = StateMachine::open(Arc::clone(&backend), options)?;
-        let clock = Clock::start();
+        let clock = Clock::start(host);
         let (compactions, compactor) = compactor::channel(config, clock);
         if let Some(interrupted) = machine.interrupted_compaction() {
             compactions.start(interrupted);
@@ -56,13 +68,14 @@ impl Parts {
         let member = Arc::new(MemberState {
             replicated: Arc::clone(machine.state()),
             signals: Signals::new(machine.state().members.role()),
+            host,
             clock,
             checkpointing: watch::Sender::default(),
             authenticator: Authenticator::new(config, clock)?,
             raising_alarm: tokio::sync::Mutex::new(()),
             disk: Disk::new(config),
             proposals,
-            watches: Watches::new(),
+            watches: Watches::new(host),
             compactions,
             applied: AppliedPosition::new(machine.meta()),
             suspected: Notify::new(),
@@ -103,7 +116,7 @@ mod tests {
     fn parts_on(backend: Arc<dyn Backend>) -> Parts {
         let config = Config::default();
         let identity = Identity::new(MemberId::new(1), ClusterId::new(2));
-        Parts::open(&config, backend, identity).unwrap()
+        Parts::open(Host::REAL, &config, backend, identity).unwrap()
     }
 
     fn applier(parts: Parts) -> Applier {

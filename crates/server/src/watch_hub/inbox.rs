@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
+use host::Host;
 use mvcc::Commit;
 use prost::Message as _;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use watch::Stats;
 
 use super::outbox::StreamOutbox;
@@ -71,10 +72,11 @@ impl StreamRequest {
 /// The state shared between the hub, the streams and the Applier.
 #[derive(Debug)]
 pub(super) struct HubHandle {
+    pub(super) host: Host,
     /// Held only briefly, to add a message or take all of them.
     inbox: Mutex<Inbox>,
     /// Wakes the hub's thread.
-    pub(super) wake: Condvar,
+    pub(super) wake: Notify,
     /// The number of open streams.
     pub(super) streams: AtomicUsize,
     /// The id of the next stream.
@@ -82,10 +84,14 @@ pub(super) struct HubHandle {
 }
 
 impl HubHandle {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(host: Host) -> Self {
         Self {
-            inbox: Mutex::default(),
-            wake: Condvar::new(),
+            host,
+            inbox: Mutex::new(Inbox {
+                bytes_max: host.limit("hub inbox bytes", INBOX_BYTES),
+                ..Inbox::default()
+            }),
+            wake: Notify::new(),
             streams: AtomicUsize::new(0),
             next_stream: AtomicU64::new(1),
         }
@@ -114,6 +120,7 @@ pub(super) struct Inbox {
     pub(super) messages: VecDeque<Message>,
     /// The size of the queued commits.
     pub(super) commit_bytes: usize,
+    bytes_max: usize,
     /// Whether commits were dropped, so that the hub must read them from the history.
     behind: bool,
     /// Whether there is a message other than a commit, which must not wait.
@@ -125,7 +132,7 @@ pub(super) struct Inbox {
 impl Inbox {
     pub(super) fn commit(&mut self, commit: Commit) {
         self.commit_bytes += weight(&commit);
-        if self.commit_bytes <= INBOX_BYTES {
+        if self.commit_bytes <= self.bytes_max {
             self.messages.push_back(Message::Commit(commit));
         } else {
             self.skip_commits();

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::{Bytes, BytesMut};
+use host::Host;
 use watch::Outbox;
 
 use super::inbox::{HubHandle, Message, StreamRequest};
@@ -19,7 +20,7 @@ const OUTBOX_BYTES: usize = 1024 * 1024;
 const WAKE_BYTES: usize = OUTBOX_BYTES / 4;
 
 /// The responses for one client that are not sent yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StreamOutbox {
     /// Held only briefly to add, take or check responses.
     buffer: Mutex<OutboxBuffer>,
@@ -27,6 +28,7 @@ pub(super) struct StreamOutbox {
 
 #[derive(Debug, Default)]
 struct OutboxBuffer {
+    bytes_max: usize,
     frames: BytesMut,
     /// The size of the requests that the hub has not processed yet.
     requests: usize,
@@ -42,13 +44,13 @@ struct OutboxBuffer {
 
 impl OutboxBuffer {
     fn has_room_for_events(&mut self) -> bool {
-        let has_room = self.frames.len() < OUTBOX_BYTES;
+        let has_room = self.frames.len() < self.bytes_max;
         self.starved |= !has_room;
         has_room
     }
 
     fn has_room_for_requests(&self) -> bool {
-        self.frames.len() + self.requests < OUTBOX_BYTES
+        self.frames.len() + self.requests < self.bytes_max
     }
 }
 
@@ -75,6 +77,11 @@ fn append(mut buffer: MutexGuard<'_, OutboxBuffer>, response: &[&[u8]]) {
 }
 
 impl StreamOutbox {
+    pub(super) fn new(host: Host) -> Self {
+        let bytes_max = host.limit("outbox bytes", OUTBOX_BYTES);
+        Self { buffer: Mutex::new(OutboxBuffer { bytes_max, ..OutboxBuffer::default() }) }
+    }
+
     fn buffer(&self) -> MutexGuard<'_, OutboxBuffer> {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -203,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_too_large_response_ends_its_stream_after_the_previous_responses() {
-        let watches = Watches::new();
+        let watches = Watches::new(Host::REAL);
         let stream = watches.open();
         stream.outbox.push(&[b"small"]);
         let part = vec![0; 1024 * 1024];

@@ -1,10 +1,11 @@
 //! The thread of the watch hub.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use host::Work;
 use watch::{Hub, Outbox, StreamId};
 
 use super::HubSource;
@@ -58,9 +59,9 @@ impl<'a> Thread<'a> {
         }
     }
 
-    pub(super) fn serve(&mut self) -> watch::Result<()> {
+    pub(super) async fn serve(&mut self) -> watch::Result<()> {
         let mut more = false;
-        while let Some((messages, behind)) = self.wait(more) {
+        while let Some((messages, behind)) = self.wait(more).await {
             more = self.turn(messages, behind)?;
         }
         Ok(())
@@ -102,30 +103,26 @@ impl<'a> Thread<'a> {
 
     /// Waits for messages or the next progress notification. Returns the messages and whether commits were
     /// dropped, or `None` to stop.
-    fn wait(&self, busy: bool) -> Option<(VecDeque<Message>, bool)> {
+    #[expect(clippy::needless_pass_by_ref_mut, reason = "a shared reference to the hub is not `Send`")]
+    async fn wait(&mut self, busy: bool) -> Option<(VecDeque<Message>, bool)> {
         let (hub_handle, clock) = (&self.source.watches.hub_handle, self.source.clock);
-        let mut inbox = hub_handle.inbox();
-        while !busy && !inbox.stopped && inbox.is_idle(hub_handle.streams.load(Ordering::Relaxed)) {
-            match self.next_progress {
-                None => inbox = hub_handle.wake.wait(inbox).unwrap_or_else(PoisonError::into_inner),
-                Some(due) => {
-                    let now = clock.now();
-                    if due <= now {
-                        break;
-                    }
-                    inbox = hub_handle
-                        .wake
-                        .wait_timeout(inbox, due - now)
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .0;
-                }
+        let is_idle = || {
+            let inbox = hub_handle.inbox();
+            !inbox.stopped && inbox.is_idle(hub_handle.streams.load(Ordering::Relaxed))
+        };
+        while !busy && is_idle() {
+            let woken = hub_handle.wake.notified();
+            match self.next_progress.map(|due| due.saturating_sub(clock.now())) {
+                None => woken.await,
+                Some(Duration::ZERO) => break,
+                Some(left) => drop(hub_handle.host.timeout(left, woken).await),
             }
         }
-        drop(inbox);
         let early = self.next_wave.saturating_sub(clock.now());
         if !busy && !early.is_zero() {
-            std::thread::sleep(early);
+            hub_handle.host.sleep(early).await;
         }
+        hub_handle.host.stall(Work::Processor).await;
         let mut inbox = hub_handle.inbox();
         (!inbox.stopped).then(|| inbox.take())
     }
@@ -317,7 +314,7 @@ mod tests {
         let (_store, member) = new_member();
         let early = member.watches.open();
         member.watches.stop();
-        Watches::run(member.watch_source(), hub(&member), LONG).unwrap();
+        host::block_on(Watches::run(member.watch_source(), hub(&member), LONG)).unwrap();
         let cx = Context::from_waker(Waker::noop());
         for stream in [early, member.watches.open()] {
             assert_eq!(stream.poll_take(&cx), Poll::Ready(None));

@@ -56,7 +56,7 @@ async fn is_fenced(cluster: &Cluster, name: &str) {
     };
     let fenced = tokio::time::timeout(TEST_TIMEOUT, fenced).await.unwrap();
     assert!(matches!(fenced, Error::Diverged(_)), "{fenced}");
-    assert!(fenced.to_string().contains("has come to another state than most of its cluster"), "{fenced}");
+    assert!(fenced.to_string().contains("has diverged from the majority"), "{fenced}");
     assert!(fenced.to_string().contains("etcd-rs-ctl member remove"), "{fenced}");
     let again = start().await.unwrap_err();
     assert_eq!(again.to_string(), fenced.to_string(), "the member does not start again");

@@ -1,37 +1,34 @@
 //! Members in one process, with simulated time.
 //!
-//! They are for tests with `start_paused = true`. There tokio advances the time only while all tasks are
-//! idle, however busy the machine is. But tokio does not see the threads that write the logs. So every few
-//! milliseconds the time is stopped until all queued writes are done; for the members, a write takes no
-//! longer than that. The time does not wait for entries to be applied, because elections do not depend on it.
+//! They are for tests with `start_paused = true`. There tokio advances the time only while all tasks are idle,
+//! however busy the machine is. The workers of the members are tasks, too, and their work takes no time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture};
+use host::{Host, Simulation, Work};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::log_store::LogStore;
-use crate::log_store::disk::{Change, Disk, Meta};
+use crate::log_store::disk::{Change, Disk as _, Meta};
 use crate::record;
-use crate::types::{LogEntry, Vote};
+use crate::types::Vote;
 use crate::{
-    Application, ApplicationError, Applied, Config, Dial, Entry, Io, Member, Node, PeerService, Result,
+    Application, ApplicationError, Applied, Config, Dial, Entry, Io, Member, MemoryLog, Node, PeerService,
+    Result,
 };
 
 pub(crate) const ELECTION: Duration = Duration::from_secs(1);
-/// The maximum duration of a write.
-const WRITE: Duration = Duration::from_millis(5);
+/// How often a test checks a condition.
+const POLL: Duration = Duration::from_millis(5);
 
 /// The initial members, all voters. The URL of each is its id.
 pub(crate) fn founders() -> BTreeMap<u64, Member> {
@@ -206,65 +203,37 @@ impl Application for Position {
     }
 }
 
-/// A disk in memory: thousands of real syncs would take too long.
-#[derive(Default)]
-struct Memory(Mutex<Written>);
+#[derive(Debug)]
+struct FastMachine;
 
-#[derive(Default)]
-struct Written {
-    entries: BTreeMap<u64, LogEntry>,
-    meta: Vec<(Meta, Vec<u8>)>,
+impl Simulation for FastMachine {
+    fn delay(&self, _: Work) -> Duration {
+        Duration::ZERO
+    }
+
+    fn unix_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn random(&self) -> u64 {
+        1
+    }
+
+    fn limit(&self, _: &'static str, real: usize) -> usize {
+        real
+    }
 }
 
-impl Disk for Memory {
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
-        let mut written = self.0.lock().unwrap();
-        for change in changes {
-            match change {
-                Change::Entry(entry) => {
-                    written.entries.insert(entry.index, (*entry).clone());
-                }
-                Change::Truncate(from) => drop(written.entries.split_off(from)),
-                Change::Meta(meta, value) => {
-                    written.meta.retain(|(known, _)| known != meta);
-                    written.meta.push((*meta, value.clone()));
-                }
-            }
-        }
-        Ok(0)
-    }
-
-    fn read(&self, from: u64, to: u64, take: &mut dyn FnMut(LogEntry) -> bool) -> Result<()> {
-        for (_, entry) in self.0.lock().unwrap().entries.range(from..to) {
-            if !take(entry.clone()) {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>> {
-        let written = self.0.lock().unwrap();
-        Ok(written.meta.iter().find(|(known, _)| *known == meta).map(|(_, value)| value.clone()))
-    }
-
-    fn reclaim(&self, _before: u64) -> Result<()> {
-        Ok(())
-    }
-
-    fn close(&self) {}
-
-    fn path(&self) -> &Path {
-        Path::new("memory")
-    }
+async fn open(disk: &MemoryLog, config: Config) -> Node {
+    Node::open_in_memory(Host::simulated(&FastMachine), disk.clone(), config, Position::default())
+        .await
+        .unwrap()
 }
 
 pub(crate) struct Members {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) pipes: Pipes,
-    disks: BTreeMap<u64, Arc<Memory>>,
-    /// The logs whose writes the time waits for. Locked while waiting, so that no log is closed meanwhile.
-    logs: Arc<Mutex<BTreeMap<u64, LogStore>>>,
+    disks: BTreeMap<u64, MemoryLog>,
 }
 
 impl Members {
@@ -281,15 +250,11 @@ impl Members {
             config.election_timeout = ELECTION;
             config.dial = pipes.end(id);
             edit(&mut config);
-            let disk: &mut Arc<Memory> = disks.entry(id).or_default();
-            let node = Node::open_on(Arc::clone(disk) as _, config, Position::default()).await.unwrap();
+            let node = open(disks.entry(id).or_default(), config).await;
             pipes.serve(id, node.peer_service());
             nodes.insert(id, node);
         }
-        let logs = nodes.iter().map(|(id, node)| (*id, node.inner.log.clone())).collect();
-        let logs = Arc::new(Mutex::new(logs));
-        tokio::spawn(wait_for_writes(Arc::clone(&logs)));
-        Self { nodes, pipes, disks, logs }
+        Self { nodes, pipes, disks }
     }
 
     /// Opens the log of a member again, without connections to the others. Its first node must not write any
@@ -298,9 +263,9 @@ impl Members {
     /// `vote` replaces its last vote, because a removed leader may or may not have learned of the next one.
     pub(crate) async fn restart(&self, id: u64, vote: &Vote) -> Node {
         let config = Config::new(id, 7, "unused");
-        let disk = Arc::clone(&self.disks[&id]);
+        let disk = &self.disks[&id];
         disk.write(&[Change::Meta(Meta::Vote, record::encode_vote(vote))]).unwrap();
-        Node::open_on(disk, config, Position::default()).await.unwrap()
+        open(disk, config).await
     }
 
     /// Waits until all members follow the same leader and have the same log. Returns the leader and its term.
@@ -327,12 +292,10 @@ impl Members {
 
     /// Stops a member for good.
     pub(crate) async fn stop(&mut self, id: u64) {
-        self.logs.lock().unwrap().remove(&id);
         self.nodes.remove(&id).unwrap().shutdown().await.unwrap();
     }
 
     pub(crate) async fn close(self) {
-        self.logs.lock().unwrap().clear();
         for node in self.nodes.values() {
             node.shutdown().await.unwrap();
         }
@@ -345,21 +308,7 @@ pub(crate) async fn until<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
         if let Some(found) = find() {
             return found;
         }
-        tokio::time::sleep(WRITE).await;
+        tokio::time::sleep(POLL).await;
     }
     panic!("{what} has not happened")
-}
-
-async fn wait_for_writes(logs: Arc<Mutex<BTreeMap<u64, LogStore>>>) {
-    loop {
-        tokio::time::sleep(WRITE).await;
-        let (logs, runtime) = (Arc::clone(&logs), Handle::current());
-        // The time does not advance while a blocking task runs.
-        let written = tokio::task::spawn_blocking(move || {
-            for log in logs.lock().unwrap().values() {
-                runtime.block_on(log.synced()).unwrap();
-            }
-        });
-        written.await.unwrap();
-    }
 }

@@ -1,7 +1,9 @@
 //! Checks whether two lists of URLs have the same addresses.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use dns::Resolver;
 

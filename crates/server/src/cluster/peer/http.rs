@@ -120,7 +120,7 @@ async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Pe
         return text(StatusCode::BAD_REQUEST, "error unmarshalling request\n");
     };
     let reader = source.member.reader.clone();
-    match tokio::task::spawn_blocking(move || reader.hash_kv(request.revision)).await {
+    match source.member.host.blocking(move || reader.hash_kv(request.revision)).await {
         Ok(Ok(found)) => json_line(&HashKvResponse {
             header: HashKvHeader { revision: source.member.reader.revision() },
             hash: found.hash,

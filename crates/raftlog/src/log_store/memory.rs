@@ -1,0 +1,101 @@
+//! A log in memory, for tests and simulations.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::disk::{Change, Disk, Meta};
+use crate::application::LogId;
+use crate::error::{Error, Result};
+use crate::types::LogEntry;
+
+/// The simulated disk of a log. It contains what the node has synced, and outlives the node. Clones are handles
+/// to the same disk.
+#[derive(Clone, Default)]
+pub struct MemoryLog(Arc<Mutex<Contents>>);
+
+#[derive(Clone, Default)]
+struct Contents {
+    entries: BTreeMap<u64, LogEntry>,
+    meta: BTreeMap<Meta, Vec<u8>>,
+    /// If the next write fails: whether it reaches the disk nevertheless.
+    failing: Option<bool>,
+}
+
+impl MemoryLog {
+    /// Another disk with what a power failure at this moment would leave.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(Contents { failing: None, ..self.contents().clone() })))
+    }
+
+    /// Lets the next write report an error. If `is_written`, its data is on the disk nevertheless.
+    pub fn fail_next_write(&self, is_written: bool) {
+        self.contents().failing = Some(is_written);
+    }
+
+    /// The last entry on the disk, even if it was purged.
+    #[must_use]
+    pub fn last(&self) -> Option<LogId> {
+        let last = self.contents().entries.values().next_back().map(LogEntry::position);
+        last.max(super::position(self, Meta::Purged).ok().flatten())
+    }
+
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for MemoryLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryLog").field("last", &self.last()).finish_non_exhaustive()
+    }
+}
+
+impl Disk for MemoryLog {
+    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
+        let mut contents = self.contents();
+        let (failing, mut bytes) = (contents.failing.take(), 0);
+        for change in changes.iter().filter(|_| failing != Some(false)) {
+            match change {
+                Change::Entry(entry) => {
+                    bytes += entry.size() as u64;
+                    contents.entries.insert(entry.index, (*entry).clone());
+                }
+                Change::Truncate(from) => drop(contents.entries.split_off(from)),
+                Change::Meta(meta, value) => drop(contents.meta.insert(*meta, value.clone())),
+            }
+        }
+        if failing.is_some() {
+            let message = "simulated input/output error".to_owned();
+            return Err(Error::Io { operation: "writing", path: self.path().to_owned(), message });
+        }
+        Ok(bytes)
+    }
+
+    fn read(&self, from: u64, to: u64, take: &mut dyn FnMut(LogEntry) -> bool) -> Result<()> {
+        for (_, entry) in self.contents().entries.range(from..to) {
+            if !take(entry.clone()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>> {
+        Ok(self.contents().meta.get(&meta).cloned())
+    }
+
+    fn reclaim(&self, before: u64) -> Result<()> {
+        let mut contents = self.contents();
+        contents.entries = contents.entries.split_off(&before);
+        Ok(())
+    }
+
+    fn close(&self) {}
+
+    fn path(&self) -> &Path {
+        Path::new("memory")
+    }
+}

@@ -261,16 +261,26 @@ pub(crate) async fn metrics(listener: Listener, answer: impl Respond, stopping: 
     Port::metrics().serve(listener, answer, stopping).await;
 }
 
-/// Serves metrics and health checks until this future is dropped, which closes all connections.
-pub(crate) async fn metrics_until_dropped(listeners: &[Listener], answer: impl Respond) -> Infallible {
-    let (_running, stopping) = watch::channel(false);
-    let serving = listeners.iter().map(async |listener| {
-        let mut open = Connections::new(METRICS_MAX, true);
-        Port::metrics().accept(listener, answer.clone(), &mut open, stopping.clone()).await
-    });
-    join_all(serving).await;
-    // Without listeners there is nothing to serve, and this future must not return.
-    std::future::pending().await
+/// Serves metrics and health checks until `work` ends. Open connections then get [`GRACE`] for their responses, so
+/// that no probe fails because another server takes over the listeners.
+pub(crate) async fn metrics_during<T>(
+    listeners: &[Listener],
+    answer: impl Respond,
+    work: impl Future<Output = T>,
+) -> T {
+    let ((_running, stopping), port) = (watch::channel(false), Port::metrics());
+    let mut open: Vec<_> = listeners.iter().map(|_| Connections::new(METRICS_MAX, true)).collect();
+    let accepting = listeners
+        .iter()
+        .zip(&mut open)
+        .map(|(listener, open)| port.accept(listener, answer.clone(), open, stopping.clone()));
+    let output = tokio::select! {
+        biased;
+        output = work => output,
+        _ = join_all(accepting), if !listeners.is_empty() => unreachable!("accepting does not end"),
+    };
+    join_all(open.into_iter().map(|open| open.shutdown(GRACE))).await;
+    output
 }
 
 /// The protocols that a client port serves.
@@ -657,5 +667,34 @@ mod tests {
         assert!(answer.ends_with("\r\n\r\nhere"), "{answer}");
         stop.send_replace(true);
         serving.await.unwrap();
+    }
+
+    /// Regression: when the member had found its cluster, it closed the connections of probes without a response.
+    #[tokio::test]
+    async fn a_probe_is_answered_if_the_wait_for_the_cluster_ends_meanwhile() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
+        let listeners =
+            Listener::bind_all(&[format!("unix://{}", path.display())], None, Binding::default()).unwrap();
+        let (asked, ended) = (watch::Sender::new(false), watch::Sender::new(false));
+        let (mut is_asked, has_ended) = (asked.subscribe(), ended.subscribe());
+        let answer = move |_: Request<Incoming>| {
+            asked.send_replace(true);
+            let mut has_ended = has_ended.clone();
+            async move {
+                has_ended.wait_for(|ended| *ended).await.unwrap();
+                Response::new(Full::new(Bytes::from_static(b"alive")))
+            }
+        };
+        let wait = async {
+            is_asked.wait_for(|asked| *asked).await.unwrap();
+            ended.send_replace(true);
+        };
+        let mut socket = UnixStream::connect(&path).await.unwrap();
+        socket.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await.unwrap();
+        metrics_during(&listeners, answer, wait).await;
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("alive"), "{response:?}");
     }
 }

@@ -116,12 +116,10 @@ pub(super) async fn start(
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
-    let (identity, origin) = tokio::select! {
-        known = bootstrap::identity(&config, &data_dir, &*dial, &ports.peers) => known?,
-        // Waiting for other members may take long. Serve metrics and health meanwhile, so that a supervisor
-        // does not restart this member.
-        never = serve::metrics_until_dropped(&ports.metrics, crate::http::serve_waiting) => match never {},
-    };
+    let known = Box::pin(bootstrap::identity(&config, &data_dir, &*dial, &ports.peers));
+    // Waiting for other members may take long. Serve metrics and health meanwhile, so that a supervisor does not
+    // restart this member.
+    let (identity, origin) = serve::metrics_during(&ports.metrics, crate::http::serve_waiting, known).await?;
     let backend = given_state.map_or_else(|| open_state(&config, &data_dir, state_size), Ok)?;
     let parts = Parts::open(host, &config, backend, identity).map_err(check_files::explain)?;
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::types::{Membership, Vote};
+use crate::types::{RaftMembership, Vote};
 
 /// When a heartbeat was sent. The number orders events that the clock cannot tell apart.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ impl Confirmations {
     }
 
     /// Waits until a quorum has accepted heartbeats with `vote` that were sent after `begun`.
-    pub(crate) async fn wait_for_quorum(&self, vote: Vote, membership: &Membership, begun: Moment) {
+    pub(crate) async fn wait_for_quorum(&self, vote: Vote, membership: &RaftMembership, begun: Moment) {
         let is_confirmed =
             |newest: &_| has_quorum(newest, vote, membership, |sent| sent.number > begun.number);
         // This struct holds the sender, so the wait cannot fail.
@@ -63,7 +63,7 @@ impl Confirmations {
     }
 
     /// Whether a quorum has accepted heartbeats with `vote` that are younger than `age`.
-    pub(crate) fn has_recent_quorum(&self, vote: Vote, membership: &Membership, age: Duration) -> bool {
+    pub(crate) fn has_recent_quorum(&self, vote: Vote, membership: &RaftMembership, age: Duration) -> bool {
         has_quorum(&self.newest.borrow(), vote, membership, |sent| sent.at.elapsed() < age)
     }
 }
@@ -71,7 +71,7 @@ impl Confirmations {
 fn has_quorum(
     newest: &BTreeMap<u64, Accepted>,
     vote: Vote,
-    membership: &Membership,
+    membership: &RaftMembership,
     counts: impl Fn(Moment) -> bool,
 ) -> bool {
     let confirms = |accepted: &Accepted| accepted.vote == vote && counts(accepted.sent);
@@ -79,7 +79,7 @@ fn has_quorum(
 }
 
 /// Whether `agrees` is true for a majority of each set of voters.
-pub(crate) fn is_quorum(membership: &Membership, agrees: impl Fn(u64) -> bool) -> bool {
+pub(crate) fn is_quorum(membership: &RaftMembership, agrees: impl Fn(u64) -> bool) -> bool {
     let is_majority =
         |voters: &BTreeSet<u64>| voters.iter().filter(|id| agrees(**id)).count() > voters.len() / 2;
     membership.get_joint_config().iter().all(is_majority)
@@ -93,9 +93,9 @@ mod tests {
     use crate::config::Member;
 
     /// Voters 1 to 5, and the learner 6.
-    fn membership() -> Membership {
+    fn membership() -> RaftMembership {
         let members: BTreeMap<u64, Member> = (1..=6).map(|id| (id, Member::default())).collect();
-        Membership::new(vec![(1..=5).collect()], members).unwrap()
+        RaftMembership::new(vec![(1..=5).collect()], members).unwrap()
     }
 
     #[tokio::test(start_paused = true)]

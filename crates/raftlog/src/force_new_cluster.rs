@@ -8,7 +8,7 @@
 //! The new membership is a normal entry, appended to the log and marked as committed, so the application
 //! receives it like any other. All entries before it become committed too, as if this member had been
 //! elected. This is necessary because the commit position is only written together with later entries: after
-//! a crash, the last entries may have been acknowledged although the log does not show it. Membership changes
+//! a crash, the last entries may have been acknowledged although the log does not show it. RaftMembership changes
 //! among them are overridden. In no other case is an entry committed without a majority.
 //!
 //! If a snapshot was installed just before, the state may be ahead of the log. The log then continues after
@@ -25,7 +25,7 @@ use crate::config::Member;
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;
 use crate::record;
-use crate::types::{self, CommittedLeaderId, Data, LogEntry, Membership, Payload};
+use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership};
 
 /// Changes `log` so that replaying it makes member `id` the only one. Does nothing if the log was never used.
 pub(crate) async fn force(
@@ -46,7 +46,7 @@ pub(crate) async fn force(
         }
     }
     tracing::warn!(member = %format!("{id:x}"), after = %end, "forcing a new cluster with this member only");
-    let membership = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
+    let membership = RaftMembership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
         .map_err(|error| Error::Core(error.to_string()))?;
     let entry = LogEntry {
         leader: CommittedLeaderId::new(end.term),

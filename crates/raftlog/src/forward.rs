@@ -21,7 +21,7 @@ use crate::leader_clock::LeaderClock;
 use crate::leadership::Leadership;
 use crate::network::links::{Links, Purpose, never_sent};
 use crate::network::wire::{self, ProposeRequest, ProposeResponse};
-use crate::proposal::{Awaited, Firm, Pending, Proposal, Responder, Share, Submission};
+use crate::proposal::{Awaited, Pending, Proposal, Responder, Share, Submission, UnconditionalSubmission};
 use crate::raft::Raft;
 use crate::record::LogIdRecord;
 use crate::types::{Data, TypeConfig};
@@ -67,9 +67,9 @@ impl Proposer {
             Ok(share) => share,
             Err(error) => return Proposal::refused(error),
         };
-        let (this, mut firm) = (Arc::clone(self), Firm { data, on_failure: drop });
+        let (this, mut submission) = (Arc::clone(self), UnconditionalSubmission { data, on_failure: drop });
         Proposal::routed(self.runtime.spawn(async move {
-            let position = this.route(&mut firm).await?;
+            let position = this.route(&mut submission).await?;
             drop(share);
             this.wait_applied(position.index).await?;
             Ok(position)

@@ -21,7 +21,7 @@ use crate::application::Applied;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;
-use crate::types::{self, CommittedLeaderId, Data, LogEntry, Membership, Payload, Vote};
+use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership, Vote};
 
 /// Creates the cluster of `config.bootstrap` if there is such a state and no log yet. Returns whether it did.
 pub(crate) async fn begin(log: &mut LogStore, applied: &Applied, config: &Config) -> Result<bool> {
@@ -32,7 +32,7 @@ pub(crate) async fn begin(log: &mut LogStore, applied: &Applied, config: &Config
         return Ok(false);
     }
     let failed = |error: std::io::Error| Error::Core(format!("cannot create a cluster: {error}"));
-    let membership = Membership::from(config.bootstrap.clone());
+    let membership = RaftMembership::from(config.bootstrap.clone());
     let founders = LogEntry {
         leader: CommittedLeaderId::new(last.term),
         index: 1,

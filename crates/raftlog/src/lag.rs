@@ -106,7 +106,7 @@ impl Lag {
     }
 
     /// Records that a snapshot is being sent to a member. From now on the log is kept for it.
-    pub(crate) fn send_state(&self, to: u64) -> Transfer<'_> {
+    pub(crate) fn send_state(&self, to: u64) -> SnapshotTransfer<'_> {
         let mut receivers = self.receivers();
         match receivers.get_mut(&to) {
             // A retry does not reset the limits.
@@ -116,7 +116,7 @@ impl Lag {
                 receivers.insert(to, Receiver::Receiving { attempts: 1, since, size: 0 });
             }
         }
-        Transfer { lag: self, to }
+        SnapshotTransfer { lag: self, to }
     }
 
     /// Records that the log of a member reaches `index`.
@@ -157,12 +157,12 @@ impl Lag {
 
 /// An attempt to send a snapshot to a member. Dropping it means that the attempt has failed.
 #[derive(Debug)]
-pub(crate) struct Transfer<'a> {
+pub(crate) struct SnapshotTransfer<'a> {
     lag: &'a Lag,
     to: u64,
 }
 
-impl Transfer<'_> {
+impl SnapshotTransfer<'_> {
     /// Sets the size of the snapshot.
     pub(crate) fn set_size(&self, bytes: u64) {
         if let Some(Receiver::Receiving { size, .. }) = self.lag.receivers().get_mut(&self.to) {
@@ -180,7 +180,7 @@ impl Transfer<'_> {
     }
 }
 
-impl Drop for Transfer<'_> {
+impl Drop for SnapshotTransfer<'_> {
     fn drop(&mut self) {
         if let Some(Receiver::Receiving { attempts, .. }) = self.lag.receivers().get_mut(&self.to) {
             *attempts = attempts.saturating_sub(1);

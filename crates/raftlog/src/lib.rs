@@ -101,6 +101,7 @@ mod founding;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lag;
+mod late_heartbeats;
 mod leader_clock;
 mod leadership;
 mod log_store;
@@ -108,10 +109,8 @@ mod membership;
 mod metrics;
 mod network;
 mod node;
-mod pace;
 mod proposal;
 mod raft;
-mod reach;
 mod read_index;
 mod record;
 mod replay;
@@ -121,6 +120,7 @@ mod state_machine;
 mod supervisor;
 mod transfer;
 mod types;
+mod unreachable_leader;
 
 pub use application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 pub use config::{Config, Member};

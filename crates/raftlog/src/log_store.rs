@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use self::disk::{Disk, Meta};
 use self::durable::Durable;
 use self::log::Log;
-use self::queue::{Queue, Riders, Step};
+use self::queue::{DeferredPositions, Queue, Step};
 use self::reclaimer::Reclaimer;
 use self::writer::Writer;
 use crate::application::LogId;
@@ -60,10 +60,10 @@ const READ_BYTES: usize = 1 << 20;
 /// The log of one member. Clones are handles to the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
-struct Shared {
+struct SharedLog {
     host: Host,
     /// Lock order: this before the queue's lock.
     log: Mutex<Log>,
@@ -99,8 +99,8 @@ impl LogStore {
         apply: Arc<ApplyQueue>,
     ) -> Result<(Self, WriterThread)> {
         let log = load(&*disk, cache_bytes)?;
-        let riders = Riders { committed: log.committed, purged: log.purged };
-        let shared = Arc::new(Shared {
+        let deferred = DeferredPositions { committed: log.committed, purged: log.purged };
+        let shared = Arc::new(SharedLog {
             host,
             durable: Arc::new(Durable::new(log.end())),
             log: Mutex::new(log),
@@ -114,8 +114,8 @@ impl LogStore {
             read_bytes: host.limit("log read bytes", READ_BYTES),
             writing: Mutex::default(),
         });
-        shared.queue.ride(|queued| *queued = riders);
-        let writer = Writer::new(Arc::clone(&shared), riders, Reclaimer::start(Arc::clone(&shared))?);
+        shared.queue.defer(|queued| *queued = deferred);
+        let writer = Writer::new(Arc::clone(&shared), deferred, Reclaimer::start(Arc::clone(&shared))?);
         let thread = host.worker("raftlog-writer", writer.run());
         let thread =
             thread.map_err(|error| Error::Core(format!("cannot start the writer thread: {error}")))?;
@@ -246,7 +246,7 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
     Ok(log)
 }
 
-impl Shared {
+impl SharedLog {
     fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -305,7 +305,7 @@ impl Shared {
 /// Reads the log for replication and applying.
 #[derive(Clone)]
 pub(crate) struct LogReader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
 }
 
 /// Converts the bounds of a range to `from..to`.
@@ -402,7 +402,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
         let committed = committed.as_ref().map(types::from_raft);
         self.shared.log().commit(committed);
-        self.shared.queue.ride(|riders| riders.committed = committed);
+        self.shared.queue.defer(|deferred| deferred.committed = committed);
         Ok(())
     }
 
@@ -460,7 +460,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             // the snapshot.
             shared.durable.advance(shared.durable.epoch(), end);
         }
-        shared.queue.ride(|riders| riders.purged = purged);
+        shared.queue.defer(|deferred| deferred.purged = purged);
         Ok(())
     }
 }

@@ -34,7 +34,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn of_raft(membership: &types::Membership) -> Self {
+    pub(crate) fn of_raft(membership: &types::RaftMembership) -> Self {
         Self {
             voters: membership.voter_ids().collect(),
             members: membership.nodes().map(|(&id, member)| (id, member.clone())).collect(),
@@ -182,7 +182,7 @@ async fn propose(raft: &Raft, change: &Change, data: Bytes) -> Result<LogId, Cha
             .with_preconditions([unchanged]);
         raft.change_membership_with_payload(request).await.map(|outcome| outcome.uniform)
     } else {
-        let new = types::Membership::new(vec![membership.voters], membership.members)
+        let new = types::RaftMembership::new(vec![membership.voters], membership.members)
             .map_err(|error| ChangeError::Refused(error.to_string()))?;
         raft.append_membership(new, payload, [unchanged]).await
     };

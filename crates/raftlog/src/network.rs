@@ -40,12 +40,12 @@ use self::wire::{AppendRequest, AppendResponse, TransferRequest, TransferRespons
 use crate::config::Member;
 use crate::confirmations::Confirmations;
 use crate::lag::Lag;
+use crate::late_heartbeats::LateHeartbeats;
 use crate::leader_clock::LeaderClock;
-use crate::pace::Pace;
-use crate::reach::Reach;
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::state_machine::SnapshotData;
 use crate::types::{CommittedLeaderId, TypeConfig, Vote};
+use crate::unreachable_leader::Reachability;
 
 mod answers;
 mod counted;
@@ -77,7 +77,7 @@ pub(crate) struct Network {
     pub(crate) next_snapshot: Arc<AtomicU64>,
     pub(crate) lag: Arc<Lag>,
     pub(crate) clock: Arc<LeaderClock>,
-    pub(crate) reach: Arc<Reach>,
+    pub(crate) reach: Arc<Reachability>,
     pub(crate) confirmations: Arc<Confirmations>,
 }
 
@@ -94,9 +94,9 @@ pub(crate) struct Peer {
     next_snapshot: Arc<AtomicU64>,
     lag: Arc<Lag>,
     clock: Arc<LeaderClock>,
-    reach: Arc<Reach>,
+    reach: Arc<Reachability>,
     confirmations: Arc<Confirmations>,
-    pace: Pace,
+    late_heartbeats: LateHeartbeats,
 }
 
 impl Network {
@@ -118,7 +118,7 @@ impl Network {
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
-            pace: Pace::new(self.heartbeat),
+            late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
     }
 }
@@ -201,12 +201,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = AppendRequest::new(&request);
-        self.links.late_heartbeats.fetch_add(u64::from(self.pace.send()), Ordering::Relaxed);
+        self.links.late_heartbeats.fetch_add(u64::from(self.late_heartbeats.send()), Ordering::Relaxed);
         let heartbeat = || AppendRequest { time: self.clock.now(), ..message.clone() };
         let sent = self.confirmations.now();
         let answer = repeat::send(&self.links, self.target, self.heartbeat, wire::HEARTBEAT, heartbeat).await;
         let mut answer: AppendResponse = answer.map_err(|status| rpc_error(&status))?;
-        self.pace.answered();
+        self.late_heartbeats.answered();
         if answer.higher_vote.is_none() {
             self.confirmations.record(self.target, request.vote, sent);
         }

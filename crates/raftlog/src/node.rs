@@ -29,7 +29,7 @@ use crate::network::dial::RequestHandler;
 use crate::network::links::{Links, Purpose, never_sent};
 use crate::network::service::PeerService;
 use crate::network::wire::{self, CallMessage};
-use crate::proposal::{Firm, Proposal, Submission};
+use crate::proposal::{Proposal, Submission, UnconditionalSubmission};
 use crate::raft::Raft;
 use crate::read_index::ReadIndex;
 use crate::runtime;
@@ -194,7 +194,7 @@ impl Node {
         data: Bytes,
         on_failure: impl FnOnce(ProposeError) + Send + 'static,
     ) -> Result<(), ProposeError> {
-        self.submit_awaited(Firm { data, on_failure })
+        self.submit_awaited(UnconditionalSubmission { data, on_failure })
     }
 
     /// Like [`submit`](Self::submit), for callers that may stop waiting. An entry for which none waits is not

@@ -46,12 +46,12 @@ pub struct Awaited {
 }
 
 /// An entry that is proposed however long that takes.
-pub(crate) struct Firm<F> {
+pub(crate) struct UnconditionalSubmission<F> {
     pub(crate) data: Bytes,
     pub(crate) on_failure: F,
 }
 
-impl<F: FnOnce(ProposeError) + Send + 'static> Submission for Firm<F> {
+impl<F: FnOnce(ProposeError) + Send + 'static> Submission for UnconditionalSubmission<F> {
     fn awaited(&mut self) -> Option<Awaited> {
         Some(Awaited { data: self.data.clone(), patience: None })
     }
@@ -66,9 +66,9 @@ impl<F: FnOnce(ProposeError) + Send + 'static> Submission for Firm<F> {
 ///
 /// The proposal has been made when this is returned. Dropping the future does not cancel it.
 #[must_use = "the result contains the error of a failed proposal"]
-pub struct Proposal(State);
+pub struct Proposal(ProposalState);
 
-enum State {
+enum ProposalState {
     Refused(ProposeError),
     Waiting(oneshot::Receiver<ClientWriteResult<TypeConfig>>),
     /// The proposal was forwarded to another member.
@@ -83,15 +83,15 @@ impl fmt::Debug for Proposal {
 
 impl Proposal {
     pub(crate) fn refused(error: ProposeError) -> Self {
-        Self(State::Refused(error))
+        Self(ProposalState::Refused(error))
     }
 
     pub(crate) fn waiting(outcome: oneshot::Receiver<ClientWriteResult<TypeConfig>>) -> Self {
-        Self(State::Waiting(outcome))
+        Self(ProposalState::Waiting(outcome))
     }
 
     pub(crate) fn routed(outcome: JoinHandle<Result<LogId, ProposeError>>) -> Self {
-        Self(State::Routed(outcome))
+        Self(ProposalState::Routed(outcome))
     }
 }
 
@@ -100,13 +100,13 @@ impl Future for Proposal {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
-            State::Refused(error) => Poll::Ready(Err(error.clone())),
-            State::Waiting(outcome) => Pin::new(outcome).poll(context).map(|outcome| match outcome {
+            ProposalState::Refused(error) => Poll::Ready(Err(error.clone())),
+            ProposalState::Waiting(outcome) => Pin::new(outcome).poll(context).map(|outcome| match outcome {
                 Ok(Ok(response)) => Ok(types::from_raft(&response.log_id)),
                 Ok(Err(error)) => Err(failure(&error)),
                 Err(_) => Err(ProposeError::Stopped),
             }),
-            State::Routed(outcome) => {
+            ProposalState::Routed(outcome) => {
                 Pin::new(outcome).poll(context).map(|outcome| outcome.unwrap_or(Err(ProposeError::Stopped)))
             }
         }

@@ -10,7 +10,7 @@ use prost::Message;
 use crate::application::LogId;
 use crate::config::Member;
 use crate::types::{
-    self, CommittedLeaderId, Data, LogEntry, Membership, Payload, RaftLogId, StoredMembership, Vote,
+    self, CommittedLeaderId, Data, LogEntry, Payload, RaftLogId, RaftMembership, StoredMembership, Vote,
 };
 
 /// Why a record cannot be decoded.
@@ -19,7 +19,7 @@ pub(crate) enum DecodeError {
     #[error("{0}")]
     Protobuf(#[from] prost::DecodeError),
     #[error("{0}")]
-    Membership(String),
+    RaftMembership(String),
 }
 
 /// An entry without its index, which is its key on disk, or follows from the previous entries in a message.
@@ -124,7 +124,7 @@ pub(crate) fn decode_vote(bytes: &[u8]) -> Result<Vote, DecodeError> {
 }
 
 /// The membership in an entry, as applications store it.
-pub(crate) fn encode_stored_membership(log_id: LogId, membership: &Membership) -> Bytes {
+pub(crate) fn encode_stored_membership(log_id: LogId, membership: &RaftMembership) -> Bytes {
     let record = StoredMembershipRecord {
         log_id: Some(LogIdRecord::new(log_id)),
         membership: Some(MembershipRecord::new(membership)),
@@ -190,7 +190,7 @@ impl VoteRecord {
 }
 
 impl MembershipRecord {
-    fn new(membership: &Membership) -> Self {
+    fn new(membership: &RaftMembership) -> Self {
         Self {
             configs: (membership.get_joint_config().iter())
                 .map(|voters| VotersRecord { ids: voters.iter().copied().collect() })
@@ -201,12 +201,12 @@ impl MembershipRecord {
         }
     }
 
-    fn into_membership(self) -> Result<Membership, DecodeError> {
+    fn into_membership(self) -> Result<RaftMembership, DecodeError> {
         let configs: Vec<BTreeSet<u64>> =
             self.configs.into_iter().map(|voters| voters.ids.into_iter().collect()).collect();
         let members: BTreeMap<u64, Member> =
             self.members.into_iter().map(|m| (m.id, Member { peer_urls: m.peer_urls })).collect();
-        Membership::new(configs, members).map_err(|error| DecodeError::Membership(error.to_string()))
+        RaftMembership::new(configs, members).map_err(|error| DecodeError::RaftMembership(error.to_string()))
     }
 }
 
@@ -214,9 +214,9 @@ impl MembershipRecord {
 mod tests {
     use super::*;
 
-    fn membership() -> Membership {
+    fn membership() -> RaftMembership {
         let members = (1..=3).map(|id| (id, Member { peer_urls: vec![format!("http://m{id}")] }));
-        Membership::new(vec![BTreeSet::from([1, 2])], members.collect::<BTreeMap<_, _>>()).unwrap()
+        RaftMembership::new(vec![BTreeSet::from([1, 2])], members.collect::<BTreeMap<_, _>>()).unwrap()
     }
 
     #[test]
@@ -249,6 +249,6 @@ mod tests {
     fn a_membership_with_an_unknown_voter_is_refused() {
         let record = MembershipRecord { configs: vec![VotersRecord { ids: vec![4] }], members: vec![] };
         let bytes = StoredMembershipRecord { log_id: None, membership: Some(record) }.encode_to_vec();
-        assert!(matches!(decode_stored_membership(&bytes), Err(DecodeError::Membership(_))));
+        assert!(matches!(decode_stored_membership(&bytes), Err(DecodeError::RaftMembership(_))));
     }
 }

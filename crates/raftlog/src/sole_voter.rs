@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::types::{Membership, Vote};
+use crate::types::{RaftMembership, Vote};
 
 #[derive(Debug)]
 pub(crate) struct SoleVoter {
@@ -30,7 +30,7 @@ impl SoleVoter {
     }
 
     /// Called before a membership is appended; it takes effect at once.
-    pub(crate) fn membership_appended(&self, index: u64, membership: &Membership) {
+    pub(crate) fn membership_appended(&self, index: u64, membership: &RaftMembership) {
         let mut newest = self.newest();
         newest.membership = Some(index);
         if !self.is_alone(membership) {
@@ -49,7 +49,7 @@ impl SoleVoter {
 
     /// Called when openraft's metrics show that this member leads this term with this membership, and
     /// everything up to the first entry of the term has been applied.
-    pub(crate) fn begin(&self, term: u64, index: Option<u64>, membership: &Membership) {
+    pub(crate) fn begin(&self, term: u64, index: Option<u64>, membership: &RaftMembership) {
         let newest = self.newest();
         let vote_is_newest = newest
             .vote
@@ -64,7 +64,7 @@ impl SoleVoter {
         self.leads.load(Ordering::SeqCst)
     }
 
-    fn is_alone(&self, membership: &Membership) -> bool {
+    fn is_alone(&self, membership: &RaftMembership) -> bool {
         membership.nodes().all(|(&id, _)| id == self.id) && membership.voter_ids().eq([self.id])
     }
 
@@ -80,9 +80,9 @@ mod tests {
     use super::*;
     use crate::config::Member;
 
-    fn membership(voters: &[u64], members: &[u64]) -> Membership {
+    fn membership(voters: &[u64], members: &[u64]) -> RaftMembership {
         let members: BTreeMap<u64, Member> = members.iter().map(|&id| (id, Member::default())).collect();
-        Membership::new(vec![voters.iter().copied().collect::<BTreeSet<_>>()], members).unwrap()
+        RaftMembership::new(vec![voters.iter().copied().collect::<BTreeSet<_>>()], members).unwrap()
     }
 
     fn leading() -> SoleVoter {

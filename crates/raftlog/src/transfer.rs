@@ -14,8 +14,8 @@ use crate::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::membership::Membership;
 use crate::raft::Raft;
-use crate::reach::Reach;
 use crate::types;
+use crate::unreachable_leader::Reachability;
 
 /// The maximum number of entries that the next leader may be behind.
 const LAG_MAX: u64 = 500;
@@ -60,7 +60,7 @@ pub(crate) struct Transfer {
     pub(crate) log: LogStore,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) membership: watch::Receiver<Membership>,
-    pub(crate) reach: Arc<Reach>,
+    pub(crate) reach: Arc<Reachability>,
     pub(crate) election_timeout: Duration,
 }
 

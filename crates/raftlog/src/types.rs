@@ -41,7 +41,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
 pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::vote::Vote<leader_id_std::LeaderId<u64, u64>>;
-pub(crate) type Membership = openraft::Membership<u64, Member>;
+pub(crate) type RaftMembership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
 
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
@@ -77,7 +77,7 @@ impl fmt::Display for Data {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Payload {
     pub(crate) data: Data,
-    pub(crate) membership: Option<Arc<Membership>>,
+    pub(crate) membership: Option<Arc<RaftMembership>>,
 }
 
 impl fmt::Display for Payload {
@@ -102,11 +102,11 @@ impl RaftPayload for Payload {
         Self { data, ..self }
     }
 
-    fn with_membership(self, membership: Membership) -> Self {
+    fn with_membership(self, membership: RaftMembership) -> Self {
         Self { membership: Some(Arc::new(membership)), ..self }
     }
 
-    fn get_membership(&self) -> Option<Membership> {
+    fn get_membership(&self) -> Option<RaftMembership> {
         self.membership.as_deref().cloned()
     }
 }
@@ -153,7 +153,7 @@ impl RaftEntry for LogEntry {
         self.index = new.index;
     }
 
-    fn get_membership(&self) -> Option<Membership> {
+    fn get_membership(&self) -> Option<RaftMembership> {
         self.payload.get_membership()
     }
 }

@@ -52,7 +52,7 @@ impl Meta {
 
 /// A change to the log on disk.
 #[derive(Debug)]
-pub(crate) enum Change<'a> {
+pub(crate) enum DiskChange<'a> {
     Entry(&'a LogEntry),
     /// Deletes all entries from this index on.
     Truncate(u64),
@@ -62,7 +62,7 @@ pub(crate) enum Change<'a> {
 /// The storage of the log. A real member uses [`RocksDisk`].
 pub(crate) trait Disk: Send + Sync {
     /// Applies all changes atomically and durably. Returns the number of bytes written.
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64>;
+    fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64>;
 
     /// Passes the entries from `from` on to `take`, in order, until it returns false or `to` is reached.
     fn read(&self, from: u64, to: u64, take: &mut dyn FnMut(LogEntry) -> bool) -> Result<()>;
@@ -245,7 +245,7 @@ impl From<rocksdb::Error> for Fault {
 }
 
 impl Disk for RocksDisk {
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
+    fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         self.with("writing", |OpenDisk { db, synced, .. }| {
             let (log, meta) = (family(db, "log"), family(db, "meta"));
             let capacity = capacity(changes);
@@ -253,16 +253,16 @@ impl Disk for RocksDisk {
                 (WriteBatch::with_capacity_bytes(capacity), Vec::with_capacity(capacity));
             for change in changes {
                 match change {
-                    Change::Entry(entry) => {
+                    DiskChange::Entry(entry) => {
                         record.clear();
                         record::encode_entry(entry, &mut record);
                         batch.put_cf(log, entry.index.to_be_bytes(), &record);
                     }
-                    Change::Truncate(from) => {
+                    DiskChange::Truncate(from) => {
                         // The end of a range is exclusive, but no log reaches the greatest index.
                         batch.delete_range_cf(log, from.to_be_bytes(), u64::MAX.to_be_bytes());
                     }
-                    Change::Meta(name, value) => batch.put_cf(meta, name.key(), value),
+                    DiskChange::Meta(name, value) => batch.put_cf(meta, name.key(), value),
                 }
             }
             let bytes = batch.size_in_bytes() as u64;
@@ -339,9 +339,9 @@ impl Disk for RocksDisk {
 
 /// A size for the buffers of a batch, so that they need not grow. It is rounded, because the allocator keeps
 /// memory for each size that it has seen.
-fn capacity(changes: &[Change<'_>]) -> usize {
+fn capacity(changes: &[DiskChange<'_>]) -> usize {
     let bytes =
-        changes.iter().map(|change| if let Change::Entry(entry) = change { entry.size() } else { 64 });
+        changes.iter().map(|change| if let DiskChange::Entry(entry) = change { entry.size() } else { 64 });
     bytes.sum::<usize>().next_power_of_two()
 }
 
@@ -421,7 +421,7 @@ mod tests {
         let entry =
             |index| LogEntry { leader: CommittedLeaderId::new(1), index, payload: Payload::default() };
         let entries: Vec<LogEntry> = indexes.map(entry).collect();
-        disk.write(&entries.iter().map(Change::Entry).collect::<Vec<_>>()).unwrap();
+        disk.write(&entries.iter().map(DiskChange::Entry).collect::<Vec<_>>()).unwrap();
     }
 
     fn indexes(disk: &RocksDisk) -> Vec<u64> {

@@ -16,12 +16,12 @@ use tokio::sync::Notify;
 /// ```
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
-    state: Mutex<State>,
+    state: Mutex<Boundary>,
     advanced: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Boundary {
     /// Entries below this index are durable.
     next: u64,
     epoch: u64,
@@ -31,7 +31,7 @@ struct State {
 
 impl Durable {
     pub(crate) fn new(next: u64) -> Self {
-        Self { state: Mutex::new(State { next, ..State::default() }), advanced: Notify::new() }
+        Self { state: Mutex::new(Boundary { next, ..Boundary::default() }), advanced: Notify::new() }
     }
 
     /// Starts a new epoch, in which no entry from `next` on is durable.
@@ -73,7 +73,7 @@ impl Durable {
         loop {
             // Created before the check, so that no later change is missed.
             let advanced = self.advanced.notified();
-            let State { next, closed, .. } = *self.lock();
+            let Boundary { next, closed, .. } = *self.lock();
             if next > index || closed {
                 return (next > index).then_some(next);
             }
@@ -81,7 +81,7 @@ impl Durable {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Boundary> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::disk::{Change, Disk, Meta};
+use super::disk::{Disk, DiskChange, Meta};
 use crate::application::LogId;
 use crate::error::{Error, Result};
 use crate::types::LogEntry;
@@ -54,17 +54,17 @@ impl fmt::Debug for MemoryLog {
 }
 
 impl Disk for MemoryLog {
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
+    fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         let mut contents = self.contents();
         let (failing, mut bytes) = (contents.failing.take(), 0);
         for change in changes.iter().filter(|_| failing != Some(false)) {
             match change {
-                Change::Entry(entry) => {
+                DiskChange::Entry(entry) => {
                     bytes += entry.size() as u64;
                     contents.entries.insert(entry.index, (*entry).clone());
                 }
-                Change::Truncate(from) => drop(contents.entries.split_off(from)),
-                Change::Meta(meta, value) => drop(contents.meta.insert(*meta, value.clone())),
+                DiskChange::Truncate(from) => drop(contents.entries.split_off(from)),
+                DiskChange::Meta(meta, value) => drop(contents.meta.insert(*meta, value.clone())),
             }
         }
         if failing.is_some() {

@@ -35,7 +35,7 @@ impl Step {
 /// Positions that need not be durable at once. They cause no write of their own, but are added to the next
 /// batch. Only the newest values matter.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Riders {
+pub(crate) struct DeferredPositions {
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
 }
@@ -44,13 +44,13 @@ pub(crate) struct Riders {
 #[derive(Default)]
 pub(crate) struct Drain {
     pub(crate) steps: Vec<Step>,
-    pub(crate) riders: Riders,
+    pub(crate) deferred: DeferredPositions,
     /// Whether the queue is closed, so that nothing follows.
     pub(crate) last: bool,
 }
 
 #[derive(Default)]
-struct State {
+struct QueuedSteps {
     drain: Drain,
     bytes: usize,
 }
@@ -58,7 +58,7 @@ struct State {
 /// The queue between openraft and the writer thread. Its length is limited by the limit on pending proposals.
 #[derive(Default)]
 pub(crate) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueuedSteps>,
     filled: Notify,
 }
 
@@ -73,8 +73,8 @@ impl Queue {
     }
 
     /// Changes the positions to add to the next batch.
-    pub(crate) fn ride(&self, change: impl FnOnce(&mut Riders)) {
-        change(&mut self.lock().drain.riders);
+    pub(crate) fn defer(&self, change: impl FnOnce(&mut DeferredPositions)) {
+        change(&mut self.lock().drain.deferred);
     }
 
     /// Lets the writer finish the queued work and end.
@@ -100,15 +100,15 @@ impl Queue {
 
     fn try_take(&self) -> Option<Drain> {
         let mut state = self.lock();
-        let Drain { riders, last, .. } = state.drain;
+        let Drain { deferred, last, .. } = state.drain;
         if state.drain.steps.is_empty() && !last {
             return None;
         }
         state.bytes = 0;
-        Some(mem::replace(&mut state.drain, Drain { steps: Vec::new(), riders, last }))
+        Some(mem::replace(&mut state.drain, Drain { steps: Vec::new(), deferred, last }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueuedSteps> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use host::{Work, Worker};
 use tokio::sync::mpsc;
 
-use super::Shared;
+use super::SharedLog;
 use crate::error::{Error, Result};
 
 pub(super) struct Reclaimer {
@@ -18,7 +18,7 @@ pub(super) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub(super) fn start(shared: Arc<Shared>) -> Result<Self> {
+    pub(super) fn start(shared: Arc<SharedLog>) -> Result<Self> {
         let (host, (kept_from, mut purges)) = (shared.host, mpsc::unbounded_channel());
         let run = async move {
             while let Some(index) = purges.recv().await {

@@ -110,14 +110,14 @@ impl Survey {
 
     /// Reads the next file.
     fn file(&mut self, path: &Path, number: u64, bytes: &[u8]) -> Result<()> {
-        let mut batch: Option<Batch> = None;
+        let mut batch: Option<WalBatch> = None;
         for fragment in Fragments::new(bytes, number) {
             let Fragment::Intact { first, last, payload } = fragment else {
                 batch = None;
                 continue;
             };
             if first {
-                batch = Some(Batch::default());
+                batch = Some(WalBatch::default());
             }
             // Otherwise this is the rest of a batch whose beginning is damaged.
             if let Some(batch) = &mut batch {
@@ -131,7 +131,7 @@ impl Survey {
     }
 
     /// Checks that no change is missing between the previous batch and this one, which ends at `end`.
-    fn batch(&mut self, path: &Path, batch: &Batch, end: u64) -> Result<()> {
+    fn batch(&mut self, path: &Path, batch: &WalBatch, end: u64) -> Result<()> {
         // RocksDB writes an empty batch after a recovery.
         let Some(more) = batch.changes().checked_sub(1) else { return Ok(()) };
         let (first, expected) = (batch.first_change(), self.last_change().saturating_add(1));
@@ -159,12 +159,12 @@ impl Survey {
 
 /// A batch that is assembled from its fragments; only its header is kept.
 #[derive(Default)]
-struct Batch {
+struct WalBatch {
     /// The first twelve bytes.
     header: Vec<u8>,
 }
 
-impl Batch {
+impl WalBatch {
     fn take(&mut self, payload: &[u8]) {
         let missing = 12 - self.header.len();
         self.header.extend_from_slice(&payload[..missing.min(payload.len())]);

@@ -9,7 +9,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use tempfile::TempDir;
 
-use super::disk::{Change, RocksDisk};
+use super::disk::{DiskChange, RocksDisk};
 use super::*;
 use crate::application::{Application, ApplicationError, Applied, Entry};
 use crate::config::{Config, Member};
@@ -18,9 +18,9 @@ use crate::lag::Lag;
 use crate::metrics::ApplyMetrics;
 use crate::node::Node;
 use crate::replay;
-use crate::state_machine::worker::{FlushPolicy, Worker};
+use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
 use crate::state_machine::{ApplyQueue, StateMachine};
-use crate::types::{CommittedLeaderId, Data, Membership, Payload};
+use crate::types::{CommittedLeaderId, Data, Payload, RaftMembership};
 
 const CACHE: usize = 1 << 20;
 
@@ -181,7 +181,7 @@ impl FaultyDisk {
 }
 
 impl Disk for FaultyDisk {
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
+    fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         let _gate = self.gate.blocking_lock();
         self.step();
         let fault = *self.fault.lock().unwrap();
@@ -265,7 +265,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             (log, failure)
         };
         let queue = Arc::new(ApplyQueue::default());
-        let worker = Worker {
+        let worker = ApplyWorker {
             host: Host::REAL,
             application: Positions::default(),
             queue: Arc::clone(&queue),
@@ -378,7 +378,7 @@ async fn a_gap_is_refused() {
     assert!(opened.log.append([entry(1, 4)], IOFlushed::noop()).await.is_err());
     drop(opened);
     let disk = RocksDisk::open(dir.path()).unwrap();
-    disk.write(&[Change::Entry(&entry(1, 5))]).unwrap();
+    disk.write(&[DiskChange::Entry(&entry(1, 5))]).unwrap();
     drop(disk);
     let refused = open(dir.path()).err().unwrap().to_string();
     assert!(refused.contains("entry 3 is missing; entry 5 follows"), "{refused}");
@@ -483,7 +483,7 @@ async fn forcing_a_new_cluster_keeps_all_entries_of_the_log() {
     let mut before: Vec<_> = entries(1, 0..5).collect();
     // With this membership the member could not be elected.
     let members = BTreeMap::from([1, 2, 3].map(|id| (id, Member::default())));
-    before[4].payload.membership = Some(Arc::new(Membership::from(members)));
+    before[4].payload.membership = Some(Arc::new(RaftMembership::from(members)));
     opened.write(before[..2].to_vec()).await;
     opened.log.save_committed(Some(log_id(1, 1))).await.unwrap();
     opened.write(before[2..].to_vec()).await;

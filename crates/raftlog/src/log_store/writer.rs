@@ -16,9 +16,9 @@ use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Shared;
-use super::disk::{Change, Meta};
-use super::queue::{Drain, Riders, Step};
+use super::SharedLog;
+use super::disk::{DiskChange, Meta};
+use super::queue::{DeferredPositions, Drain, Step};
 use super::reclaimer::Reclaimer;
 use crate::application::LogId;
 use crate::error::Error;
@@ -31,9 +31,9 @@ use crate::types::{LogEntry, TypeConfig};
 const BATCH_BYTES: usize = 8 << 20;
 
 pub(super) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     /// The positions that are on disk.
-    written: Riders,
+    written: DeferredPositions,
     reclaimer: Reclaimer,
     /// The last purge position that was passed to the reclaimer.
     reclaimed: Option<LogId>,
@@ -50,7 +50,7 @@ struct Waiting {
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, written: Riders, reclaimer: Reclaimer) -> Self {
+    pub(super) fn new(shared: Arc<SharedLog>, written: DeferredPositions, reclaimer: Reclaimer) -> Self {
         Self { shared, written, reclaimer, reclaimed: None }
     }
 
@@ -58,14 +58,14 @@ impl Writer {
     pub(super) async fn run(mut self) {
         let batch_bytes = self.shared.host.limit("log batch bytes", BATCH_BYTES);
         loop {
-            let Drain { mut steps, riders, last } = self.shared.queue.take().await;
+            let Drain { mut steps, deferred, last } = self.shared.queue.take().await;
             while !steps.is_empty() {
                 let rest = steps.split_off(batch_length(&steps, batch_bytes));
-                self.write(mem::replace(&mut steps, rest), riders).await;
+                self.write(mem::replace(&mut steps, rest), deferred).await;
             }
             if last {
-                if riders != self.written {
-                    self.write(Vec::new(), riders).await;
+                if deferred != self.written {
+                    self.write(Vec::new(), deferred).await;
                 }
                 break;
             }
@@ -76,11 +76,11 @@ impl Writer {
         self.shared.disk.close();
     }
 
-    async fn write(&mut self, steps: Vec<Step>, riders: Riders) {
+    async fn write(&mut self, steps: Vec<Step>, deferred: DeferredPositions) {
         let result = match self.shared.failure.get() {
             // After a failed write the content of the disk is unknown. Further writes could leave a gap.
             Some(failure) => Err(failure),
-            None => self.write_batch(&steps, riders).await,
+            None => self.write_batch(&steps, deferred).await,
         };
         if let Err(error) = &result {
             self.shared.failure.set(error.clone());
@@ -91,8 +91,8 @@ impl Writer {
         waiting.notify(&self.shared, &result);
     }
 
-    async fn write_batch(&mut self, steps: &[Step], riders: Riders) -> Result<(), Error> {
-        let changes = changes(steps, riders, self.written);
+    async fn write_batch(&mut self, steps: &[Step], deferred: DeferredPositions) -> Result<(), Error> {
+        let changes = changes(steps, deferred, self.written);
         let watch = Stopwatch::start();
         self.writing(Some(Instant::now()));
         self.shared.host.stall(Work::Disk).await;
@@ -101,7 +101,7 @@ impl Writer {
         self.writing(None);
         let bytes = written?;
         self.shared.metrics.written(watch.elapsed(), bytes, changes.len());
-        self.written = riders;
+        self.written = deferred;
         Ok(())
     }
 
@@ -129,22 +129,22 @@ fn batch_length(steps: &[Step], limit: usize) -> usize {
     fits.count()
 }
 
-fn changes(steps: &[Step], riders: Riders, written: Riders) -> Vec<Change<'_>> {
+fn changes(steps: &[Step], deferred: DeferredPositions, written: DeferredPositions) -> Vec<DiskChange<'_>> {
     let mut changes = Vec::with_capacity(steps.len() + 1);
     for step in steps {
         match step {
-            Step::Append { entries, .. } => changes.extend(entries.iter().map(Change::Entry)),
-            Step::Truncate { from } => changes.push(Change::Truncate(*from)),
-            Step::Meta { meta, value, .. } => changes.push(Change::Meta(*meta, value.clone())),
+            Step::Append { entries, .. } => changes.extend(entries.iter().map(DiskChange::Entry)),
+            Step::Truncate { from } => changes.push(DiskChange::Truncate(*from)),
+            Step::Meta { meta, value, .. } => changes.push(DiskChange::Meta(*meta, value.clone())),
         }
     }
     let positions = [
-        (Meta::Committed, riders.committed, written.committed),
-        (Meta::Purged, riders.purged, written.purged),
+        (Meta::Committed, deferred.committed, written.committed),
+        (Meta::Purged, deferred.purged, written.purged),
     ];
     for (meta, new, old) in positions {
         if let Some(log_id) = new.filter(|_| new != old) {
-            changes.push(Change::Meta(meta, record::encode_log_id(log_id)));
+            changes.push(DiskChange::Meta(meta, record::encode_log_id(log_id)));
         }
     }
     changes
@@ -169,7 +169,7 @@ impl Waiting {
     ///
     /// The newest callback is called first: it tells openraft everything that the older ones would, which
     /// then wake no task.
-    fn notify(mut self, shared: &Shared, result: &Result<(), Error>) {
+    fn notify(mut self, shared: &SharedLog, result: &Result<(), Error>) {
         if let Some((epoch, next)) = self.durable.filter(|_| result.is_ok()) {
             shared.durable.advance(epoch, next);
             if shared.sole_voter.leads() {

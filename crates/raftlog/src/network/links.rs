@@ -183,7 +183,7 @@ impl Link {
 
 /// The connection for one purpose.
 #[derive(Debug, Default)]
-struct Way {
+struct PeerChannel {
     channel: Option<Channel>,
     /// The number of the URL with which the next connection attempt starts. It is taken modulo the number of
     /// URLs.
@@ -192,7 +192,7 @@ struct Way {
     given_up: Option<Instant>,
 }
 
-impl Way {
+impl PeerChannel {
     /// Closes the connection, so that the next call opens a new one. Does so only once per `pause`, to avoid
     /// flooding the other side.
     fn give_up(&mut self, pause: Duration) {
@@ -209,7 +209,7 @@ struct Known {
     /// The headers of each call; created by the first one.
     headers: Option<MetadataMap>,
     /// The connections, indexed by [`Purpose`].
-    ways: [Way; 3],
+    ways: [PeerChannel; 3],
     known: watch::Sender<()>,
     /// Whether the last message was delivered; `None` before the first.
     is_active: Option<bool>,
@@ -323,7 +323,7 @@ impl Links {
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
         let (urls, traffic) = (&entry.urls, &entry.traffic);
-        let Way { channel, next, .. } = &mut entry.ways[purpose as usize];
+        let PeerChannel { channel, next, .. } = &mut entry.ways[purpose as usize];
         let headers = entry.headers.get_or_insert_with(|| self.headers(to));
         let channel = channel.get_or_insert_with(|| self.channel(to, urls, next, traffic, headers)).clone();
         let mut headers = headers.clone();

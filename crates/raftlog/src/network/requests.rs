@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker};
 use futures_util::{Stream, StreamExt};
 
 #[derive(Debug)]
-struct Shared<S> {
+struct SharedInput<S> {
     /// The requests from openraft; `None` after the end.
     input: Option<S>,
     /// The task that waits for the next request.
@@ -28,20 +28,20 @@ struct Shared<S> {
 
 /// The requests, as read by the connection.
 #[derive(Debug)]
-pub(super) struct Requests<S>(Arc<Mutex<Shared<S>>>);
+pub(super) struct Requests<S>(Arc<Mutex<SharedInput<S>>>);
 
 /// Ends the requests when it is dropped.
 #[derive(Debug)]
-pub(super) struct End<S>(Arc<Mutex<Shared<S>>>);
+pub(super) struct End<S>(Arc<Mutex<SharedInput<S>>>);
 
 impl<S> Requests<S> {
     pub(super) fn new(input: S) -> (Self, End<S>) {
-        let shared = Arc::new(Mutex::new(Shared { input: Some(input), reader: None }));
+        let shared = Arc::new(Mutex::new(SharedInput { input: Some(input), reader: None }));
         (Self(Arc::clone(&shared)), End(shared))
     }
 }
 
-fn lock<S>(shared: &Mutex<Shared<S>>) -> MutexGuard<'_, Shared<S>> {
+fn lock<S>(shared: &Mutex<SharedInput<S>>) -> MutexGuard<'_, SharedInput<S>> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -31,26 +31,26 @@ use crate::failover::Failover;
 use crate::forward::Proposer;
 use crate::leader_clock::LeaderClock;
 use crate::raft::Raft;
-use crate::reach::Reach;
 use crate::read_index::{self, ReadIndex};
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::state_machine::SnapshotData;
 use crate::types::TypeConfig;
+use crate::unreachable_leader::Reachability;
 
 /// The service that a member provides to the others. Pass it each request whose path begins with
 /// [`PeerService::PREFIX`].
 #[derive(Clone)]
 pub struct PeerService {
-    inner: Arc<Inner>,
+    inner: Arc<PeerHandler>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,
     pub(crate) raft: Raft,
     pub(crate) contact: Arc<Contact>,
     pub(crate) clock: Arc<LeaderClock>,
-    pub(crate) reach: Arc<Reach>,
+    pub(crate) reach: Arc<Reachability>,
     pub(crate) failover: Arc<Failover>,
     pub(crate) handler: Arc<dyn RequestHandler>,
     pub(crate) links: Arc<Links>,
@@ -84,7 +84,7 @@ impl PeerService {
     /// The prefix of all paths that this service handles.
     pub const PREFIX: &'static str = wire::SERVICE;
 
-    pub(crate) fn new(inner: Inner) -> Self {
+    pub(crate) fn new(inner: PeerHandler) -> Self {
         Self { inner: Arc::new(inner) }
     }
 
@@ -242,7 +242,7 @@ impl Drop for Sender {
     }
 }
 
-impl Inner {
+impl PeerHandler {
     async fn append(
         &self,
         requests: Streaming<AppendRequest>,

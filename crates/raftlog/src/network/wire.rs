@@ -59,7 +59,7 @@ pub(crate) struct AppendResponse {
     /// In a response to a heartbeat: the beacon of the receiver's application.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) beacon: Bytes,
-    /// In an answer to a heartbeat: the receiver [cannot reach](crate::reach) the leader, and a majority can
+    /// In an answer to a heartbeat: the receiver [cannot reach](crate::unreachable_leader) the leader, and a majority can
     /// do without it.
     #[prost(bool, tag = "5")]
     pub(crate) cut_off: bool,

@@ -36,14 +36,14 @@ use crate::network::service::{self, PeerService};
 use crate::network::snapshot::Incoming;
 use crate::proposal::Pending;
 use crate::raft::Raft;
-use crate::reach::{Probe, Reach};
 use crate::read_index::ReadIndex;
 use crate::replay;
 use crate::sole_voter::SoleVoter;
-use crate::state_machine::worker::{FlushPolicy, Worker};
+use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
 use crate::state_machine::{ApplyQueue, StateMachine};
 use crate::supervisor::Parts;
 use crate::transfer::Transfer;
+use crate::unreachable_leader::{Probe, Reachability};
 
 /// The minimum timeout for another member to write entries and confirm them. A disk may be slow; after the
 /// timeout the entries are sent again.
@@ -67,8 +67,8 @@ pub(super) async fn start(
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
-    let shared = Shared::new(log.host(), &config, &parts.failure)?;
-    let (raft, snapshots_installed) = shared.start_openraft(parts, &config, openraft, queue).await?;
+    let context = NodeContext::new(log.host(), &config, &parts.failure)?;
+    let (raft, snapshots_installed) = context.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
     tokio::spawn(flush_when_due(raft.clone(), flush_due));
 
@@ -80,8 +80,8 @@ pub(super) async fn start(
         raft: raft.clone(),
         applied: applied.clone(),
         sole_voter: Arc::clone(&sole_voter),
-        contact: Arc::clone(&shared.contact),
-        links: Arc::clone(&shared.links),
+        contact: Arc::clone(&context.contact),
+        links: Arc::clone(&context.links),
         election_timeout: config.election_timeout,
         leadership: publish_leadership,
         membership: publish_membership,
@@ -95,20 +95,20 @@ pub(super) async fn start(
         log: log.clone(),
         leadership: leadership.clone(),
         membership: membership.clone(),
-        reach: Arc::clone(&shared.reach),
+        reach: Arc::clone(&context.reach),
         election_timeout: config.election_timeout,
     };
-    let failover = shared.watch_leader(&config, &transfer);
-    let (links, confirmations) = (Arc::clone(&shared.links), Arc::clone(&shared.confirmations));
+    let failover = context.watch_leader(&config, &transfer);
+    let (links, confirmations) = (Arc::clone(&context.links), Arc::clone(&context.confirmations));
     let (read_index, rounds) =
         ReadIndex::new(raft.clone(), log.clone(), links, confirmations, leadership.clone());
     tokio::spawn(rounds);
     let proposer = Arc::new(Proposer {
         id: config.id,
         raft: raft.clone(),
-        links: Arc::clone(&shared.links),
+        links: Arc::clone(&context.links),
         pending: Arc::new(Pending::new(config.pending_bytes_max)),
-        clock: Arc::clone(&shared.clock),
+        clock: Arc::clone(&context.clock),
         leadership: leadership.clone(),
         applied: applied.clone(),
         stopped: parts.stopped(),
@@ -117,16 +117,16 @@ pub(super) async fn start(
     });
     Ok(Inner {
         id: config.id,
-        peers: shared.peer_service(&config, &raft, failover, &read_index, &proposer),
+        peers: context.peer_service(&config, &raft, failover, &read_index, &proposer),
         raft,
         log,
         failure: parts.failure.clone(),
         sole_voter,
         read_index,
         proposer,
-        links: shared.links,
-        confirmations: shared.confirmations,
-        handler: shared.handler,
+        links: context.links,
+        confirmations: context.confirmations,
+        handler: context.handler,
         transfer,
         applied,
         apply_metrics,
@@ -165,7 +165,7 @@ fn start_application(
     let metrics = Arc::new(ApplyMetrics::default());
     let (published, applied) = watch::channel(state.last);
     let (flush_policy, flush_due) = FlushPolicy::new(snapshot_bytes);
-    let worker = Worker {
+    let worker = ApplyWorker {
         host: parts.log.host(),
         application,
         queue: Arc::clone(queue),
@@ -182,18 +182,18 @@ fn start_application(
 }
 
 /// What openraft and the tasks of the node use together.
-struct Shared {
+struct NodeContext {
     host: Host,
     links: Arc<Links>,
     handler: Arc<dyn RequestHandler>,
     contact: Arc<Contact>,
     confirmations: Arc<Confirmations>,
     clock: Arc<LeaderClock>,
-    reach: Arc<Reach>,
+    reach: Arc<Reachability>,
     snapshot_dir: PathBuf,
 }
 
-impl Shared {
+impl NodeContext {
     fn new(host: Host, config: &Config, failure: &Failure) -> Result<Self> {
         let links = Links::new(
             config.cluster_id,
@@ -291,7 +291,7 @@ impl Shared {
         proposer: &Arc<Proposer>,
     ) -> PeerService {
         let incoming = Incoming::new(self.host, self.snapshot_dir.join("incoming"));
-        PeerService::new(service::Inner {
+        PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,
             raft: raft.clone(),

@@ -39,13 +39,13 @@ pub(crate) enum Command {
 /// The queue between openraft and the apply thread.
 pub(crate) struct ApplyQueue {
     bytes_max: usize,
-    state: Mutex<State>,
+    state: Mutex<QueuedJobs>,
     filled: Notify,
     emptied: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct QueuedJobs {
     jobs: Vec<Job>,
     bytes: usize,
     closed: bool,
@@ -126,7 +126,7 @@ impl ApplyQueue {
         (mem::take(&mut state.jobs), state.closed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueuedJobs> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@ use openraft::RaftSnapshotBuilder;
 use tokio::sync::watch;
 
 use super::queue::{ApplyQueue, Command, Job};
-use super::worker::{FlushPolicy, Worker};
+use super::worker::{ApplyWorker, FlushPolicy};
 use super::{Builder, SnapshotData, snapshot_meta};
 use crate::application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 use crate::config::Config;
@@ -59,7 +59,7 @@ impl Fixture {
         let (published, applied) = watch::channel(None);
         let (queue, durable) = (Arc::new(ApplyQueue::default()), Arc::new(Durable::new(durable)));
         let batches = Batches::default();
-        let worker = Worker {
+        let worker = ApplyWorker {
             host: host::Host::REAL,
             application: batches.clone(),
             queue: Arc::clone(&queue),

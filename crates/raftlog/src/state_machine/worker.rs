@@ -22,7 +22,7 @@ use crate::types::{LogEntry, TypeConfig};
 pub(crate) type ApplyThread = host::Worker;
 
 /// The state of the apply thread.
-pub(crate) struct Worker<A> {
+pub(crate) struct ApplyWorker<A> {
     pub(crate) host: Host,
     pub(crate) application: A,
     pub(crate) queue: Arc<ApplyQueue>,
@@ -83,12 +83,12 @@ impl Drop for Ending {
 
 /// Entries to apply together, and the callbacks to call when the entries up to an index are applied.
 #[derive(Default)]
-struct Batch {
+struct ApplyBatch {
     entries: Vec<Entry>,
     responders: Vec<(u64, ApplyResponder<TypeConfig>)>,
 }
 
-impl<A: Application> Worker<A> {
+impl<A: Application> ApplyWorker<A> {
     pub(crate) fn spawn(self) -> Result<ApplyThread> {
         let thread = self.host.worker("raftlog-apply", self.run());
         thread.map_err(|error| Error::Core(format!("cannot start the apply thread: {error}")))
@@ -124,7 +124,7 @@ impl<A: Application> Worker<A> {
     }
 
     async fn work(&mut self, jobs: Vec<Job>) -> Result<()> {
-        let mut batch = Batch::default();
+        let mut batch = ApplyBatch::default();
         for job in jobs {
             match job {
                 Job::Entry(entry, responder) => {
@@ -151,13 +151,13 @@ impl<A: Application> Worker<A> {
     }
 
     /// The index of the last entry that will have been applied with `batch`.
-    fn last(&self, batch: &Batch) -> Option<u64> {
+    fn last(&self, batch: &ApplyBatch) -> Option<u64> {
         let last = batch.entries.last().map(|entry| entry.index);
         last.or(self.applied.last.map(|applied| applied.index))
     }
 
     /// Applies a batch, in parts if not all of it is durable yet.
-    async fn apply(&mut self, mut batch: Batch) -> Result<()> {
+    async fn apply(&mut self, mut batch: ApplyBatch) -> Result<()> {
         while let Some(first) = batch.entries.first() {
             self.host.stall(Work::Processor).await;
             // The writer only ends after a failure or when the node stops. The next start then replays these
@@ -170,7 +170,7 @@ impl<A: Application> Worker<A> {
         Ok(())
     }
 
-    fn apply_durable(&mut self, mut batch: Batch) -> Result<()> {
+    fn apply_durable(&mut self, mut batch: ApplyBatch) -> Result<()> {
         let Some(last) = batch.entries.last().map(Entry::log_id) else { return Ok(()) };
         if let Err(error) = self.application.apply(&batch.entries) {
             return Err(self.fail("applying entries", error));
@@ -208,7 +208,7 @@ impl<A: Application> Worker<A> {
     }
 }
 
-impl<A: Application> Worker<A> {
+impl<A: Application> ApplyWorker<A> {
     /// Makes all applied entries durable, on another thread if the application supports it.
     fn flush(&mut self, reply: oneshot::Sender<Result<Applied>>) -> Result<()> {
         self.flush_policy.bytes = 0;
@@ -242,7 +242,7 @@ impl<A: Application> Worker<A> {
     }
 }
 
-impl Batch {
+impl ApplyBatch {
     fn push(&mut self, entry: LogEntry) {
         let log_id = entry.position();
         let membership = entry.payload.membership.as_deref();

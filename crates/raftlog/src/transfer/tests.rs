@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::log_store::disk::{Change, Disk, Meta, RocksDisk};
+use crate::log_store::disk::{Disk, DiskChange, Meta, RocksDisk};
 use crate::node::tests::members::{Cuts, Members, Pipes, Position, founders, until};
 use crate::types::LogEntry;
 use crate::{Config, Node, Result, TransferError};
@@ -31,7 +31,7 @@ impl Stalling {
 }
 
 impl Disk for Stalling {
-    fn write(&self, changes: &[Change<'_>]) -> Result<u64> {
+    fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
         let written = self.disk.write(changes);
         let stalled = self.is_stalled.lock().unwrap();
         drop(self.changed.wait_while(stalled, |is_stalled| *is_stalled).unwrap());

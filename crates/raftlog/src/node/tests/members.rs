@@ -18,7 +18,7 @@ use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
-use crate::log_store::disk::{Change, Disk as _, Meta};
+use crate::log_store::disk::{Disk as _, DiskChange, Meta};
 use crate::record;
 use crate::types::Vote;
 use crate::{
@@ -264,7 +264,7 @@ impl Members {
     pub(crate) async fn restart(&self, id: u64, vote: &Vote) -> Node {
         let config = Config::new(id, 7, "unused");
         let disk = &self.disks[&id];
-        disk.write(&[Change::Meta(Meta::Vote, record::encode_vote(vote))]).unwrap();
+        disk.write(&[DiskChange::Meta(Meta::Vote, record::encode_vote(vote))]).unwrap();
         open(disk, config).await
     }
 

@@ -6,13 +6,13 @@ use tokio::time::Instant;
 
 /// The heartbeats to one member. There is one in flight at a time.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct LateHeartbeats {
     interval: Duration,
     /// When the last one was answered. `None` before the first, while one is in flight, and after a failure.
     answered: Option<Instant>,
 }
 
-impl Pace {
+impl LateHeartbeats {
     pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, answered: None }
     }
@@ -35,7 +35,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_is_late_if_none_was_in_flight_for_two_intervals() {
         const INTERVAL: Duration = Duration::from_millis(100);
-        let mut pace = Pace::new(INTERVAL);
+        let mut pace = LateHeartbeats::new(INTERVAL);
         // For each heartbeat: the pause before it in intervals, whether it is late, and after how many
         // intervals it is answered, if it is.
         let beats: [(u32, bool, Option<u32>); 6] = [

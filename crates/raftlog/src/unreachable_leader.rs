@@ -30,7 +30,7 @@ use crate::network::wire::{self, PingMessage};
 
 /// Which members cannot reach the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Reach {
+pub(crate) struct Reachability {
     /// The leader that this member cannot reach although it reaches a majority of the voters; 0 if there is
     /// none.
     lost_leader: AtomicU64,
@@ -38,7 +38,7 @@ pub(crate) struct Reach {
     cut_off: Mutex<BTreeSet<u64>>,
 }
 
-impl Reach {
+impl Reachability {
     /// Whether this member cannot reach `leader`, but could elect another one.
     pub(crate) fn has_lost(&self, leader: u64) -> bool {
         self.lost_leader.load(Ordering::Relaxed) == leader
@@ -68,7 +68,7 @@ impl Reach {
 /// Regularly calls the leader.
 pub(crate) struct Probe {
     pub(crate) id: u64,
-    pub(crate) reach: Arc<Reach>,
+    pub(crate) reach: Arc<Reachability>,
     pub(crate) links: Arc<Links>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) membership: watch::Receiver<Membership>,

@@ -8,7 +8,7 @@
 //! The new membership is a normal entry, appended to the log and marked as committed, so the application
 //! receives it like any other. All entries before it become committed too, as if this member had been
 //! elected. This is necessary because the commit position is only written together with later entries: after
-//! a crash, the last entries may have been acknowledged although the log does not show it. RaftMembership changes
+//! a crash, the last entries may have been acknowledged although the log does not show it. Membership changes
 //! among them are overridden. In no other case is an entry committed without a majority.
 //!
 //! If a snapshot was installed just before, the state may be ahead of the log. The log then continues after

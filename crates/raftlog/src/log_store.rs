@@ -155,6 +155,12 @@ impl LogStore {
         (self.shared.log().recent_bytes(), self.shared.queue.bytes())
     }
 
+    /// Records that the state of the application is durable up to this position, so that the log may be purged.
+    pub(crate) fn state_flushed(&self, position: Option<LogId>) {
+        let mut log = self.shared.log();
+        log.flushed = log.flushed.max(position);
+    }
+
     /// The snapshot that was installed last, or whose installation began.
     pub(crate) fn installed(&self) -> Result<Option<LogId>> {
         position(&*self.shared.disk, Meta::Installed)
@@ -441,6 +447,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         shared.failure.check()?;
         let last = last.as_ref().map(types::from_raft);
         let from = last.map_or(0, |last| last.index + 1);
+        let committed = shared.log().committed;
+        if let Some(committed) = committed.filter(|committed| committed.index >= from) {
+            // No assertion, because an operator can cause it. The member stops with its files unchanged.
+            shared.failure.set(Error::Core(format!(
+                "the leader lacks entry {committed}, which is committed here; other members may run on older copies of \
+                 their data. Keep the data directory of this member, and see docs/recovery.md"
+            )));
+            return shared.failure.check();
+        }
         shared.log().truncate_after(last);
         shared.durable.truncate(from);
         shared.queue.push(Step::Truncate { from });
@@ -452,6 +467,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         shared.failure.check()?;
         let upto = types::from_raft(&upto);
         let mut log = shared.log();
+        assert!(
+            Some(upto) <= log.flushed,
+            "entry {upto} is purged, but the state is durable up to {:?}",
+            log.flushed
+        );
         log.purge(upto);
         let (purged, end, last) = (log.purged, log.end(), log.last);
         drop(log);

@@ -183,6 +183,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
+            log: self.log.clone(),
             queue: Arc::clone(&self.queue),
             current: Arc::clone(&self.current),
             data: self.data(),
@@ -205,6 +206,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let installed = ask(&self.queue, |reply| Command::Install { dir, reply }).await;
         let installed = installed.map_err(io::Error::other)?;
+        self.log.state_flushed(installed.last);
         self.installed.fetch_add(1, Ordering::Relaxed);
         tracing::info!(at = %installed.last.unwrap_or_default(), "installed a snapshot");
         self.known = meta.last_log_id;
@@ -220,6 +222,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 /// Creates a snapshot. This only makes the state durable; its data is written when it is sent.
 pub(crate) struct Builder {
+    log: LogStore,
     queue: Arc<ApplyQueue>,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
     data: SnapshotData,
@@ -233,6 +236,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let applied = ask(&self.queue, |reply| Command::Flush { reply }).await.map_err(io::Error::other)?;
+        self.log.state_flushed(applied.last);
         let mut meta = snapshot_meta(&applied)?;
         meta.last_log_id = meta.last_log_id.min(self.known);
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);

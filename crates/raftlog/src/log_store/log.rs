@@ -13,6 +13,8 @@ pub(crate) struct Log {
     pub(crate) vote: Option<Vote>,
     /// The last position that is known to be committed.
     pub(crate) committed: Option<LogId>,
+    /// The position up to which the state of the application is durable.
+    pub(crate) flushed: Option<LogId>,
     /// The last purged entry; `None` if nothing was purged.
     pub(crate) purged: Option<LogId>,
     /// The last entry, even if it was purged.

@@ -10,6 +10,7 @@ use openraft::type_config::TypeConfigExt;
 use tempfile::TempDir;
 
 use super::disk::{DiskChange, RocksDisk};
+use super::memory::MemoryLog;
 use super::*;
 use crate::application::{Application, ApplicationError, Applied, Entry};
 use crate::config::{Config, Member};
@@ -23,12 +24,15 @@ use crate::state_machine::{ApplyQueue, StateMachine};
 use crate::types::{CommittedLeaderId, Data, Payload, RaftMembership};
 
 const CACHE: usize = 1 << 20;
+/// Most tests have no application, and may purge any entry.
+const ALL_FLUSHED: Option<LogId> = Some(LogId { term: u64::MAX, index: u64::MAX });
 
 fn open_on(disk: Arc<dyn Disk>, cache_bytes: usize) -> Result<Opened> {
     let failure = Failure::new();
     let sole_voter = Arc::new(SoleVoter::new(1));
     let (log, writer) =
         LogStore::open(Host::REAL, disk, cache_bytes, failure.clone(), sole_voter, Arc::default())?;
+    log.state_flushed(ALL_FLUSHED);
     Ok(Opened { log, writer: Some(writer), failure })
 }
 
@@ -262,6 +266,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
             let sole_voter = Arc::new(SoleVoter::new(0));
             let (log, _) =
                 LogStore::open(Host::REAL, disk, CACHE, failure.clone(), sole_voter, Arc::default()).unwrap();
+            log.state_flushed(ALL_FLUSHED);
             (log, failure)
         };
         let queue = Arc::new(ApplyQueue::default());
@@ -288,6 +293,27 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 #[tokio::test(flavor = "multi_thread")]
 async fn openrafts_storage_test_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_committed_entry_is_not_truncated() {
+    let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();
+    opened.write(entries(1, 0..10)).await;
+    opened.log.save_committed(Some(log_id(1, 5))).await.unwrap();
+    opened.log.truncate_after(Some(log_id(1, 5))).await.unwrap();
+    opened.log.truncate_after(Some(log_id(1, 4))).await.unwrap_err();
+    assert!(opened.failure.get().unwrap().to_string().contains("the leader lacks entry 1.5"));
+    assert_eq!(opened.indexes().await, [0, 1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
+#[should_panic = "entry 1.6 is purged, but the state is durable up to"]
+async fn an_entry_is_not_purged_before_the_state_is_flushed() {
+    let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();
+    opened.write(entries(1, 0..10)).await;
+    opened.log.shared.log().flushed = Some(LogId { term: 1, index: 5 });
+    opened.log.purge(log_id(1, 5)).await.unwrap();
+    opened.log.purge(log_id(1, 6)).await.unwrap();
 }
 
 #[tokio::test]

@@ -142,6 +142,7 @@ pub(super) async fn start(
 /// Brings the log into a state that can be replayed. Returns whether this created a cluster from an existing
 /// state.
 async fn prepare_log(log: &LogStore, state: &Applied, config: &Config) -> Result<bool> {
+    log.state_flushed(state.last);
     log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     let is_founded = founding::begin(&mut log.clone(), state, config).await?;
     replay::check(log, state.last).await?;

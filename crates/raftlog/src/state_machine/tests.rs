@@ -12,7 +12,9 @@ use crate::config::Config;
 use crate::failure::Failure;
 use crate::lag::Lag;
 use crate::log_store::durable::Durable;
+use crate::log_store::{LogStore, memory::MemoryLog};
 use crate::metrics::ApplyMetrics;
+use crate::sole_voter::SoleVoter;
 use crate::types::{CommittedLeaderId, LogEntry, Payload};
 
 /// Records the indexes of each batch, and completes a flush when the test says so.
@@ -167,7 +169,12 @@ async fn a_snapshot_started_before_a_transfer_does_not_allow_purging() {
     let mut fixture = Fixture::new(100);
     let lag = Arc::new(Lag::new(&Config::new(1, 1, "unused"), Arc::clone(&fixture.durable), Arc::default()));
     let applied = |index| Applied { last: Some(LogId { term: 1, index }), membership: None };
+    let (disk, sole_voter) = (Arc::new(MemoryLog::default()), Arc::new(SoleVoter::new(1)));
+    let (log, _writer) =
+        LogStore::open(host::Host::REAL, disk, 0, Failure::new(), sole_voter, Arc::default()).unwrap();
+    log.close();
     let mut builder = Builder {
+        log,
         queue: Arc::clone(&fixture.queue),
         current: Arc::new(Mutex::new(Some(snapshot_meta(&applied(1)).unwrap()))),
         data: SnapshotData::received("unused".into()),

@@ -172,6 +172,7 @@ impl<A: Application> ApplyWorker<A> {
 
     fn apply_durable(&mut self, mut batch: ApplyBatch) -> Result<()> {
         let Some(last) = batch.entries.last().map(Entry::log_id) else { return Ok(()) };
+        assert!(last.index < self.durable.next(), "entry {last} is applied before it is durable");
         if let Err(error) = self.application.apply(&batch.entries) {
             return Err(self.fail("applying entries", error));
         }

@@ -123,22 +123,24 @@ impl Server {
 
     /// Waits until the member fails. It must then be [shut down](Self::shutdown).
     pub async fn failed(&mut self) -> Error {
+        // The guards of the channels must not be held during a wait: their senders would block.
+        let is_removed = async { self.role.wait_for(|role| *role == MemberRole::Removed).await.is_ok() };
         tokio::select! {
             error = self.node.failed() => error.into(),
             Some(error) = self.failures.recv() => error,
-            Ok(_) = self.role.wait_for(|role| *role == MemberRole::Removed) => {
+            true = is_removed => {
                 // Give the member time to respond to the client that removed it.
                 tokio::time::sleep(REMOVED_STOP).await;
                 Error::Removed
             }
-            Ok(why) = self.fenced.wait_for(Option::is_some) => {
+            Some(why) = reason(&mut self.fenced) => {
                 // Stop serving clients at once, because responses could be wrong.
                 self.stopping.send_replace(true);
-                Error::Diverged(why.clone().unwrap_or_default())
+                Error::Diverged(why)
             }
-            Ok(found) = self.damage.wait_for(Option::is_some) => {
+            Some(found) = reason(&mut self.damage) => {
                 self.stopping.send_replace(true);
-                Error::Damaged(found.clone().unwrap_or_default())
+                Error::Damaged(found)
             }
         }
     }
@@ -242,6 +244,11 @@ impl Server {
             (Some(_), _) => ExitCode::FAILURE,
         }
     }
+}
+
+/// Waits until a reason to stop is set.
+async fn reason(of: &mut watch::Receiver<Option<String>>) -> Option<String> {
+    of.wait_for(Option::is_some).await.ok()?.clone()
 }
 
 /// Logs that this member was removed from its cluster. The first message is etcd's.

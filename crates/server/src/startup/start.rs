@@ -420,7 +420,7 @@ impl Joined {
         let mut fenced = member.fenced.subscribe();
         tokio::select! {
             biased;
-            Ok(why) = fenced.wait_for(Option::is_some) => Err(Error::Diverged(why.clone().unwrap_or_default())),
+            Some(why) = super::reason(&mut fenced) => Err(Error::Diverged(why)),
             ready = ready => ready,
         }
     }

@@ -56,6 +56,8 @@
 //! # }
 //! ```
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod error;
 mod expiry_queue;
 #[cfg(any(test, feature = "fuzzing"))]

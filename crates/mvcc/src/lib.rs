@@ -72,6 +72,8 @@
 //! If a compaction deletes history during a read, the read fails with [`Error::Compacted`]; it never returns
 //! an incomplete result.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod commit;
 mod compaction;
 mod counts;

@@ -87,6 +87,8 @@
 //! [openraft]: https://docs.rs/openraft
 //! [RocksDB]: https://rocksdb.org
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod application;
 mod config;
 mod confirmations;

@@ -39,6 +39,8 @@
 //! to a log entry, the raft log makes that entry durable and commits it, `apply` changes the state, and
 //! `watch_hub` informs the watchers.
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod apply;
 mod clock;
 mod cluster;

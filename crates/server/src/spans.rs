@@ -6,6 +6,8 @@
 //! Finished spans wait in a bounded queue, from which a thread sends them. If the collector is slow or down,
 //! they are dropped.
 
+#![allow(clippy::disallowed_methods, reason = "traces are read outside the member, and change nothing in it")]
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};

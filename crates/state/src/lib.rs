@@ -35,6 +35,8 @@
 //! | `permit`, `quota` | checks that also run before a request is proposed |
 //! | `hashes` | rolling hashes, which members compare |
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 pub mod alarms;
 mod apply;
 pub mod command;

@@ -70,6 +70,8 @@
 //! # }
 //! ```
 
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
 mod batch;
 mod catch_up;
 mod error;

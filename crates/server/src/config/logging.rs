@@ -9,6 +9,8 @@
 //! first hundred lines in a second are written, and then every hundredth, as in etcd. This prevents clients
 //! from filling the disk with log lines.
 
+#![allow(clippy::disallowed_methods, reason = "the log belongs to the process, not to a member")]
+
 mod output;
 
 use std::collections::HashMap;

@@ -19,8 +19,6 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
-#![expect(clippy::disallowed_methods, reason = "the other crates reach the system through this one")]
-
 mod thread;
 mod worker;
 

@@ -630,11 +630,8 @@ async fn a_process_killed_at_any_step_of_the_writer_keeps_acknowledged_entries()
         let start = expected.last().map_or(0, |entry| entry.index + 1);
         expected.extend(entries(term, start..start + 4));
         opened.write(entries(term, start..start + 4)).await;
-        opened
-            .log
-            .save_committed(expected.last().map(|entry| types::to_raft(entry.position())))
-            .await
-            .unwrap();
+        // The last entry is not committed, because the next round may truncate it.
+        opened.log.save_committed(Some(log_id(term, start + 2))).await.unwrap();
         acknowledged.insert(steps(), (expected.clone(), Some(term)));
     }
     drop(opened);

@@ -98,6 +98,7 @@ mod restore;
 mod revision;
 mod store;
 mod stream;
+mod sync;
 mod tree;
 mod usage;
 mod view;

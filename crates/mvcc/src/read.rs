@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 
 use crate::commit::Changes;
 use crate::options::{self, Span};
 use crate::range::{self, Messages};
 use crate::stream::RangeStream;
+use crate::sync::ArcSwap;
 use crate::tree::Tree;
 use crate::view::{Shared, View, lock};
 use crate::{Error, KeyMeta, KvHash, RangeOptions, RangeResult, Result, Revision, Target, Usage};

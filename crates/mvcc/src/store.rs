@@ -1,16 +1,16 @@
 //! Opens a keyspace and creates its readers and its writer.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use api::LeaseId;
-use arc_swap::ArcSwap;
 use backend::Backend;
 
 use crate::compaction::{Compaction, Progress};
 use crate::hash::CompactionHashes;
 use crate::meta::{Saved, State};
 use crate::pins::Pins;
+use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::Tree;
 use crate::view::{Shared, View, lock};
 use crate::{Reader, Result, WriteTxn, restore};

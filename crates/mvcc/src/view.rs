@@ -1,15 +1,15 @@
 //! The state shared by readers, the writer and compaction.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
-use arc_swap::ArcSwap;
 use backend::Backend;
 
 use crate::compaction::Progress;
 use crate::counts::Counts;
 use crate::hash::CompactionHashes;
 use crate::pins::Pins;
+use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};
 use crate::tree::Tree;
 use crate::{Error, Result};
 
@@ -79,5 +79,75 @@ impl Shared {
         // negative.
         let deleted = self.deleted.load(Ordering::Acquire);
         self.written.load(Ordering::Acquire).saturating_sub(deleted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::MemBackend;
+
+    use super::*;
+    use crate::{Compaction, LeaseId, RangeOptions, Reader, Store};
+
+    /// Sets two keys to the number of the new revision, and schedules a compaction at that revision.
+    fn write(store: &mut Store) -> Compaction {
+        let mut txn = store.write();
+        let revision = txn.revision() + 1;
+        for key in ["k/a", "k/b"] {
+            txn.put(key.into(), revision.to_string().into(), LeaseId::NONE).unwrap();
+        }
+        txn.end_request();
+        let compaction = txn.compact(revision).unwrap();
+        txn.commit().unwrap();
+        compaction
+    }
+
+    fn new_store() -> Store {
+        let mut store = Store::open(Arc::new(MemBackend::forgetful())).unwrap();
+        write(&mut store);
+        store
+    }
+
+    /// Reads both keys, and checks that they are of the revision of the result. Returns that revision.
+    fn read(reader: &Reader) -> i64 {
+        let result = reader.range(&RangeOptions::prefix("k/")).unwrap();
+        let values: Vec<_> = result.key_values().unwrap().into_iter().map(|kv| kv.value).collect();
+        assert_eq!(values, [result.revision.to_string(), result.revision.to_string()]);
+        result.revision
+    }
+
+    #[test]
+    fn reads_that_race_with_commits_and_compactions_see_whole_revisions_in_order() {
+        races::check(|| {
+            let mut store = new_store();
+            let reader = store.reader();
+            races::spawn(move || {
+                for _ in 0..2 {
+                    let compaction = write(&mut store);
+                    races::spawn(move || while compaction.run_chunk(1).unwrap() {});
+                }
+            });
+            let mut last = 0;
+            for _ in 0..2 {
+                let compacted = reader.compact_revision();
+                let revision = read(&reader);
+                assert!(revision >= last.max(compacted));
+                last = revision;
+            }
+        });
+    }
+
+    #[test]
+    fn reads_that_race_with_a_replacement_see_one_keyspace() {
+        races::check(|| {
+            let (mut store, mut next) = (new_store(), new_store());
+            write(&mut next);
+            let reader = store.reader();
+            races::spawn(move || {
+                store.replace(next);
+                write(&mut store);
+            });
+            assert!(read(&reader) <= read(&reader));
+        });
     }
 }

@@ -120,6 +120,7 @@ mod runtime;
 mod sole_voter;
 mod state_machine;
 mod supervisor;
+mod sync;
 mod transfer;
 mod types;
 mod unreachable_leader;

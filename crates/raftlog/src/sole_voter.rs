@@ -4,9 +4,10 @@
 //! This must end in time. So it does not rely on openraft's metrics, which lag, but ends in the calls with
 //! which openraft ends it: appending a membership and saving a vote. The metrics only start it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 use crate::types::{RaftMembership, Vote};
 
 #[derive(Debug)]
@@ -76,6 +77,7 @@ impl SoleVoter {
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
+    use std::sync::Arc;
 
     use super::*;
     use crate::config::Member;
@@ -115,5 +117,28 @@ mod tests {
         assert!(!sole.leads());
         sole.begin(3, Some(0), &membership(&[1], &[1]));
         assert!(!sole.leads());
+    }
+
+    /// Runs `end` while another thread reports the metrics from before it.
+    fn race_with_outdated_metrics(end: fn(&SoleVoter)) {
+        let sole = Arc::new(leading());
+        let reporting = Arc::clone(&sole);
+        let metrics = races::spawn(move || reporting.begin(3, Some(0), &membership(&[1], &[1])));
+        end(&sole);
+        assert!(!sole.leads());
+        metrics.join().unwrap();
+        assert!(!sole.leads());
+    }
+
+    #[test]
+    fn racing_metrics_do_not_undo_a_new_member() {
+        races::check(|| {
+            race_with_outdated_metrics(|sole| sole.membership_appended(8, &membership(&[1], &[1, 2])));
+        });
+    }
+
+    #[test]
+    fn racing_metrics_do_not_undo_a_vote_for_another_member() {
+        races::check(|| race_with_outdated_metrics(|sole| sole.vote_changes(&Vote::new(4, 2))));
     }
 }

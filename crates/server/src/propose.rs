@@ -20,13 +20,19 @@
 
 pub(crate) mod read;
 mod responses;
+#[cfg(test)]
+mod thread_tests;
 mod waiting;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
+#[cfg(not(test))]
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use ::state::{ApplyResult, Command};
 use api::status::{self, Status};
+#[cfg(test)]
+use races::sync::{Mutex, MutexGuard};
 use raftlog::{Awaited, Node, ProposeError, Submission};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -206,6 +212,8 @@ impl Proposals {
     fn run(&self, work: impl FnOnce() + Send + 'static) {
         match self.runtime.get() {
             Some(runtime) => drop(runtime.spawn(async move { work() })),
+            #[cfg(test)]
+            None if races::is_checking() => drop(races::spawn(work)),
             None => work(),
         }
     }

@@ -36,6 +36,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("powerfail", &[]),
     ("profile", &[]),
     ("proxy", &["api", "client", "dns", "profile", "tls"]),
+    ("races", &[]),
     ("raftlog", &["host", "rocksdb"]),
     ("rocksdb", &[]),
     (

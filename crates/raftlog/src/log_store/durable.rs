@@ -1,8 +1,10 @@
 //! Tracks which entries of the log are durable.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::PoisonError;
 
 use tokio::sync::Notify;
+
+use crate::sync::{Mutex, MutexGuard};
 
 /// The boundary between entries that are durable and entries that a crash may lose.
 ///
@@ -81,13 +83,15 @@ impl Durable {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Boundary> {
+    fn lock(&self) -> MutexGuard<'_, Boundary> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     #[test]
@@ -108,6 +112,39 @@ mod tests {
             let waiter = scope.spawn(|| host::block_on(durable.wait(0)));
             durable.close();
             assert_eq!(waiter.join().unwrap(), None);
+        });
+    }
+
+    #[test]
+    fn racing_waiters_wake_when_their_entry_is_durable_or_the_writer_ends() {
+        races::check(|| {
+            let durable = Arc::new(Durable::new(0));
+            let [first, second, never] = [0, 1, 2].map(|index| {
+                let durable = Arc::clone(&durable);
+                races::spawn(move || races::block_on(durable.wait(index)))
+            });
+            durable.advance(0, 1);
+            durable.advance(0, 2);
+            // Join before the close, which would make up for a lost wakeup.
+            assert!(matches!(first.join().unwrap(), Some(1 | 2)));
+            assert_eq!(second.join().unwrap(), Some(2));
+            durable.close();
+            assert_eq!(never.join().unwrap(), None);
+        });
+    }
+
+    #[test]
+    fn a_write_that_races_with_a_truncation_makes_no_replaced_entry_durable() {
+        races::check(|| {
+            let durable = Arc::new(Durable::new(5));
+            let (writing, waiting) = (Arc::clone(&durable), Arc::clone(&durable));
+            let writer = races::spawn(move || writing.advance(0, 9));
+            let epoch = durable.truncate(5);
+            let applier = races::spawn(move || races::block_on(waiting.wait(5)));
+            writer.join().unwrap();
+            assert_eq!(durable.next(), 5);
+            durable.advance(epoch, 6);
+            assert_eq!(applier.join().unwrap(), Some(6));
         });
     }
 }

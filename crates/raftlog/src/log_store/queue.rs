@@ -1,7 +1,7 @@
 //! The queue of the writer thread.
 
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::PoisonError;
 
 use openraft::storage::IOFlushed;
 use tokio::sync::{Notify, oneshot};
@@ -9,6 +9,7 @@ use tokio::sync::{Notify, oneshot};
 use super::disk::Meta;
 use crate::application::LogId;
 use crate::error::Error;
+use crate::sync::{Mutex, MutexGuard};
 use crate::types::{LogEntry, TypeConfig};
 
 /// A change to the log. Changes are written in the order in which they were queued.
@@ -110,5 +111,65 @@ impl Queue {
 
     fn lock(&self) -> MutexGuard<'_, QueuedSteps> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    fn numbers(steps: Vec<Step>) -> impl Iterator<Item = u64> {
+        steps.into_iter().map(|step| match step {
+            Step::Truncate { from } => from,
+            Step::Append { .. } | Step::Meta { .. } => unreachable!("the tests only queue truncations"),
+        })
+    }
+
+    /// The queue is not closed, because closing would make up for a lost wakeup.
+    #[test]
+    fn racing_pushes_wake_the_writer_and_arrive_once_in_order() {
+        races::check(|| {
+            let queue = Arc::new(Queue::default());
+            for numbers in [0..3, 10..13] {
+                let queue = Arc::clone(&queue);
+                races::spawn(move || numbers.for_each(|from| queue.push(Step::Truncate { from })));
+            }
+            let mut taken = Vec::new();
+            while taken.len() < 6 {
+                taken.extend(numbers(races::block_on(queue.take()).steps));
+            }
+            // The stable sort keeps the order of each thread's steps.
+            taken.sort_by_key(|number| number / 10);
+            assert_eq!(taken, [0, 1, 2, 10, 11, 12]);
+            assert_eq!(queue.bytes(), 0);
+        });
+    }
+
+    #[test]
+    fn a_racing_close_loses_no_step_and_no_deferred_position() {
+        races::check(|| {
+            let queue = Arc::new(Queue::default());
+            let (log, position) = (Arc::clone(&queue), |index| Some(LogId { term: 1, index }));
+            races::spawn(move || {
+                log.defer(|deferred| deferred.purged = position(0));
+                for index in 0..2 {
+                    log.push(Step::Truncate { from: index });
+                    log.defer(|deferred| deferred.committed = position(index));
+                }
+                log.close();
+            });
+            let mut taken = Vec::new();
+            let deferred = loop {
+                let drain = races::block_on(queue.take());
+                taken.extend(numbers(drain.steps));
+                if drain.last {
+                    break drain.deferred;
+                }
+            };
+            assert_eq!(taken, [0, 1]);
+            assert_eq!(deferred, DeferredPositions { committed: position(1), purged: position(0) });
+        });
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::mem;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::PoisonError;
 
 use host::Host;
 use openraft::storage::ApplyResponder;
@@ -11,6 +11,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::application::Applied;
 use crate::error::Result;
+use crate::sync::{Mutex, MutexGuard};
 use crate::types::{LogEntry, TypeConfig};
 
 /// The size of queued entries above which openraft must wait.
@@ -128,5 +129,94 @@ impl ApplyQueue {
 
     fn lock(&self) -> MutexGuard<'_, QueuedJobs> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use openraft::entry::RaftEntry as _;
+
+    use super::*;
+    use crate::application::LogId;
+    use crate::types::{Payload, to_raft};
+
+    /// A queue that one entry fills.
+    fn small_queue() -> Arc<ApplyQueue> {
+        Arc::new(ApplyQueue { bytes_max: 1, ..ApplyQueue::default() })
+    }
+
+    fn entry(index: u64) -> Job {
+        Job::Entry(LogEntry::new(to_raft(LogId { term: 1, index }), Payload::default()), None)
+    }
+
+    /// The queue is not closed, because closing would make up for a lost wakeup.
+    #[test]
+    fn racing_pushes_get_room_and_arrive_once_in_order() {
+        races::check(|| {
+            let queue = small_queue();
+            for indexes in [0..3, 10..13] {
+                let queue = Arc::clone(&queue);
+                races::spawn(move || {
+                    for index in indexes {
+                        races::block_on(queue.room());
+                        queue.push([entry(index)]);
+                    }
+                });
+            }
+            let mut taken = Vec::new();
+            while taken.len() < 6 {
+                let jobs = races::block_on(queue.take()).unwrap();
+                assert!(jobs.len() <= 2, "each thread exceeds the limit by at most one entry");
+                taken.extend(jobs.into_iter().map(|job| match job {
+                    Job::Entry(entry, _) => entry.index,
+                    Job::Early(_) | Job::Command(_) => unreachable!("the test only queues entries"),
+                }));
+            }
+            // The stable sort keeps the order of each thread's entries.
+            taken.sort_by_key(|index| index / 10);
+            assert_eq!(taken, [0, 1, 2, 10, 11, 12]);
+        });
+    }
+
+    #[test]
+    fn a_command_that_races_with_the_close_is_run_or_dropped() {
+        races::check(|| {
+            let queue = small_queue();
+            let (closing, asking) = (Arc::clone(&queue), Arc::clone(&queue));
+            races::spawn(move || {
+                closing.push([entry(0)]);
+                closing.close();
+            });
+            let caller = races::spawn(move || {
+                let (reply, response) = oneshot::channel();
+                asking.push([Job::Command(Command::Applied { reply })]);
+                races::block_on(response).is_ok()
+            });
+            let (mut entries, mut commands) = (0, 0);
+            while let Some(jobs) = races::block_on(queue.take()) {
+                for job in jobs {
+                    if let Job::Command(Command::Applied { reply }) = job {
+                        reply.send(Ok(Applied::default())).unwrap();
+                        commands += 1;
+                    } else {
+                        entries += 1;
+                    }
+                }
+            }
+            assert_eq!((entries, commands), (1, u32::from(caller.join().unwrap())));
+        });
+    }
+
+    #[test]
+    fn a_racing_close_ends_the_wait_for_room() {
+        races::check(|| {
+            let queue = small_queue();
+            queue.push([entry(0)]);
+            let closing = Arc::clone(&queue);
+            races::spawn(move || closing.close());
+            races::block_on(queue.room());
+        });
     }
 }

@@ -1,0 +1,11 @@
+//! The locks and atomics that threads share. In unit tests they have scheduling points for `races::check`.
+
+#[cfg(not(test))]
+pub(crate) use {
+    arc_swap::ArcSwap,
+    std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64},
+    std::sync::{Mutex, MutexGuard},
+};
+
+#[cfg(test)]
+pub(crate) use races::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};

@@ -423,3 +423,19 @@ fn a_closed_pipe_does_not_cause_a_panic() {
     // The program may have written the help before the pipe was closed.
     assert!(matches!(output.status.code(), Some(0 | 141)), "{}", output.status);
 }
+
+/// Regression: a copy of the server named `etcd-rs.old` or `etcd-rs-0.1.0` started the client.
+#[test]
+fn a_name_that_begins_with_etcd_and_names_no_tool_starts_the_server() {
+    use std::os::unix::process::CommandExt as _;
+    let is_server = |name: &str| {
+        let output = Command::new(env!("CARGO_BIN_EXE_etcd-rs-ctl")).arg0(name).arg("--version").output();
+        text(&output.unwrap().stdout).starts_with("etcd Version: ")
+    };
+    for name in ["etcd", "etcd-rs", "etcd-rs.old", "etcd-rs-0.1.0", "/opt/ctl/etcd3"] {
+        assert!(is_server(name), "{name}");
+    }
+    for name in ["etcdctl", "etcdutl", "etcd-rs-ctl.old", "etcd-rs-utl-0.1.0", "my-etcd", "/opt/etcd/e"] {
+        assert!(!is_server(name), "{name}");
+    }
+}

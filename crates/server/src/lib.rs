@@ -14,6 +14,8 @@
 //! # }
 //! ```
 //!
+//! The default feature `program` adds the proxies and the allocator, which only the program needs.
+//!
 //! # Folders
 //!
 //! Each folder uses only those below it; `cargo xtask tidy` checks that.

@@ -1,9 +1,11 @@
 //! Finds the programs under test, and builds them if necessary.
 
-use std::env;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+use std::{env, fs};
 
 /// The programs of etcd-rs.
 #[derive(Debug, Clone)]
@@ -30,15 +32,18 @@ impl Programs {
 /// The programs of etcd-rs. Cargo builds them once per test process, so they are up to date.
 /// `ETCD_RS_BIN=DIR` uses the programs in a directory instead.
 ///
+/// Packages ship the binary of `ctl` under all three names. So in an output directory of Cargo, where `etcd-rs` is the
+/// binary of `server`, the programs are links to `etcd-rs-ctl`.
+///
 /// # Panics
 /// If they cannot be built.
 pub fn programs() -> &'static Programs {
     static FOUND: OnceLock<Programs> = OnceLock::new();
     FOUND.get_or_init(|| {
-        let directory = env::var_os("ETCD_RS_BIN").map_or_else(build, |directory| {
-            let directory = PathBuf::from(directory);
-            if directory.is_absolute() { directory } else { workspace().join(directory) }
-        });
+        let mut directory = given_directory().unwrap_or_else(build);
+        if directory.join("deps").is_dir() {
+            directory = link_as_shipped(&directory);
+        }
         let program = |name| directory.join(name);
         let found =
             Programs { server: program("etcd-rs"), ctl: program("etcd-rs-ctl"), utl: program("etcd-rs-utl") };
@@ -49,6 +54,24 @@ pub fn programs() -> &'static Programs {
     })
 }
 
+/// The directory that `ETCD_RS_BIN` names. A relative path begins at the workspace.
+fn given_directory() -> Option<PathBuf> {
+    env::var_os("ETCD_RS_BIN").map(|directory| workspace().join(directory))
+}
+
+/// Returns a subdirectory in which all programs are links to `etcd-rs-ctl`.
+fn link_as_shipped(built: &Path) -> PathBuf {
+    let directory = built.join("shipped");
+    fs::create_dir_all(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
+    for name in ["etcd-rs", "etcd-rs-ctl", "etcd-rs-utl"] {
+        // Another test process may have created the link.
+        if let Err(error) = symlink("../etcd-rs-ctl", directory.join(name)) {
+            assert_eq!(error.kind(), ErrorKind::AlreadyExists, "linking {name} in {}", directory.display());
+        }
+    }
+    directory
+}
+
 /// Builds the programs with the profile of this test, and returns their directory.
 fn build() -> PathBuf {
     // The test is at target/PROFILE/deps/TEST; a doc test is elsewhere.
@@ -57,12 +80,12 @@ fn build() -> PathBuf {
     let release = profile.is_some_and(|directory| directory.ends_with("release"));
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace()).args(["build", "--quiet", "--locked"]);
-    cargo.args(["--package", "etcd-rs-server", "--package", "etcd-rs-ctl"]);
+    cargo.args(["--package", "etcd-rs-ctl", "--bin", "etcd-rs-ctl"]);
     if release {
         cargo.arg("--release");
     }
     let status = cargo.status().expect("cargo runs this test, so it can be run");
-    assert!(status.success(), "building etcd-rs and etcd-rs-ctl failed");
+    assert!(status.success(), "building etcd-rs-ctl failed");
     profile.map_or_else(|| workspace().join("target/debug"), Path::to_owned)
 }
 
@@ -74,8 +97,9 @@ pub(crate) fn powerfail_library() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
     FOUND.get_or_init(|| {
         let name = "libetcd_rs_powerfail.so";
-        let beside = programs().server.with_file_name(name);
-        if env::var_os("ETCD_RS_BIN").is_some() && beside.exists() {
+        if let Some(beside) = given_directory().map(|directory| directory.join(name))
+            && beside.exists()
+        {
             return beside;
         }
         let cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))

@@ -2,15 +2,15 @@
 
 use std::process::ExitCode;
 
-use tracing_subscriber::filter::LevelFilter;
-
-use super::{Server, notify_systemd};
-use crate::config::{Config, flags, logging};
+use super::Server;
+use crate::config::{flags, logging};
 
 /// Runs the program `etcd-rs` with the arguments and the environment of the process: parses the flags, sets up
-/// logging and runs a member, or a proxy if the arguments begin with the name of one.
+/// logging and runs a member, or a proxy if the arguments begin with the name of one. The proxies need the default
+/// feature `program`.
 #[must_use]
 pub fn main() -> ExitCode {
+    #[cfg(feature = "program")]
     if let Some(launch) = proxy::from_process() {
         return run_proxy(launch);
     }
@@ -26,16 +26,17 @@ pub fn main() -> ExitCode {
     Server::run(*config)
 }
 
+#[cfg(feature = "program")]
 fn run_proxy(launch: proxy::Launch) -> ExitCode {
     match launch {
         proxy::Launch::Run(command) => {
-            let mut config = Config::default();
+            let mut config = crate::config::Config::default();
             if command.is_debug() {
-                config.log_level = LevelFilter::DEBUG;
+                config.log_level = tracing_subscriber::filter::LevelFilter::DEBUG;
             }
             // Standard error can always be opened.
             drop(logging::init(&config));
-            command.run(notify_systemd)
+            command.run(super::notify_systemd)
         }
         proxy::Launch::Done(code) => code,
     }

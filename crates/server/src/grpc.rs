@@ -15,7 +15,7 @@ use http::{HeaderValue, Request};
 
 pub(crate) use body::{Body, Frames};
 pub(crate) use budget::{Budget, SMALL_BYTES};
-pub(crate) use frame::{Messages, PREFIX_BYTES, Partial, push as push_frame};
+pub(crate) use frame::{Messages, PREFIX_BYTES, Partial, PartialMemory, push as push_frame};
 pub(crate) use metrics::GrpcMetrics;
 pub(crate) use status::Failure;
 

@@ -53,6 +53,7 @@ use activity::Activity;
 use caller::Caller;
 use methods::{Handler, Method};
 
+pub(crate) use self::snapshot::Turns;
 pub(crate) use self::v2::{V2Client, expire_directories};
 
 use crate::cluster::leaderless::Leaderless;
@@ -61,7 +62,8 @@ use crate::cluster::peer_client::PeerClient;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{
-    Body, Budget, Failure, Framed, Frames, GrpcMetrics, Messages, SMALL_BYTES, deadline, header,
+    Body, Budget, Failure, Framed, Frames, GrpcMetrics, Messages, PartialMemory, SMALL_BYTES, deadline,
+    header,
 };
 use crate::net::Access;
 use crate::spans::{self, Tracer};
@@ -98,6 +100,10 @@ pub(crate) struct GrpcServer {
     pub(crate) access: Access,
     /// The memory budget for large responses.
     pub(crate) budget: Arc<Budget>,
+    /// The memory of incomplete requests.
+    pub(crate) partial_memory: PartialMemory,
+    /// Limits the number of concurrent snapshots.
+    pub(crate) snapshot_turns: Turns,
     /// Becomes true when the member begins to stop.
     pub(crate) stopping: tokio::sync::watch::Receiver<bool>,
     /// Decides about calls that require a leader.
@@ -147,7 +153,7 @@ impl GrpcServer {
                 return refused;
             }
         };
-        let mut messages = Messages::new(body, encoding, self.limits.receive_bytes);
+        let mut messages = Messages::new(body, encoding, self.limits.receive_bytes, &self.partial_memory);
         match self.call(head.uri.path(), &head, &mut messages).await {
             Ok(GrpcResponse::Many(frames)) => answer(Body::Stream(frames)),
             Ok(GrpcResponse::One(frame)) if frame.len() >= SMALL_BYTES => {
@@ -164,7 +170,7 @@ impl GrpcServer {
         self: &Arc<Self>,
         path: &str,
         head: &Parts,
-        messages: &mut Messages,
+        messages: &mut Messages<'_>,
     ) -> Result<GrpcResponse, Failure> {
         if let Some(context) = self.tracer.as_ref().and_then(|tracer| tracer.call(path, &head.headers)) {
             // The box keeps the future of all other calls small.
@@ -177,7 +183,7 @@ impl GrpcServer {
         self: &Arc<Self>,
         path: &str,
         head: &Parts,
-        messages: &mut Messages,
+        messages: &mut Messages<'_>,
     ) -> Result<GrpcResponse, Failure> {
         let call = self.metrics.begin(path);
         if let Some(call) = &call {
@@ -224,7 +230,7 @@ impl GrpcServer {
         self: &Arc<Self>,
         path: &str,
         head: &Parts,
-        messages: &mut Messages,
+        messages: &mut Messages<'_>,
     ) -> Result<GrpcResponse, Failure> {
         let wants_leader = head.headers.get(&header::HAS_LEADER).is_some_and(|value| value == "true");
         let method = methods::find(path).filter(|_| self.reflection || !reflection::is_path(path));

@@ -21,7 +21,7 @@ pub(crate) use http::CLUSTER_ID;
 
 use crate::error::Result;
 use crate::net::listener::{Binding, Listener};
-use crate::net::serve::Port;
+use crate::net::serve::{MemoryLimit, Port};
 use crate::state::MemberState;
 
 /// The interval of HTTP/2 pings on idle connections, and the timeout for their responses.
@@ -89,6 +89,7 @@ impl PeerPort {
         acceptor: Option<&Arc<Acceptor>>,
         binding: Binding<'_>,
         connections_max: usize,
+        memory: &MemoryLimit,
     ) -> Result<Self> {
         let listeners = Listener::bind_all(urls, acceptor, binding)?;
         let connections_max = (connections_max / listeners.len().max(1)).max(1);
@@ -100,7 +101,7 @@ impl PeerPort {
             let port_state = Arc::clone(&port_state);
             let answer = move |request| http::answer(Arc::clone(&port_state), request);
             let port = Port::peers(connections_max, IDLE, KEEPALIVE);
-            listening.spawn(port.serve(listener, answer, stop.clone()));
+            listening.spawn(port.serve(listener, memory.clone(), answer, stop.clone()));
         }
         Ok(Self { port_state, listening, stopping, open_calls: None })
     }
@@ -149,8 +150,14 @@ mod tests {
     async fn a_member_without_ids_responds_unavailable_at_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peer");
-        let port =
-            PeerPort::open(&[format!("unix://{}", path.display())], None, Binding::default(), 8).unwrap();
+        let port = PeerPort::open(
+            &[format!("unix://{}", path.display())],
+            None,
+            Binding::default(),
+            8,
+            &MemoryLimit::default(),
+        )
+        .unwrap();
         let ask = async |asked: &str| {
             let mut socket = UnixStream::connect(&path).await.unwrap();
             let request = format!("GET {asked} HTTP/1.0\r\n\r\n");

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use prost::Message;
 
 pub(crate) use self::encoding::Encoding;
-pub(crate) use self::partial::Partial;
+pub(crate) use self::partial::{Partial, PartialMemory};
 use super::metrics::Received;
 use super::{Failure, Frames};
 
@@ -58,7 +58,7 @@ pub(crate) fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
 }
 
 /// Reads framed messages of at most `limit` bytes from the body of a request.
-pub(crate) struct Messages {
+pub(crate) struct Messages<'a> {
     /// `None` after [`take`](Self::take).
     source: Option<FrameSource>,
     /// Received data that was not returned yet.
@@ -70,10 +70,10 @@ pub(crate) struct Messages {
     /// Counts the messages of a stream; `None` for unary calls.
     counter: Option<Received>,
     /// Accounts for the memory of the buffer while a message is incomplete.
-    partial: Partial,
+    partial: Partial<'a>,
     /// Accounts for the memory of a decompressed message, until the next one is read or the call ends. A
     /// small request can create a large message.
-    inflated: Partial,
+    inflated: Partial<'a>,
 }
 
 /// The source of framed messages.
@@ -147,17 +147,17 @@ impl ReceiveBuffer {
     }
 }
 
-impl Messages {
-    pub(crate) fn new(body: Incoming, encoding: Encoding, limit: usize) -> Self {
-        Self::of(FrameSource::Body(body), encoding, limit)
+impl<'a> Messages<'a> {
+    pub(crate) fn new(body: Incoming, encoding: Encoding, limit: usize, memory: &'a PartialMemory) -> Self {
+        Self::of(FrameSource::Body(body), encoding, limit, memory)
     }
 
     /// Reads frames that the member has created from a request in another format.
-    pub(crate) fn made(frames: Box<dyn Frames>, limit: usize) -> Self {
-        Self::of(FrameSource::Made(frames), Encoding::Identity, limit)
+    pub(crate) fn made(frames: Box<dyn Frames>, limit: usize, memory: &'a PartialMemory) -> Self {
+        Self::of(FrameSource::Made(frames), Encoding::Identity, limit, memory)
     }
 
-    fn of(source: FrameSource, encoding: Encoding, limit: usize) -> Self {
+    fn of(source: FrameSource, encoding: Encoding, limit: usize, memory: &'a PartialMemory) -> Self {
         Self {
             source: Some(source),
             buffer: ReceiveBuffer::Whole(Bytes::new()),
@@ -165,8 +165,8 @@ impl Messages {
             limit,
             taken: 0,
             counter: None,
-            partial: Partial::default(),
-            inflated: Partial::default(),
+            partial: Partial::new(memory),
+            inflated: Partial::new(memory),
         }
     }
 
@@ -186,17 +186,17 @@ impl Messages {
     }
 
     /// Moves the body to a new reader, which a streaming handler can own.
-    pub(crate) fn take(&mut self) -> Self {
+    pub(crate) fn take(&mut self) -> Messages<'static> {
         let buffer = std::mem::replace(&mut self.buffer, ReceiveBuffer::Whole(Bytes::new()));
-        Self {
+        Messages {
             source: self.source.take(),
             buffer,
             encoding: self.encoding,
             limit: self.limit,
             taken: 0,
             counter: self.counter.take(),
-            partial: std::mem::take(&mut self.partial),
-            inflated: std::mem::take(&mut self.inflated),
+            partial: self.partial.take(),
+            inflated: self.inflated.take(),
         }
     }
 
@@ -315,8 +315,8 @@ mod tests {
         }
     }
 
-    fn silent_after(said: &'static [u8]) -> Messages {
-        Messages::made(Box::new(Silent(Some(said))), 100)
+    fn silent_after(said: &'static [u8]) -> Messages<'static> {
+        Messages::made(Box::new(Silent(Some(said))), 100, &PartialMemory::default()).take()
     }
 
     #[tokio::test(start_paused = true)]

@@ -126,9 +126,13 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     }
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let limit = server.limits.receive_bytes;
-    let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit);
+    let requests =
+        Requests::new(body, method.input(), !method.is_client_streaming(), limit, &server.partial_memory);
     head.headers = metadata(&head.headers);
-    match server.call(&call, &head, &mut Messages::made(Box::new(requests), limit)).await {
+    match server
+        .call(&call, &head, &mut Messages::made(Box::new(requests), limit, &server.partial_memory))
+        .await
+    {
         Ok(GrpcResponse::One(frame)) => one(server, method.output(), frame).await,
         Ok(GrpcResponse::Many(frames)) => many(method.output(), frames).await,
         Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),

@@ -10,7 +10,7 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 
 use super::text;
-use crate::grpc::{Body, Failure, Partial, SMALL_BYTES};
+use crate::grpc::{Body, Failure, Partial, PartialMemory, SMALL_BYTES};
 use crate::services::{GrpcServer, V2Client};
 
 /// In a form, a byte may take three characters.
@@ -23,7 +23,7 @@ pub(super) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let received = match read(body, ENCODED * server.limits.receive_bytes).await {
+    let received = match read(body, ENCODED * server.limits.receive_bytes, &server.partial_memory).await {
         Ok(body) => V2Client::identify(server, &head).await.map(|client| (client, body)),
         Err(failure) => Err(failure),
     };
@@ -40,8 +40,8 @@ pub(super) async fn serve(
 }
 
 /// Reads a whole body.
-async fn read(mut body: Incoming, limit: usize) -> Result<Bytes, Failure> {
-    let (mut received, mut partial) = (BytesMut::new(), Partial::default());
+async fn read(mut body: Incoming, limit: usize, memory: &PartialMemory) -> Result<Bytes, Failure> {
+    let (mut received, mut partial) = (BytesMut::new(), Partial::new(memory));
     loop {
         let next = std::future::poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
             Poll::Pending => partial.poll_late(cx).map(Err),

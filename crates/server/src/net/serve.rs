@@ -26,7 +26,8 @@ use tokio::sync::watch;
 
 use self::calls::{Accept, Calls};
 use self::connections::Connections;
-use self::memory::{ConnectionMemory, CountedBody, TOTAL};
+pub(crate) use self::memory::MemoryLimit;
+use self::memory::{ConnectionMemory, CountedBody};
 use self::writes::{Hold, JoinedWrites};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -199,12 +200,13 @@ impl Port {
     pub(crate) async fn serve(
         self,
         listener: Listener,
+        total: MemoryLimit,
         answer: impl Respond,
         mut stopping: watch::Receiver<bool>,
     ) {
         let mut open = Connections::new(self.connections_max, self.is_brief);
         tokio::select! {
-            never = self.accept(&listener, answer, &mut open, stopping.clone()) => match never {},
+            never = self.accept(&listener, &total, answer, &mut open, stopping.clone()) => match never {},
             _ = stopping.wait_for(|stop| *stop) => {}
         }
         drop(listener);
@@ -215,6 +217,7 @@ impl Port {
     async fn accept(
         &self,
         listener: &Listener,
+        total: &MemoryLimit,
         answer: impl Respond,
         open: &mut Connections,
         stopping: watch::Receiver<bool>,
@@ -228,7 +231,7 @@ impl Port {
                 Some(()) = open.ended() => continue,
                 () = tokio::time::sleep(RETRY_INTERVAL), if !has_room => continue,
             };
-            let (memory, end) = ConnectionMemory::new(&TOTAL);
+            let (memory, end) = ConnectionMemory::new(total.clone());
             let (port, stopping) = (Arc::clone(&port), stopping.clone());
             let serving =
                 ServedConnection { port, answer: answer.clone(), stopping, memory: Arc::clone(&memory) };
@@ -257,14 +260,20 @@ impl Port {
 }
 
 /// Serves metrics and health checks until `stopping` is true.
-pub(crate) async fn metrics(listener: Listener, answer: impl Respond, stopping: watch::Receiver<bool>) {
-    Port::metrics().serve(listener, answer, stopping).await;
+pub(crate) async fn metrics(
+    listener: Listener,
+    total: MemoryLimit,
+    answer: impl Respond,
+    stopping: watch::Receiver<bool>,
+) {
+    Port::metrics().serve(listener, total, answer, stopping).await;
 }
 
 /// Serves metrics and health checks until `work` ends. Open connections then get [`GRACE`] for their responses, so
 /// that no probe fails because another server takes over the listeners.
 pub(crate) async fn metrics_during<T>(
     listeners: &[Listener],
+    total: &MemoryLimit,
     answer: impl Respond,
     work: impl Future<Output = T>,
 ) -> T {
@@ -273,7 +282,7 @@ pub(crate) async fn metrics_during<T>(
     let accepting = listeners
         .iter()
         .zip(&mut open)
-        .map(|(listener, open)| port.accept(listener, answer.clone(), open, stopping.clone()));
+        .map(|(listener, open)| port.accept(listener, total, answer.clone(), open, stopping.clone()));
     let output = tokio::select! {
         biased;
         output = work => output,
@@ -417,7 +426,6 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf};
     use tokio::net::UnixStream;
 
-    use super::memory::MemoryLimit;
     use super::*;
 
     /// Longer than any operation in these tests, but shorter than [`HEAD_TIMEOUT`].
@@ -426,11 +434,10 @@ mod tests {
     /// The client has a receive window of zero and sends one request after the other.
     #[tokio::test(start_paused = true)]
     async fn connections_with_too_many_unread_responses_are_closed() {
-        static TOTAL: MemoryLimit = MemoryLimit::of_steps(16);
         let page = |_: Request<Incoming>| async { Response::new(Full::new(Bytes::from(vec![0; 10_000]))) };
         let mut port = Port::new(1);
         port.http.http2().max_concurrent_streams(1000);
-        let (held, end) = ConnectionMemory::new(&TOTAL);
+        let (held, end) = ConnectionMemory::new(MemoryLimit::of_steps(16));
         let (_running, stopping) = watch::channel(false);
         let serving =
             ServedConnection { port: Arc::new(port), answer: page, stopping, memory: Arc::clone(&held) };
@@ -494,7 +501,7 @@ mod tests {
     }
 
     async fn client(answer: impl Respond) -> Client {
-        let (memory, _end) = ConnectionMemory::new(&TOTAL);
+        let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
         let (running, stopping) = watch::channel(false);
         let serving = ServedConnection { port: Arc::new(Port::new(1)), answer, stopping, memory };
         let (client, server) = tokio::io::duplex(1024 * 1024);
@@ -568,7 +575,7 @@ mod tests {
 
     /// Connects a plain HTTP client to a server that takes this long for each request.
     fn plain_client(took: Duration) -> DuplexStream {
-        let (memory, _end) = ConnectionMemory::new(&TOTAL);
+        let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
         let (running, stopping) = watch::channel(false);
         let answer = move |_: Request<Incoming>| async move {
             tokio::time::sleep(took).await;
@@ -631,7 +638,7 @@ mod tests {
             tokio::time::sleep(10 * idle).await;
             Response::new(Full::new(Bytes::from_static(b"here")))
         };
-        let (memory, _end) = ConnectionMemory::new(&TOTAL);
+        let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
         let (_running, stopping) = watch::channel(false);
         let port = Arc::new(Port::peers(1, idle, HEAD_TIMEOUT));
         let (client, server) = tokio::io::duplex(1024);
@@ -654,7 +661,7 @@ mod tests {
         let listener = Listener::bind_all(&[url], None, Binding::default()).unwrap().remove(0);
         let (stop, stopping) = watch::channel(false);
         let answer = |_: Request<Incoming>| async { Response::new(Full::new(Bytes::from_static(b"here"))) };
-        let serving = tokio::spawn(Port::new(2).serve(listener, answer, stopping));
+        let serving = tokio::spawn(Port::new(2).serve(listener, MemoryLimit::default(), answer, stopping));
         let mut silent = Vec::new();
         for _ in 0..5 {
             silent.push(UnixStream::connect(&path).await.unwrap());
@@ -692,7 +699,7 @@ mod tests {
         };
         let mut socket = UnixStream::connect(&path).await.unwrap();
         socket.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await.unwrap();
-        metrics_during(&listeners, answer, wait).await;
+        metrics_during(&listeners, &MemoryLimit::default(), answer, wait).await;
         let mut response = String::new();
         socket.read_to_string(&mut response).await.unwrap();
         assert!(response.ends_with("alive"), "{response:?}");

@@ -105,7 +105,11 @@ fn no_leader_key() -> Failure {
     Failure::unknown("\"leader\" field must be provided")
 }
 
-pub(super) async fn observe(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn observe(
+    server: &Arc<GrpcServer>,
+    caller: &Caller,
+    messages: &mut Messages<'_>,
+) -> Opened {
     let request: LeaderRequest = decode(&messages.only().await?)?;
     let own = LoopbackClient::new(server, caller);
     Ok(Box::new(FutureFrames::new(|listener| Observer { own, name: request.name, listener }.follow())))

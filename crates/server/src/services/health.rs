@@ -40,7 +40,7 @@ pub(super) async fn list(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed
 }
 
 /// Streams the current status and its changes.
-pub(super) async fn watch(server: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn watch(server: &GrpcServer, _: &Caller, messages: &mut Messages<'_>) -> Opened {
     let request: HealthCheckRequest = decode(&messages.only().await?)?;
     let health = request.service.is_empty().then(|| server.health.subscribe());
     Ok(Box::new(FutureFrames::new(|listener| async move {

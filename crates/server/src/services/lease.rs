@@ -119,7 +119,7 @@ async fn within_budget(server: &GrpcServer, response: &impl Message) -> Bytes {
 struct KeepAlive {
     server: Arc<GrpcServer>,
     caller: Caller,
-    messages: Messages,
+    messages: Messages<'static>,
     /// Leases that are not renewed yet.
     requested: VecDeque<i64>,
     /// The spans of the requests that have no response yet; none if the call is not sampled.
@@ -146,7 +146,11 @@ const REQUESTED_MAX: usize = 100_000;
 /// The maximum number of leases in one request to the leader.
 const RENEW_MAX: usize = 10_000;
 
-pub(super) async fn keep_alive(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn keep_alive(
+    server: &Arc<GrpcServer>,
+    caller: &Caller,
+    messages: &mut Messages<'_>,
+) -> Opened {
     Ok(Box::new(KeepAlive {
         server: Arc::clone(server),
         caller: caller.clone(),

@@ -42,7 +42,7 @@ pub(super) enum Handler {
     /// The unary method Range, which sends a large response while it reads it.
     Range,
     /// A stream of requests and responses.
-    Stream(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, &'a mut Messages) -> BoxFuture<'a, Opened>),
+    Stream(for<'a> fn(&'a Arc<GrpcServer>, &'a Caller, &'a mut Messages<'_>) -> BoxFuture<'a, Opened>),
 }
 
 /// The response stream of a call, or the reason why it failed.

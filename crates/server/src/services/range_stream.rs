@@ -21,7 +21,7 @@ use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Framed, Messages, frame};
 use crate::state::MemberState;
 
-pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
     let raw = messages.only().await?;
     server.retry_on_stale_auth(caller, raw, move |raw| begin(server, caller, raw)).await
 }

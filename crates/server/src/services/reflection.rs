@@ -37,12 +37,12 @@ pub(super) fn is_path(path: &str) -> bool {
 }
 
 /// Opens a ServerReflectionInfo stream, which sends a response for each request, in order.
-pub(super) async fn open(_: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(_: &GrpcServer, _: &Caller, messages: &mut Messages<'_>) -> Opened {
     let messages = messages.take();
     Ok(Box::new(FutureFrames::new(|listener| answer_all(messages, listener))))
 }
 
-async fn answer_all(mut messages: Messages, listener: mpsc::Sender<Framed>) -> Result<(), Failure> {
+async fn answer_all(mut messages: Messages<'static>, listener: mpsc::Sender<Framed>) -> Result<(), Failure> {
     while let Some(raw) = std::future::poll_fn(|cx| messages.poll_next(cx)).await {
         let request: ServerReflectionRequest = decode(&raw?)?;
         let answer = answer(&DESCRIPTORS, request);

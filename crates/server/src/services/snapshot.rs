@@ -19,7 +19,7 @@ use bytes::Bytes;
 use host::Host;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::GrpcServer;
 use super::caller::Caller;
@@ -31,37 +31,43 @@ use crate::state::MemberState;
 
 /// The size of a piece.
 const PIECE_BYTES: usize = 32 << 10;
-/// The number of concurrent snapshots in this process. All members in the process share its threads for
-/// blocking work.
-static TURNS: Turns = Turns::new(4);
+/// The number of concurrent snapshots of a member.
+const TURNS_MAX: usize = 4;
 /// How long a client may read nothing while others wait.
 const READ_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn open(server: &GrpcServer, _: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &GrpcServer, _: &Caller, messages: &mut Messages<'_>) -> Opened {
     messages.only().await?;
-    Ok(Box::new(stream(Arc::clone(&server.member), &TURNS, READ_STALL_TIMEOUT)))
+    Ok(Box::new(stream(Arc::clone(&server.member), server.snapshot_turns.clone(), READ_STALL_TIMEOUT)))
 }
 
-fn stream(member: Arc<MemberState>, turns: &'static Turns, stall_timeout: Duration) -> FutureFrames {
+fn stream(member: Arc<MemberState>, turns: Turns, stall_timeout: Duration) -> FutureFrames {
     FutureFrames::new(move |sender| serve(member, Client { sender, turns, stall_timeout }))
 }
 
-/// Limits the number of concurrent snapshots.
-struct Turns {
-    free: Semaphore,
+/// Limits the number of concurrent snapshots. Clones share the turns.
+#[derive(Clone)]
+pub(crate) struct Turns {
+    free: Arc<Semaphore>,
     /// Held by the call that gets the next free turn.
-    next: Semaphore,
+    next: Arc<Semaphore>,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self::new(TURNS_MAX)
+    }
 }
 
 impl Turns {
-    const fn new(turns: usize) -> Self {
-        Self { free: Semaphore::const_new(turns), next: Semaphore::const_new(1) }
+    fn new(turns: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(turns)), next: Arc::new(Semaphore::new(1)) }
     }
 
     /// Waits for a turn. Dropping the permit ends the turn.
-    async fn take(&self) -> SemaphorePermit<'_> {
+    async fn take(&self) -> OwnedSemaphorePermit {
         let _next = self.next.acquire().await;
-        self.free.acquire().await.expect("the turns are never closed")
+        Arc::clone(&self.free).acquire_owned().await.expect("the turns are never closed")
     }
 
     fn are_wanted(&self) -> bool {
@@ -88,7 +94,7 @@ async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> 
 /// The client of a snapshot, as seen by the thread that writes it.
 struct Client {
     sender: mpsc::Sender<Framed>,
-    turns: &'static Turns,
+    turns: Turns,
     stall_timeout: Duration,
 }
 
@@ -213,11 +219,11 @@ mod tests {
     /// for reads.
     #[test]
     fn stalled_snapshots_leave_threads_for_reads() {
-        static TURNS: Turns = Turns::new(2);
+        let turns = Turns::new(2);
         let runtime = Builder::new_current_thread().enable_time().max_blocking_threads(3).build().unwrap();
         runtime.block_on(async {
             let member = new_member();
-            let open = || stream(Arc::clone(&member), &TURNS, READ_STALL_TIMEOUT);
+            let open = || stream(Arc::clone(&member), turns.clone(), READ_STALL_TIMEOUT);
             let mut stalled: Vec<FutureFrames> = (0..10).map(|_| open()).collect();
             assert!(next(&mut stalled[0]).await.unwrap().is_ok());
             let read = tokio::time::timeout(READ_STALL_TIMEOUT / 2, blocking(Host::REAL, || ()));
@@ -227,11 +233,11 @@ mod tests {
 
     #[tokio::test]
     async fn stalled_snapshots_are_aborted_while_others_wait() {
-        static TURN: Turns = Turns::new(1);
+        let turn = Turns::new(1);
         let member = new_member();
-        let mut stalled = stream(Arc::clone(&member), &TURN, Duration::from_millis(1));
+        let mut stalled = stream(Arc::clone(&member), turn.clone(), Duration::from_millis(1));
         assert!(next(&mut stalled).await.unwrap().is_ok());
-        let mut patient = stream(member, &TURN, READ_STALL_TIMEOUT);
+        let mut patient = stream(member, turn, READ_STALL_TIMEOUT);
         while let Some(piece) = next(&mut patient).await {
             assert!(piece.is_ok());
         }

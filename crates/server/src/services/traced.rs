@@ -29,7 +29,7 @@ impl GrpcServer {
         context: Context,
         path: &str,
         head: &Parts,
-        messages: &mut Messages,
+        messages: &mut Messages<'_>,
     ) -> Result<GrpcResponse, Failure> {
         match self.serve_call(path, head, messages).with_context(context.clone()).await {
             Ok(GrpcResponse::Many(frames)) => Ok(GrpcResponse::Many(Box::new(Traced { frames, context }))),

@@ -104,8 +104,11 @@ impl Keyspace for V2Client {
         method: &'static str,
         request: Q,
     ) -> Result<R, Refusal> {
-        let mut request =
-            Messages::made(Box::new(One(Some(frame::message(&request)))), self.server.limits.receive_bytes);
+        let mut request = Messages::made(
+            Box::new(One(Some(frame::message(&request)))),
+            self.server.limits.receive_bytes,
+            &self.server.partial_memory,
+        );
         // The box keeps the futures of the layer small.
         let call = Box::pin(self.server.call(method, &self.head, &mut request));
         match call.await.map_err(refusal)? {

@@ -23,7 +23,7 @@ use crate::watch_hub::Stream;
 struct WatchCall {
     server: Arc<GrpcServer>,
     caller: Caller,
-    messages: Messages,
+    messages: Messages<'static>,
     /// A watch whose permission is being checked. Later requests wait.
     creating: Option<Creating>,
     /// Whether the client may send more requests. Events are sent even after it has closed its side of the
@@ -34,7 +34,7 @@ struct WatchCall {
     stream: Stream,
 }
 
-pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages) -> Opened {
+pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
     Ok(Box::new(WatchCall {
         server: Arc::clone(server),
         caller: caller.clone(),

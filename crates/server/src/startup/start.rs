@@ -30,7 +30,7 @@ use crate::cluster::publish;
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::grpc::{Budget, GrpcMetrics};
+use crate::grpc::{Budget, GrpcMetrics, PartialMemory};
 use crate::maintenance::auto_compaction;
 use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
@@ -38,10 +38,10 @@ use crate::maintenance::space::Space;
 use crate::net::Access;
 use crate::net::listener::{Binding, Listener, Network, Wire};
 use crate::net::security::Security;
-use crate::net::serve::{self, Capacity, Port, Traffic};
+use crate::net::serve::{self, Capacity, MemoryLimit, Port, Traffic};
 use crate::services::activity::Activity;
 use crate::services::peer_handler::PeerHandler;
-use crate::services::{self, GrpcServer, Limits};
+use crate::services::{self, GrpcServer, Limits, Turns};
 use crate::spans::Tracer;
 use crate::state::MemberState;
 use crate::state::compactor::Worker;
@@ -69,6 +69,7 @@ pub(super) struct Ports {
     metrics: Vec<Listener>,
     /// The maximum number of connections for each client listener.
     connections_max: usize,
+    memory: MemoryLimit,
 }
 
 impl Ports {
@@ -81,8 +82,14 @@ impl Ports {
         network: Option<&dyn Network>,
     ) -> Result<Self> {
         let binding = Binding { reuse_port: config.socket_reuse_port, network };
-        let peers =
-            PeerPort::open(&config.listen_peer_urls, security.peer.as_ref(), binding, capacity.peers)?;
+        let memory = MemoryLimit::default();
+        let peers = PeerPort::open(
+            &config.listen_peer_urls,
+            security.peer.as_ref(),
+            binding,
+            capacity.peers,
+            &memory,
+        )?;
         let bind = |urls: &[String]| Listener::bind_all(urls, security.client.as_ref(), binding);
         let http = bind(&config.listen_client_http_urls)?;
         let traffic = if http.is_empty() { Traffic::Both } else { Traffic::Grpc };
@@ -91,7 +98,7 @@ impl Ports {
             clients.chain(http.into_iter().map(|listener| (listener, Traffic::Http))).collect();
         let metrics = bind(&config.listen_metrics_urls)?;
         let connections_max = capacity.clients / clients.len().max(1);
-        Ok(Self { peers, clients, metrics, connections_max })
+        Ok(Self { peers, clients, metrics, connections_max, memory })
     }
 }
 
@@ -119,7 +126,8 @@ pub(super) async fn start(
     let known = Box::pin(bootstrap::identity(&config, &data_dir, &*dial, &ports.peers));
     // Waiting for other members may take long. Serve metrics and health meanwhile, so that a supervisor does not
     // restart this member.
-    let (identity, origin) = serve::metrics_during(&ports.metrics, crate::http::serve_waiting, known).await?;
+    let (identity, origin) =
+        serve::metrics_during(&ports.metrics, &ports.memory, crate::http::serve_waiting, known).await?;
     let backend = given_state.map_or_else(|| open_state(&config, &data_dir, state_size), Ok)?;
     let parts = Parts::open(host, &config, backend, identity).map_err(check_files::explain)?;
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
@@ -172,7 +180,7 @@ async fn open_log(
     parts: Parts,
 ) -> Result<(Server, Starting)> {
     let Parts { machine, member, compactor } = parts;
-    let Ports { mut peers, clients, metrics, connections_max } = ports;
+    let Ports { mut peers, clients, metrics, connections_max, memory } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
     let hub = hub(&config, &member);
     let applier = Applier::new(machine, Arc::clone(&member)).warn_above(config.warning_apply_duration);
@@ -244,7 +252,7 @@ async fn open_log(
         data_dir,
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
-    let joined = Joined { config, member, node, membership, peer_client };
+    let joined = Joined { config, member, node, membership, peer_client, memory };
     let serving = Serving { clients, metrics, connections_max, stop, alive };
     Ok((server, Starting { joined, founders, initialized, hub, compactor, failed, serving }))
 }
@@ -319,6 +327,8 @@ struct Joined {
     node: Node,
     membership: Arc<Membership>,
     peer_client: PeerClient,
+    /// The memory that the connections of all ports hold.
+    memory: MemoryLimit,
 }
 
 /// The listeners and the state needed to serve clients.
@@ -347,7 +357,12 @@ impl Starting {
             tracing::info!(address = listener.to_string(), "serving metrics");
             let grpc_server = Arc::clone(&grpc_server);
             let answer = move |request| crate::http::serve_metrics(Arc::clone(&grpc_server), request);
-            server.serving.push(tokio::spawn(serve::metrics(listener, answer, stop.clone())));
+            server.serving.push(tokio::spawn(serve::metrics(
+                listener,
+                joined.memory.clone(),
+                answer,
+                stop.clone(),
+            )));
         }
         joined.get_ready(server, founders, initialized).await?;
         joined.start_tasks(server)?;
@@ -394,7 +409,7 @@ impl Joined {
 
     /// Registers the member in its cluster. Returns when it may serve clients.
     async fn get_ready(&self, server: &mut Server, founders: Vec<Member>, initialized: bool) -> Result<()> {
-        let Self { config, member, node, membership, peer_client } = self;
+        let Self { config, member, node, membership, peer_client, .. } = self;
         server.background.spawn(leader_log::follow(member.member_id.get(), node.leadership()));
         let proposals = Arc::clone(&member.proposals);
         server.background.spawn(async move {
@@ -457,7 +472,7 @@ impl Joined {
         stopping: watch::Receiver<bool>,
         alive: mpsc::Sender<()>,
     ) -> Arc<GrpcServer> {
-        let Self { config, member, node, membership, peer_client } = self;
+        let Self { config, member, node, membership, peer_client, .. } = self;
         let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
         server.background.spawn(counting);
         let budget = Budget::new(config.answer_bytes_max);
@@ -483,6 +498,8 @@ impl Joined {
             v2: config.enable_v2.then(v2::Service::default),
             access: Access::new(&config.cors, &config.host_whitelist),
             budget,
+            partial_memory: PartialMemory::default(),
+            snapshot_turns: Turns::default(),
             stopping,
             leaderless,
             health: watch::Sender::new(true),
@@ -517,7 +534,7 @@ impl Joined {
         let grpc_server = Arc::clone(grpc_server);
         let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
         let port = Port::clients(&self.config, traffic, connections_max);
-        server.serving.push(tokio::spawn(port.serve(listener, answer, stop.clone())));
+        server.serving.push(tokio::spawn(port.serve(listener, self.memory.clone(), answer, stop.clone())));
         Ok(())
     }
 }

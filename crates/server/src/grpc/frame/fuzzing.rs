@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Encoding, Messages, Partial, ReceiveBuffer, push};
+use super::{Encoding, Messages, Partial, PartialMemory, ReceiveBuffer, push};
 
 const LIMIT: usize = 64;
 
@@ -21,6 +21,7 @@ pub fn frame(bytes: &[u8]) {
 
 /// Returns the messages, and whether the reader refused the rest.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
+    let memory = PartialMemory::default();
     let mut messages = Messages {
         source: None,
         buffer: ReceiveBuffer::Whole(Bytes::new()),
@@ -28,8 +29,8 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
         limit: LIMIT,
         taken: 0,
         counter: None,
-        partial: Partial::default(),
-        inflated: Partial::default(),
+        partial: Partial::new(&memory),
+        inflated: Partial::new(&memory),
     };
     let mut read = Vec::new();
     for piece in pieces {

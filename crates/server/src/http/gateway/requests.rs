@@ -8,7 +8,7 @@ use http_body::Body;
 use prost_reflect::MessageDescriptor;
 
 use super::parse::parse;
-use crate::grpc::{Failure, Frames, Partial, push_frame};
+use crate::grpc::{Failure, Frames, Partial, PartialMemory, push_frame};
 
 /// Reads consecutive JSON objects, and returns each as a framed message.
 pub(super) struct Requests<B> {
@@ -23,12 +23,18 @@ pub(super) struct Requests<B> {
     /// keys and values a third longer. The limit for the message itself is checked later.
     limit: usize,
     /// Accounts for the memory of the buffer while an object is incomplete.
-    partial: Partial,
+    partial: Partial<'static>,
 }
 
 impl<B> Requests<B> {
-    pub(super) fn new(body: B, message: MessageDescriptor, is_unary: bool, limit: usize) -> Self {
-        let (buffer, scan, partial) = (BytesMut::new(), Scan::default(), Partial::default());
+    pub(super) fn new(
+        body: B,
+        message: MessageDescriptor,
+        is_unary: bool,
+        limit: usize,
+        memory: &PartialMemory,
+    ) -> Self {
+        let (buffer, scan, partial) = (BytesMut::new(), Scan::default(), Partial::new(memory).take());
         Self { body, message, buffer, scan, is_due: is_unary, limit: limit.saturating_mul(2), partial }
     }
 
@@ -162,7 +168,7 @@ mod tests {
         let silent_after = |said: &'static str| {
             let said = Ok::<_, Infallible>(Frame::data(Bytes::from_static(said.as_bytes())));
             let body = StreamBody::new(stream::iter([said]).chain(stream::pending()));
-            Requests::new(body, descriptor(), false, 1000)
+            Requests::new(body, descriptor(), false, 1000, &PartialMemory::default())
         };
         let long = Duration::from_secs(60 * 60);
         let mut begun = silent_after("\n{\"key\":");

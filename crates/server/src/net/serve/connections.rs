@@ -81,11 +81,11 @@ impl Connections {
 mod tests {
     use http::Request;
 
-    use super::super::memory::TOTAL;
+    use super::super::memory::MemoryLimit;
     use super::*;
 
     fn add(open: &mut Connections) -> Arc<ConnectionMemory> {
-        let (held, end) = ConnectionMemory::new(&TOTAL);
+        let (held, end) = ConnectionMemory::new(MemoryLimit::default());
         open.add(Arc::clone(&held), end, std::future::pending());
         held
     }
@@ -119,7 +119,7 @@ mod tests {
     #[tokio::test]
     async fn ended_connections_make_room() {
         let mut open = Connections::new(1, false);
-        let (held, end) = ConnectionMemory::new(&TOTAL);
+        let (held, end) = ConnectionMemory::new(MemoryLimit::default());
         let _call = held.call(&Request::new(()));
         open.add(held, end, std::future::ready(()));
         assert!(!open.has_room());

@@ -27,32 +27,37 @@ use http_body::{Body, Frame, SizeHint};
 /// The step, in bytes, in which a connection's memory is added to the total. Most connections hold less than
 /// one step and do not touch the shared counter.
 const STEP_BYTES: isize = 64 * 1024;
+/// The limit of a member: 512 MiB.
+const STEPS_MAX: isize = 8192;
 /// The estimated overhead of a header field.
 const FIELD_BYTES: usize = 100;
 /// The estimated overhead of a piece of a response in HTTP/2: its frame, and those of the headers and
 /// trailers.
 const FRAMES_BYTES: usize = 1024;
 
-/// The memory held by all connections, and its limit.
-#[derive(Debug)]
-pub(super) struct MemoryLimit {
-    steps: AtomicIsize,
+/// The memory held by all connections of a member, and its limit. Clones share the count.
+#[derive(Clone, Debug)]
+pub(crate) struct MemoryLimit {
+    steps: Arc<AtomicIsize>,
     max: isize,
 }
 
 impl MemoryLimit {
-    pub(super) const fn of_steps(max: isize) -> Self {
-        Self { steps: AtomicIsize::new(0), max }
+    pub(super) fn of_steps(max: isize) -> Self {
+        Self { steps: Arc::default(), max }
     }
 }
 
-/// The limit of the process: 512 MiB.
-pub(super) static TOTAL: MemoryLimit = MemoryLimit::of_steps(8192);
+impl Default for MemoryLimit {
+    fn default() -> Self {
+        Self::of_steps(STEPS_MAX)
+    }
+}
 
 /// The memory held by one connection.
 #[derive(Debug)]
 pub(super) struct ConnectionMemory {
-    total: &'static MemoryLimit,
+    total: MemoryLimit,
     bytes: AtomicIsize,
     /// The number of calls so far. Only the connection's own task changes it.
     calls: AtomicUsize,
@@ -62,7 +67,7 @@ pub(super) struct ConnectionMemory {
 impl ConnectionMemory {
     /// Creates the counter of a new connection. The connection must run with the returned registration, so
     /// that it can be closed.
-    pub(super) fn new(total: &'static MemoryLimit) -> (Arc<Self>, AbortRegistration) {
+    pub(super) fn new(total: MemoryLimit) -> (Arc<Self>, AbortRegistration) {
         let (connection, end) = AbortHandle::new_pair();
         (Arc::new(Self { total, bytes: AtomicIsize::new(0), calls: AtomicUsize::new(0), connection }), end)
     }
@@ -206,10 +211,13 @@ mod tests {
 
     #[test]
     fn connections_may_hold_as_much_as_is_left_for_others() {
-        static TOTAL: MemoryLimit = MemoryLimit::of_steps(10);
+        let total = MemoryLimit::of_steps(10);
         let step = STEP_BYTES.cast_unsigned();
-        let ((one, _), (other, _), (small, _)) =
-            (ConnectionMemory::new(&TOTAL), ConnectionMemory::new(&TOTAL), ConnectionMemory::new(&TOTAL));
+        let ((one, _), (other, _), (small, _)) = (
+            ConnectionMemory::new(total.clone()),
+            ConnectionMemory::new(total.clone()),
+            ConnectionMemory::new(total.clone()),
+        );
         let half = Reservation::new(&one, 5 * step);
         let fifth = Reservation::new(&other, 2 * step);
         assert!(!one.has_ended() && !other.has_ended());
@@ -219,6 +227,6 @@ mod tests {
         assert!(!one.has_ended() && !small.has_ended(), "the others stay open");
         drop((half, fifth, more, few));
         assert!(one.is_idle() && other.is_idle() && small.is_idle());
-        assert_eq!(TOTAL.steps.load(Ordering::Relaxed), 0);
+        assert_eq!(total.steps.load(Ordering::Relaxed), 0);
     }
 }

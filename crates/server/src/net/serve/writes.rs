@@ -128,12 +128,12 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<I> {
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use super::super::memory::TOTAL;
+    use super::super::memory::MemoryLimit;
     use super::*;
 
     #[tokio::test]
     async fn data_is_sent_when_it_is_released_and_counted_until_it_is_read() {
-        let (memory, _end) = ConnectionMemory::new(&TOTAL);
+        let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
         let hold = Arc::<Hold>::default();
         let (mut client, server) = tokio::io::duplex(1000);
         let mut server = JoinedWrites::new(server, Arc::clone(&hold), Arc::clone(&memory));
@@ -158,7 +158,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_write_is_sent_after_the_data_before_it() {
-        let (memory, _end) = ConnectionMemory::new(&TOTAL);
+        let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
         let (mut client, server) = tokio::io::duplex(2 * LARGE);
         let mut server = JoinedWrites::new(server, Arc::default(), memory);
         server.write_all(b"head").await.unwrap();

@@ -105,6 +105,9 @@ impl Options {
     /// them, provided that all levels have the same options; hence no level is compressed. Point reads need
     /// small blocks. The deletes of a compaction widen the key range of new files; the bloom filter keeps
     /// point reads out of those.
+    ///
+    /// Blocks of 2 KiB gain nothing. With mmap, paging through keys is up to a quarter faster, but a read error
+    /// would end the process with a signal.
     fn rev(&self, cache: &Cache) -> rocksdb::Options {
         let mut blocks = blocks(cache, 4 * KIB);
         blocks.set_bloom_filter(10.0, false);

@@ -53,7 +53,8 @@ use crate::watch_hub::Watches;
 /// The size of the recent log entries kept in memory, from which they are applied.
 const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum size of committed state that is not written to files yet. After a crash it is replayed from the
-/// log, so this also limits the time of a restart.
+/// log, so this also limits the time of a restart. With 12 MiB, loading a million keys and paging through them costs
+/// a fifth more CPU time.
 const WRITE_BUFFER_BYTES: usize = 32 * 1024 * 1024;
 /// How often waiting requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);

@@ -16,9 +16,9 @@ use super::outbox::StreamOutbox;
 /// join it: waking and writing to a stream costs more than the events. A commit after an idle moment is sent
 /// at once.
 const WAVE_STREAMS: usize = 32;
-/// The delay for each stream that got events.
+/// The delay for each stream that got events. A shorter delay costs up to a quarter of the puts.
 const WAVE_PER_STREAM: Duration = Duration::from_micros(100);
-/// The maximum delay.
+/// The maximum delay. Lowering it has the same cost as lowering [`WAVE_PER_STREAM`].
 const WAVE_MAX: Duration = Duration::from_millis(20);
 /// The number of history chunks to read before the inbox is checked again.
 const SYNC_STRETCHES: usize = 4;

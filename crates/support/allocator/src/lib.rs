@@ -7,7 +7,8 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How often free memory is returned. mimalloc keeps it for a second in any case.
+/// How often free memory is returned. mimalloc keeps it for a second in any case. Returning memory at once saves
+/// about 20 MiB, but costs 5 % more CPU time for each put.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a thread that returns free memory to the system. mimalloc does so only when more memory is freed, so

@@ -34,7 +34,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "enable-v2", Kind::Switch, "false", [enable_v2: boolean],
         "Serve the v2 API of etcd before 3.6 under /v2/. All members need the same value.";
     "enable-grpc-reflection", Kind::Switch, "false", [enable_grpc_reflection: boolean],
-        "Serve gRPC server reflection, which describes the API to tools such as grpcurl.";
+        "Serve gRPC server reflection, which describes the API to tools such as grpcurl (only in etcd-rs).";
     "cors", Kind::Urls, "*", [cors: origins],
         "Origins of web pages that may read HTTP responses (*: all).";
     "host-whitelist", Kind::List, "*", [host_whitelist: list],

@@ -9,13 +9,13 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "metrics", Kind::Choice(&["basic", "extensive"]), "basic", [extensive_metrics: |v| Ok(v == "extensive")],
         "Metrics to export; extensive adds a histogram of the duration of each gRPC method.";
     "prefix-metrics", Kind::List, "", [prefix_metrics: sorted_list],
-        "Prefixes of keys whose number and size are metrics, such as /registry/pods/,/registry/events/.";
+        "Prefixes of keys whose number and size are metrics, such as /registry/pods/,/registry/events/ (only in etcd-rs).";
     "enable-pprof", Kind::Switch, "false", [enable_pprof: boolean],
         "Serve CPU profiles on the client URLs, below /debug/pprof/.";
     "console", Kind::Switch, "false", [console: boolean],
-        "Serve the console, a web page that shows the cluster, on the client URLs at /console/.";
+        "Serve the console, a web page that shows the cluster, on the client URLs at /console/ (only in etcd-rs).";
     "console-write", Kind::Switch, "false", [console_write: boolean],
-        "Serve the console with forms that change keys and quotas.";
+        "Serve the console with forms that change keys and quotas (only in etcd-rs).";
     "warning-apply-duration", Kind::Duration, "100ms", [warning_apply_duration: duration],
         "Log a warning if applying a batch of log entries takes longer.";
     "warning-unary-request-duration", Kind::Duration, "300ms", [warning_unary_request_duration: duration],

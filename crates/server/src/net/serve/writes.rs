@@ -11,9 +11,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::memory::{ConnectionMemory, Reservation};
 
-/// How much data is joined.
+/// How much data is joined. Only writes below [`LARGE`] are joined.
 const JOINED_MAX: usize = 64 * 1024;
-/// From this size on, a write is not copied but sent by itself.
+/// From this size on, a write is not copied but sent by itself. Joining a large response into writes of 64 or
+/// 256 KiB is a fifth slower.
 const LARGE: usize = 16 * 1024;
 
 /// Tells a connection when to send. Only the task of the connection uses it.

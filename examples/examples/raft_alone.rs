@@ -39,8 +39,7 @@ impl Application for List {
                 Some(("drop", item)) => drop(items.remove(item)),
                 _ => {}
             }
-            self.applied.last = Some(entry.log_id());
-            self.applied.membership = entry.membership.clone().or(self.applied.membership.take());
+            self.applied.advance(entry);
         }
         Ok(())
     }

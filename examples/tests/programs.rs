@@ -45,6 +45,12 @@ fn raft_alone_restores_its_list_from_the_log() {
 }
 
 #[test]
+fn raft_cluster_continues_without_its_leader() {
+    let expected = "three members have [6, 6, 6]\nwithout the leader, two members have [16, 16]\n";
+    assert_eq!(printed("raft_cluster", &[], ""), expected);
+}
+
+#[test]
 fn every_example_that_needs_a_member_does_what_it_says() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime can be built");
     let dir = tempfile::tempdir().expect("a temporary directory can be created");

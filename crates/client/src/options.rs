@@ -2,7 +2,11 @@
 
 mod tls;
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::io::DuplexStream;
 
 pub use tls::TlsOptions;
 
@@ -36,6 +40,22 @@ pub struct ConnectOptions {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) token: Option<String>,
     pub(crate) tls: Option<TlsOptions>,
+    pub(crate) in_process: Option<InProcess>,
+}
+
+/// Opens connections to a server in this process.
+#[derive(Clone)]
+pub(crate) struct InProcess(pub(crate) Arc<dyn Fn() -> io::Result<DuplexStream> + Send + Sync>);
+
+impl InProcess {
+    /// The endpoint that stands for this server. Other endpoints are dialed as usual.
+    pub(crate) const ENDPOINT: &str = "in-process";
+}
+
+impl std::fmt::Debug for InProcess {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("InProcess")
+    }
 }
 
 /// A user name and password. `Debug` does not print the password.
@@ -69,7 +89,14 @@ impl ConnectOptions {
             credentials: None,
             token: None,
             tls: None,
+            in_process: None,
         }
+    }
+
+    /// Connects to a server in this process, without a socket and without TLS. `open` returns the client's end of a
+    /// new connection. The endpoint has the name `in-process`.
+    pub fn in_process(open: impl Fn() -> io::Result<DuplexStream> + Send + Sync + 'static) -> Self {
+        Self { in_process: Some(InProcess(Arc::new(open))), ..Self::new([InProcess::ENDPOINT]) }
     }
 
     /// The endpoints, as they were passed.

@@ -54,6 +54,16 @@ pub struct Applied {
     pub membership: Option<Bytes>,
 }
 
+impl Applied {
+    /// Moves the position to `entry`. Call this for each applied entry, also for an empty one.
+    pub fn advance(&mut self, entry: &Entry) {
+        self.last = Some(entry.log_id());
+        if entry.membership.is_some() {
+            self.membership.clone_from(&entry.membership);
+        }
+    }
+}
+
 /// An error of the application. It stops the member.
 pub type ApplicationError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
@@ -134,5 +144,23 @@ pub trait Application: Send + 'static {
     /// An error stops the member.
     fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
         Err(format!("this application does not support snapshots (received in {})", dir.display()).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advancing_keeps_the_newest_membership() {
+        let mut applied = Applied::default();
+        for (index, membership, newest) in [(0, Some("a"), "a"), (1, None, "a"), (2, Some("b"), "b")] {
+            let membership = membership.map(Bytes::from);
+            applied.advance(&Entry { term: 1, index, data: Bytes::new(), membership });
+            assert_eq!(
+                applied,
+                Applied { last: Some(LogId { term: 1, index }), membership: Some(newest.into()) }
+            );
+        }
     }
 }

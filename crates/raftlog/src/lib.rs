@@ -24,8 +24,7 @@
 //!             if !entry.data.is_empty() {
 //!                 self.total += u64::from_be_bytes(entry.data[..].try_into()?);
 //!             }
-//!             self.applied.last = Some(entry.log_id());
-//!             self.applied.membership = entry.membership.clone().or(self.applied.membership.take());
+//!             self.applied.advance(entry);
 //!         }
 //!         println!("the sum is {}", self.total);
 //!         Ok(())
@@ -78,7 +77,7 @@
 //! URL. The log uses HTTP/2 over the connections that [`Dial`] creates, so the application is responsible for
 //! encryption. Proposals and reads are accepted by any member and forwarded to the leader.
 //! [`Node::change_membership`] adds and removes members, one voter at a time. A member that is too far behind
-//! receives a [snapshot](Application::snapshot).
+//! receives a [snapshot](Application::snapshot). The example `raft_cluster` runs three members.
 //!
 //! # What it does not do
 //!

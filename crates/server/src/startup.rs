@@ -6,6 +6,7 @@ mod program;
 mod start;
 pub(crate) mod systemd;
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use std::time::Duration;
 
 use ::migrate::DataDir;
 use ::state::MemberRole;
+use client::ConnectOptions;
 use host::{Host, Worker};
 use nix::sys::prctl::set_thp_disable;
-use raftlog::{Dial, Node};
+use raftlog::{Dial, Io, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use self::environment::Environment;
@@ -37,11 +39,15 @@ use crate::watch_hub::Watches;
 const REMOVED_STOP: Duration = Duration::from_secs(1);
 /// How long calls may take to end after their connections were closed.
 const CALLS_END: Duration = Duration::from_secs(1);
+/// The buffer of a connection within the process, in each direction.
+const IN_PROCESS_BYTES: usize = 256 * 1024;
 
 /// A running member.
 #[derive(Debug)]
 pub struct Server {
     addresses: Vec<SocketAddr>,
+    /// Takes the member's end of each connection within this process.
+    in_process: mpsc::UnboundedSender<Box<dyn Io + Sync>>,
     node: Node,
     watches: Watches,
     pub(crate) proposals: Arc<Proposals>,
@@ -119,6 +125,19 @@ impl Server {
     #[must_use]
     pub fn client_addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// Options for a client that reaches this member without a socket; pass them to [`client::Client::connect`].
+    ///
+    /// Limits and permissions apply as they do to other clients. The connection has no TLS and no certificate, so with
+    /// authentication the client needs a [user](ConnectOptions::user).
+    pub fn client_options(&self) -> ConnectOptions {
+        let listener = self.in_process.clone();
+        ConnectOptions::in_process(move || {
+            let (client, member) = tokio::io::duplex(IN_PROCESS_BYTES);
+            listener.send(Box::new(member)).map_err(|_| ErrorKind::ConnectionRefused)?;
+            Ok(client)
+        })
     }
 
     /// Waits until the member fails. It must then be [shut down](Self::shutdown).

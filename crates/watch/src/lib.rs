@@ -32,30 +32,18 @@
 //! calls [`deny`](Hub::deny).
 //!
 //! ```
-//! use std::sync::{Arc, Mutex};
-//! use etcd_rs_watch::api::{ClusterId, LeaseId, MemberId, etcdserverpb::{WatchCreateRequest, WatchResponse}};
+//! use std::sync::Arc;
+//! use etcd_rs_watch::api::{ClusterId, LeaseId, MemberId, etcdserverpb::WatchCreateRequest};
 //! use etcd_rs_watch::mvcc::{Store, backend::MemBackend};
-//! use etcd_rs_watch::{Hub, Identity, Message, Options, Outbox};
-//!
-//! #[derive(Default)]
-//! struct Inbox(Mutex<Vec<WatchResponse>>);
-//!
-//! impl Outbox for Inbox {
-//!     fn push(&self, response: &[&[u8]]) {
-//!         self.0.lock().unwrap().push(WatchResponse::decode(response.concat().as_slice()).unwrap());
-//!     }
-//!     fn has_room(&self) -> bool {
-//!         true
-//!     }
-//! }
+//! use etcd_rs_watch::{DecodingOutbox, Hub, Identity, Options};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut store = Store::open(Arc::new(MemBackend::new()))?;
 //! let identity = Identity { cluster_id: ClusterId::new(1), member_id: MemberId::new(2) };
 //! let mut hub = Hub::new(store.reader(), Options::new(identity));
 //!
-//! let inbox = Arc::new(Inbox::default());
-//! let stream = hub.open(inbox.clone());
+//! let outbox = Arc::new(DecodingOutbox::new(100));
+//! let stream = hub.open(outbox.clone());
 //! hub.create(stream, &WatchCreateRequest { key: "a".into(), range_end: "b".into(), ..Default::default() });
 //!
 //! let mut txn = store.write();
@@ -63,7 +51,7 @@
 //! txn.end_request();
 //! hub.publish(&txn.commit()?)?;
 //!
-//! let received = inbox.0.lock().unwrap();
+//! let received = outbox.take();
 //! assert!(received[0].created);
 //! assert_eq!(received[1].events[0].kv.as_ref().unwrap().value, "red");
 //! # Ok(())
@@ -74,6 +62,7 @@
 
 mod batch;
 mod catch_up;
+mod decoding_outbox;
 mod error;
 mod group;
 mod hub;
@@ -87,6 +76,7 @@ mod wire;
 
 /// The messages of this crate's API.
 pub use api;
+pub use decoding_outbox::DecodingOutbox;
 pub use error::{Error, Result};
 pub use hub::{Hub, NO_WATCH_ID, Options, Stats, requested_range};
 /// The store whose changes are delivered.

@@ -17,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, service_fn};
 
 use super::refusal::{LastRejection, Refused, Unconfirmed};
+use crate::options::InProcess;
 use crate::{ConnectOptions, Error, Result};
 
 /// The scheme of an endpoint.
@@ -123,6 +124,15 @@ impl Dialer {
         options: &ConnectOptions,
         last: &LastRejection,
     ) -> Result<Channel> {
+        if let Some(InProcess(open)) = &options.in_process
+            && endpoint == InProcess::ENDPOINT
+        {
+            let transport = transport("http://localhost", options)
+                .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
+            let open = Arc::clone(open);
+            let dial = move |_| std::future::ready(open().map(TokioIo::new));
+            return Ok(transport.connect_with_connector_lazy(service_fn(dial)));
+        }
         let target = Target::parse(endpoint)?;
         let connector = match target.scheme {
             Scheme::Plain => None,

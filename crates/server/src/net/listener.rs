@@ -107,6 +107,13 @@ impl Listener {
         Ok(listeners)
     }
 
+    /// Creates a listener for connections within this process.
+    pub(crate) fn in_process(accepted: mpsc::UnboundedReceiver<Box<dyn Io + Sync>>) -> Self {
+        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let url = Url::parse(&format!("http://{address}")).expect("the URL is valid");
+        Self { url, socket: Socket::Virtual(address, Mutex::new(accepted)), wire: Wire::Plain }
+    }
+
     /// Whether the URL has this listener's address, but only one of the two uses TLS.
     fn differs_in_tls(&self, url: &str) -> bool {
         let Ok(url) = Url::parse(url) else { return false };

@@ -231,8 +231,10 @@ async fn open_log(
     let (failed, failures) = mpsc::unbounded_channel();
     let (stopping, stop) = watch::channel(false);
     let (alive, open_calls) = mpsc::channel(1);
+    let (in_process, accepted) = mpsc::unbounded_channel();
     let server = Server {
         addresses: Vec::new(),
+        in_process,
         node: node.clone(),
         watches: member.watches.clone(),
         proposals: Arc::clone(&member.proposals),
@@ -254,7 +256,14 @@ async fn open_log(
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
     let joined = Joined { config, member, node, membership, peer_client, memory };
-    let serving = Serving { clients, metrics, connections_max, stop, alive };
+    let serving = Serving {
+        clients,
+        in_process: Listener::in_process(accepted),
+        metrics,
+        connections_max,
+        stop,
+        alive,
+    };
     Ok((server, Starting { joined, founders, initialized, hub, compactor, failed, serving }))
 }
 
@@ -335,6 +344,7 @@ struct Joined {
 /// The listeners and the state needed to serve clients.
 struct Serving {
     clients: Vec<(Listener, Traffic)>,
+    in_process: Listener,
     metrics: Vec<Listener>,
     connections_max: usize,
     /// Becomes true when the member begins to stop.
@@ -350,7 +360,7 @@ impl Starting {
     async fn finish(self, server: &mut Server) -> Result<()> {
         let Self { joined, founders, initialized, hub, compactor, failed, serving } = self;
         joined.start_threads(&mut server.threads, hub, compactor, failed)?;
-        let Serving { clients, metrics, connections_max, stop, alive } = serving;
+        let Serving { clients, in_process, metrics, connections_max, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
         let grpc_server = joined.grpc_server(server, stop.clone(), alive);
         // Serve metrics and health first, because the member may wait long for others.
@@ -372,6 +382,9 @@ impl Starting {
         for (listener, traffic) in clients {
             joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
         }
+        let answer = move |request| crate::http::answer(Traffic::Grpc, Arc::clone(&grpc_server), request);
+        let port = Port::clients(&joined.config, Traffic::Grpc, connections_max);
+        server.serving.push(tokio::spawn(port.serve(in_process, joined.memory.clone(), answer, stop)));
         Ok(())
     }
 }
@@ -644,5 +657,19 @@ mod tests {
         let failed = start(Arc::new(config.clone()), Environment::default(), security.dial, ports).await;
         assert!(matches!(failed, Err(Error::Io { .. })), "{failed:?}");
         Server::start(config).await.unwrap().shutdown().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_client_in_the_process_is_served_until_the_shutdown() {
+        let dir = tempfile::tempdir().unwrap();
+        let server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
+        let options = server.client_options().ready_timeout(Duration::from_millis(1));
+        let client = client::Client::connect(options).await.unwrap();
+        // The value is larger than the buffer of the connection.
+        let value = vec![7; 1 << 20];
+        client.put("key", value.clone()).await.unwrap();
+        assert_eq!(client.get("key").await.unwrap().kvs[0].value, value);
+        server.shutdown().await.unwrap();
+        client.get("key").await.unwrap_err();
     }
 }

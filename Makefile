@@ -5,7 +5,7 @@ ARGS ?=
 # What the benchmark is started with: make bench ARGS="--quick --only put,get"
 CARGO ?= cargo
 
-.PHONY: help prepare build run cluster test lint doc bench chaos fuzz install dist clean
+.PHONY: help prepare build run cluster test lint doc bench sim sim-planted chaos fuzz install dist clean
 
 help: ## List these commands.
 	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -42,7 +42,7 @@ lint: ## Check formatting, lints, the console's types, generated code and house 
 	@scripts/prepare lint
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth)
+	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth state)
 	cd crates/console && npm ci --no-audit --no-fund && npm run check
 	$(CARGO) xtask codegen --check
 	$(CARGO) xtask tidy
@@ -54,8 +54,16 @@ bench: build ## Measure against a real etcd; plots and tables go to target/bench
 	$(CARGO) build --release --locked --package etcd-rs-bench
 	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && exec target/release/etcd-rs-bench $(ARGS)
 
+SIM = $(CARGO) run --locked --profile sim --package etcd-rs-sim -- $(if $(BUG),--bug $(BUG))
+
+sim: prepare ## Simulate clusters with faults: SEEDS=1000 FROM=1; SEED=7 prints one trace; BUG=NAME plants a bug.
+	$(SIM) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))
+
+sim-planted: prepare ## Plant each known bug in turn, and check that the simulator finds it.
+	$(SIM) --planted --seeds $(or $(SEEDS),1000)
+
 chaos: prepare ## Inject faults into clusters under load: SECONDS=300 SEED=7 ARGS="--members 5"; a failing seed repeats.
-	$(CARGO) build --locked --package etcd-rs-server --package etcd-rs-ctl --package etcd-rs-e2e --bins
+	$(CARGO) build --locked --package etcd-rs-ctl --package etcd-rs-e2e --bins
 	$(CARGO) build --locked --package etcd-rs-powerfail
 	ETCD_RS_BIN=target/debug target/debug/etcd-rs-chaos --seconds $(or $(SECONDS),300) $(if $(SEED),--seed $(SEED)) $(ARGS)
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use host::planted::Bug;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
@@ -126,6 +127,9 @@ impl Failover {
                 pause *= 2;
             }
         };
+        if Bug::FailoverHangs.is_planted() {
+            return is_refused.await;
+        }
         // The timeout covers the pauses, too: the call of a removed member fails without ever waiting.
         tokio::time::timeout(self.election_timeout / 2, is_refused).await.unwrap_or(false)
     }

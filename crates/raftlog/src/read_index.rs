@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use host::planted::Bug;
 use openraft::ServerState;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -174,7 +175,9 @@ impl LeaderView {
             let vote = (state.server_state == ServerState::Leader).then(|| *state.vote_ref())?;
             // Before the first entry of its term is committed, a leader may not know how far its predecessor had
             // committed. But its log contains all of these entries.
-            let committed = state.local_committed().filter(|last| last.leader_id.term == vote.leader_id.term);
+            let committed = state.local_committed().filter(|last| {
+                last.leader_id.term == vote.leader_id.term || Bug::ReadBeforeFirstCommit.is_planted()
+            });
             let index = committed.or(state.log_ids.last())?.index;
             Some(Self { vote, membership: Arc::clone(state.membership_state.effective()), index })
         });

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::state::{AppliedMeta, Event, Observer, Outcome, StateMachine};
+use host::planted::Bug;
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 
@@ -147,7 +148,9 @@ impl Applier {
             self.member.compactions.start(interrupted);
         }
         self.member.applied.restart(self.machine.meta());
-        self.member.watches.installed();
+        if !Bug::WatchMissesSnapshot.is_planted() {
+            self.member.watches.installed();
+        }
         self.member.proposals.installed();
         tracing::info!(
             applied_index = self.machine.meta().index(),
@@ -182,7 +185,9 @@ impl Application for Applier {
     fn begin_flush(&mut self) -> Option<Flushing> {
         let (backend, applied) = (self.member.backend.get(), self.applied());
         Some(Box::new(move || {
-            backend.flush()?;
+            if !Bug::PurgeBeforeFlush.is_planted() {
+                backend.flush()?;
+            }
             Ok(applied)
         }))
     }

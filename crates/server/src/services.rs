@@ -51,6 +51,7 @@ use tokio::sync::mpsc;
 
 use activity::Activity;
 use caller::Caller;
+use host::planted::Bug;
 use methods::{Handler, Method};
 
 pub(crate) use self::snapshot::Turns;
@@ -325,6 +326,9 @@ impl GrpcServer {
 
     /// Waits until this member has applied every write that was acknowledged before.
     pub(crate) async fn barrier(&self) -> Result<(), Failure> {
+        if Bug::ReadWithoutBarrier.is_planted() {
+            return Ok(());
+        }
         let _span = spans::below_current("read_index");
         let barrier = crate::propose::read::barrier(&self.node, self.limits.request_timeout).await;
         barrier.map_err(|status| {

@@ -64,6 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "watch",
         ],
     ),
+    ("sim", &["allocator", "api", "backend", "host", "raftlog", "server"]),
     ("smoke", &[]),
     ("state", &["api", "auth", "backend", "lease", "mvcc"]),
     ("tls", &["dns"]),
@@ -80,7 +81,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("tonic", &["api", "client", "e2e", "proxy", "raftlog"]),
     (
         "tokio",
-        &["bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "server", "tls", "examples"],
+        &[
+            "bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "server", "sim", "tls",
+            "examples",
+        ],
     ),
 ];
 

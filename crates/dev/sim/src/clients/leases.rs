@@ -1,0 +1,107 @@
+//! Clients that hold leases: they renew them for a while, and then revoke them or let them expire.
+
+use api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use futures_util::future::join_all;
+
+use super::Caller;
+use crate::grpc::CallError;
+use crate::system;
+use crate::trace::{self, note};
+use crate::world::{World, sleep};
+
+/// The longest TTL, in seconds.
+pub(crate) const TTL_MAX: u64 = 3;
+
+pub(crate) async fn run(mut caller: Caller) {
+    let world = caller.world;
+    loop {
+        if world.chance(3) {
+            grant_many(world).await;
+        }
+        match caller.grant(world.number(1..=TTL_MAX)).await {
+            Ok((id, ttl)) => caller.hold(id, ttl).await,
+            Err(_) => sleep(world.scenario.heartbeat).await,
+        }
+    }
+}
+
+/// Grants leases that expire together.
+async fn grant_many(world: &'static World) {
+    let grant = async |number| drop(Caller::new(world, format!("crowd {number}")).grant(1).await);
+    join_all((0..48).map(grant)).await;
+}
+
+impl Caller {
+    pub(super) async fn grant(&mut self, ttl: u64) -> Result<(i64, u64), CallError> {
+        let (id, begun) = (self.world.history.get().new_lease(), system::now());
+        let request = LeaseGrantRequest { id, ttl: ttl.cast_signed() };
+        let response: LeaseGrantResponse =
+            self.call(&format!("grant {id:x}"), "Lease/LeaseGrant", &request).await?;
+        note!("{} has lease {id:x} for {} s", self.name, response.ttl);
+        self.world.history.get().promised(id, begun, response.ttl);
+        Ok((id, response.ttl.unsigned_abs()))
+    }
+
+    async fn hold(&mut self, id: i64, ttl: u64) {
+        let world = self.world;
+        let begun = system::now();
+        if self
+            .put(format!("l{:x}", id & 0xffff).into(), id)
+            .await
+            .is_err_and(|error| error.says("lease not found"))
+        {
+            world.history.get().lease_answered(id, begun, false);
+        }
+        for _ in 0..world.skewed(32) {
+            // Some renewals come just in time, and some too late.
+            sleep(if world.chance(10) {
+                ttl * 1000 - 60 + world.number(0..=80)
+            } else {
+                world.skewed(ttl * 400)
+            })
+            .await;
+            if self.ask_for(id).await.is_ok_and(|exists| !exists) {
+                return;
+            }
+        }
+        if world.chance(50) {
+            world.history.get().revoking(id);
+            let (begun, request) = (system::now(), LeaseRevokeRequest { id });
+            let revoked = self
+                .call::<LeaseRevokeResponse>(&format!("revoke {id:x}"), "Lease/LeaseRevoke", &request)
+                .await;
+            if revoked.map_or_else(|error| error.says("lease not found"), |_| true) {
+                world.history.get().lease_answered(id, begun, false);
+                // Another member must know it at once.
+                drop(Caller::new(world, self.name.clone()).ask_for(id).await);
+            }
+        }
+    }
+
+    /// Renews a lease or asks for its TTL. Returns whether it exists.
+    pub(super) async fn ask_for(&mut self, id: i64) -> Result<bool, CallError> {
+        let begun = system::now();
+        let exists = if self.world.chance(80) {
+            let request = LeaseKeepAliveRequest { id };
+            let response: LeaseKeepAliveResponse =
+                self.call(&format!("renew {id:x}"), "Lease/LeaseKeepAlive", &request).await?;
+            note!("{} has renewed {id:x} for {} s", self.name, response.ttl);
+            if response.ttl > 0 {
+                trace::count("leases renewed");
+                self.world.history.get().promised(id, begun, response.ttl);
+            }
+            response.ttl > 0
+        } else {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let response: LeaseTimeToLiveResponse =
+                self.call(&format!("TTL of {id:x}"), "Lease/LeaseTimeToLive", &request).await?;
+            note!("{} is told that {id:x} has {} of {} s", self.name, response.ttl, response.granted_ttl);
+            response.granted_ttl > 0
+        };
+        self.world.history.get().lease_answered(id, begun, exists);
+        Ok(exists)
+    }
+}

@@ -1,0 +1,107 @@
+//! Clients that watch a range, and resume on another member when their stream ends.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use api::mvccpb::KeyValue;
+
+use super::{keys, revision};
+use crate::grpc::{CallError, Client};
+use crate::history::KeyRange;
+use crate::network::CLIENTS;
+use crate::trace::{self, check, note};
+use crate::world::{Shared, World, sleep, timeout};
+
+pub(crate) struct Watcher {
+    world: &'static World,
+    name: String,
+    range: KeyRange,
+    /// The first revision that is not known to be delivered.
+    next: Shared<i64>,
+}
+
+impl Watcher {
+    pub(crate) fn new(world: &'static World, name: String) -> Arc<Self> {
+        let range = if world.chance(50) { keys::all_keys() } else { keys::some_range(world) };
+        Arc::new(Self { world, name, range, next: Shared::new(1) })
+    }
+
+    /// Whether it has got all events up to a revision.
+    pub(crate) fn has_reached(&self, revision: i64) -> bool {
+        self.world.history.get().changes(&self.range, *self.next.get(), revision).is_empty()
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            let mut client = Client::of_any(self.world, CLIENTS);
+            if let Err(error) = self.watch(&mut client).await {
+                note!("{} fails: {error}", self.name);
+            }
+            sleep(self.world.skewed(1000)).await;
+        }
+    }
+
+    async fn watch(&self, client: &mut Client) -> Result<(), CallError> {
+        let (world, (key, range_end), start_revision) = (self.world, self.range.clone(), *self.next.get());
+        let (prev_kv, progress_notify) = (world.chance(50), world.chance(50));
+        let create = WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv,
+            progress_notify,
+            ..Default::default()
+        };
+        let request = |request| WatchRequest { request_union: Some(request) };
+        note!("{} watches {:?} on {} from revision {start_revision}", self.name, self.range, client.machine);
+        let mut stream = client.stream("Watch/Watch", &request(RequestUnion::CreateRequest(create))).await?;
+        loop {
+            if world.chance(2) {
+                sleep(world.skewed(2000)).await;
+            }
+            match timeout(world.skewed(2000) + 10, stream.next::<WatchResponse>()).await.transpose()? {
+                None => stream.send(&request(RequestUnion::ProgressRequest(WatchProgressRequest {}))),
+                Some(response) if response.canceled => {
+                    self.cancelled(&response);
+                    return Ok(());
+                }
+                Some(response) if response.created => {}
+                Some(response) => self.received(&response, prev_kv),
+            }
+        }
+    }
+
+    fn cancelled(&self, response: &WatchResponse) {
+        let (at, mut next) = (response.compact_revision, self.next.get());
+        note!("{} is cancelled by the compaction at {at}", self.name);
+        check!(
+            *next < at && at <= self.world.history.get().compacted,
+            "a watch at {next} was cancelled: {response:?}"
+        );
+        *next = at;
+    }
+
+    /// Checks events, or a notification of progress.
+    fn received(&self, response: &WatchResponse, has_previous: bool) {
+        let (mut history, mut next) = (self.world.history.get(), self.next.get());
+        let events: Vec<KeyValue> = response.events.iter().filter_map(|event| event.kv.clone()).collect();
+        let last = events.last().map_or_else(|| revision(response.header.as_ref()), |last| last.mod_revision);
+        note!("{} has {} events up to revision {last}", self.name, events.len());
+        trace::count("watch responses");
+        history.observed(last, 1);
+        let expected = history.changes(&self.range, *next, last);
+        check!(
+            events == expected,
+            "a watch from revision {next} to {last} got {events:?} instead of {expected:?}"
+        );
+        for (event, kv) in response.events.iter().zip(&events) {
+            check!((event.r#type == 1) == (kv.version == 0), "an event has the wrong type: {event:?}");
+            let is_compacted = event.prev_kv.is_none() && kv.mod_revision <= history.compacted;
+            let previous =
+                history.get(&kv.key, kv.mod_revision - 1).filter(|_| has_previous && !is_compacted);
+            check!(event.prev_kv.as_ref() == previous, "{event:?} should have the previous key {previous:?}");
+        }
+        *next = (last + 1).max(*next);
+    }
+}

@@ -1,0 +1,129 @@
+//! The disks of a machine. They forget what was not synced.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use backend::{Backend, Cursor, Error, MemBackend, ReadTx, Result, Size, Table, WriteTx};
+use bytes::Bytes;
+use raftlog::MemoryLog;
+
+use crate::world::{Shared, World};
+
+/// Handles to the disks of a machine.
+#[derive(Clone, Debug)]
+pub(crate) struct Disks {
+    pub(crate) log: MemoryLog,
+    pub(crate) state: StateDisk,
+}
+
+impl Disks {
+    /// Other disks, with what a crash at this moment would leave.
+    pub(crate) fn after_crash(&self) -> Self {
+        let crashed = self.state.drive.get().installed.crash();
+        Self { log: self.log.copy(), state: StateDisk::with(self.state.world, crashed) }
+    }
+}
+
+/// The backend of a member. It shows each commit to the [`History`](crate::history::History).
+#[derive(Clone)]
+pub(crate) struct StateDisk {
+    world: &'static World,
+    tables: Arc<MemBackend>,
+    drive: Arc<Shared<Drive>>,
+}
+
+struct Drive {
+    /// The tables that a start would open. A snapshot replaces them.
+    installed: Arc<MemBackend>,
+    fails_next_flush: bool,
+}
+
+impl StateDisk {
+    pub(crate) fn new(world: &'static World) -> Self {
+        Self::with(world, MemBackend::forgetful())
+    }
+
+    fn with(world: &'static World, tables: MemBackend) -> Self {
+        let tables = Arc::new(tables);
+        let drive = Drive { installed: Arc::clone(&tables), fails_next_flush: false };
+        Self { world, tables, drive: Arc::new(Shared::new(drive)) }
+    }
+
+    pub(crate) fn fail_next_flush(&self) {
+        self.drive.get().fails_next_flush = true;
+    }
+}
+
+impl std::fmt::Debug for StateDisk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.tables.fmt(f)
+    }
+}
+
+impl Backend for StateDisk {
+    fn commit(&self, tx: WriteTx) -> Result<()> {
+        self.world.history.get().committed(&tx);
+        self.tables.commit(tx)?;
+        // RocksDB also flushes by itself.
+        if self.world.chance(1) { self.tables.flush() } else { Ok(()) }
+    }
+
+    fn flush(&self) -> Result<()> {
+        if std::mem::take(&mut self.drive.get().fails_next_flush) {
+            let detail = "simulated input/output error".to_owned();
+            return Err(Error::Engine { operation: "flush", path: "state".into(), detail });
+        }
+        self.tables.flush()
+    }
+
+    fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>> {
+        let (received, tables) = (self.tables.install(dir)?, Arc::new(MemBackend::forgetful()));
+        let mut tx = tables.begin();
+        for table in Table::ALL {
+            let mut records = received.scan(table, &[], None)?;
+            while let Some((key, value)) = records.next()? {
+                tx.put(table, key, value);
+            }
+        }
+        tables.commit(tx)?;
+        tables.flush()?;
+        self.drive.get().installed = Arc::clone(&tables);
+        Ok(Arc::new(Self { tables, ..self.clone() }))
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        self.tables.get(table, key)
+    }
+
+    fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
+        self.tables.multi_get(table, keys)
+    }
+
+    fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {
+        self.tables.scan(table, from, to)
+    }
+
+    fn last(&self, table: Table) -> Result<Option<(Bytes, Bytes)>> {
+        self.tables.last(table)
+    }
+
+    fn read<'a>(&'a self) -> Result<Box<dyn ReadTx + 'a>> {
+        self.tables.read()
+    }
+
+    fn persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
+        self.tables.persisted(table, key)
+    }
+
+    fn size(&self) -> Result<Size> {
+        self.tables.size()
+    }
+
+    fn compact(&self, table: Table) -> Result<()> {
+        self.tables.compact(table)
+    }
+
+    fn checkpoint(&self, dir: &Path) -> Result<()> {
+        self.tables.checkpoint(dir)
+    }
+}

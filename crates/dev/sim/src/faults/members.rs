@@ -1,0 +1,173 @@
+//! Faults in which members come, go or lose data, with the steps that docs/recovery.md gives an operator.
+
+use api::etcdserverpb::{
+    MemberAddRequest, MemberAddResponse, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
+    MemberRemoveResponse,
+};
+use futures_util::future::join_all;
+use prost::Message;
+use server::ClusterState;
+
+use super::{Fault, Injector};
+use crate::machine::{End, Machine};
+use crate::operator::Operator;
+use crate::system;
+use crate::trace::{check, note};
+use crate::world::{World, sleep, until};
+
+impl Injector {
+    /// Starts a change of the membership, unless one is in progress. Returns whether it did.
+    pub(super) async fn change_members(&mut self, fault: Fault, target: &'static Machine) -> bool {
+        let (world, count) = (self.world, self.world.members().len());
+        let is_possible = match fault {
+            Fault::AddMember => count < 5,
+            Fault::RemoveMember => count > 1,
+            Fault::LoseDisks => count > 2,
+            _ => true,
+        };
+        if !is_possible || !self.change.is_empty() || target.is_leaving() {
+            return false;
+        }
+        self.backup = None;
+        note!("FAULT {fault:?} of {target}");
+        match fault {
+            Fault::AddMember => self.change.spawn(add(world)),
+            Fault::RemoveMember => self.change.spawn(remove(world, target)),
+            Fault::LoseDisks => {
+                // A new member gets its vote a moment after it serves. Until then the cluster has one copy less.
+                self.calm_with_all_voters().await;
+                self.change.spawn(replace(world, target))
+            }
+            _ => self.change.spawn(force_new_cluster(world)),
+        };
+        true
+    }
+
+    async fn calm_with_all_voters(&mut self) {
+        self.calm().await;
+        sleep(self.world.scenario.election).await;
+    }
+
+    /// Copies the disks of a member, or puts an earlier copy back. Returns whether it put one back.
+    ///
+    /// The member forgets votes and acknowledged entries, so no guarantee holds if another fault comes before it has
+    /// caught up.
+    pub(super) async fn roll_back(&mut self) -> bool {
+        let (world, operator) = (self.world, Operator(self.world));
+        if world.members().len() < 3 || !self.change.is_empty() {
+            return false;
+        }
+        self.calm_with_all_voters().await;
+        let Some((machine, disks)) = self.backup.take() else {
+            let machine = world.pick(&world.members());
+            let _outage = machine.take_down(End::Stop).await;
+            self.backup = Some((machine, machine.state.get().disks.after_crash()));
+            return false;
+        };
+        if operator.leader().await.is_none_or(|leader| leader.number == machine.number) {
+            return false;
+        }
+        note!("FAULT RollBack of {machine}");
+        let outage = machine.take_down(End::Kill).await;
+        machine.state.get().disks = disks;
+        drop(outage);
+        operator.settle().await;
+        true
+    }
+
+    /// Kills the leader of a healthy cluster. Returns whether it did.
+    pub(super) async fn time_failover(&mut self) -> bool {
+        let (world, operator) = (self.world, Operator(self.world));
+        self.calm_with_all_voters().await;
+        let can_fail_over = world.scenario.immediate_failover && world.members().len() >= 3;
+        let Some(leader) = operator.leader().await.filter(|_| can_fail_over) else { return false };
+        note!("FAULT TimedFailover of {leader}");
+        let (_outage, killed) = (leader.take_down(End::Kill).await, system::now());
+        while operator.leader().await.is_none() {
+            // An ordinary election begins 1.2 election timeouts after the last heartbeat, or later.
+            let waited = system::now() - killed;
+            check!(
+                waited < world.scenario.election,
+                "no progress: a killed leader is not replaced after {waited} ms"
+            );
+        }
+        true
+    }
+}
+
+/// Makes one attempt of a change through a random member.
+async fn attempt<R: Message + Default>(world: &'static World, method: &str, request: &impl Message) {
+    let machine = world.pick(&world.machines());
+    match Operator(world).call::<R>(machine, method, request).await {
+        Ok(_) => note!("operator has made {method} on {machine}"),
+        Err(error) => {
+            note!("operator fails with {method} on {machine}: {error}");
+            sleep(world.scenario.heartbeat).await;
+        }
+    }
+}
+
+async fn add(world: &'static World) {
+    let (operator, machine) = (Operator(world), world.add_machine());
+    let request = MemberAddRequest { peer_ur_ls: vec![machine.peer_url()], is_learner: world.chance(50) };
+    while operator.find(machine).await.is_none() {
+        attempt::<MemberAddResponse>(world, "Cluster/MemberAdd", &request).await;
+    }
+    machine.enable(&world.members(), ClusterState::Existing);
+    until(|| machine.is_serving()).await;
+    while let Some(learner) = operator.find(machine).await.filter(|member| member.is_learner) {
+        attempt::<MemberPromoteResponse>(
+            world,
+            "Cluster/MemberPromote",
+            &MemberPromoteRequest { id: learner.id },
+        )
+        .await;
+    }
+}
+
+async fn remove(world: &'static World, machine: &'static Machine) {
+    machine.state.get().is_leaving = true;
+    while let Some(member) = Operator(world).find(machine).await {
+        attempt::<MemberRemoveResponse>(
+            world,
+            "Cluster/MemberRemove",
+            &MemberRemoveRequest { id: member.id },
+        )
+        .await;
+    }
+    // A removed member that keeps running must do no harm.
+    sleep(world.skewed(3000)).await;
+    machine.retire().await;
+}
+
+async fn replace(world: &'static World, machine: &'static Machine) {
+    let outage = machine.take_down(End::PowerLoss).await;
+    machine.state.get().is_leaving = true;
+    machine.lose_disks();
+    if world.scenario.founders == 1 {
+        // With its first flags, the sole founder has no member to ask, and founds a cluster of its own.
+        machine.enable(&world.machines(), ClusterState::Existing);
+    }
+    drop(outage);
+    sleep(world.number(0..=3 * world.scenario.election)).await;
+    check!(!machine.is_serving(), "{machine} serves although it has lost its data");
+    remove(world, machine).await;
+    add(world).await;
+}
+
+async fn force_new_cluster(world: &'static World) {
+    let machines = world.members();
+    let outages = join_all(machines.iter().map(|machine| machine.take_down(End::PowerLoss))).await;
+    // The longest log has all acknowledged writes.
+    let survivor =
+        machines.iter().max_by_key(|machine| machine.state.get().disks.log.last()).expect("a member");
+    note!("{survivor} forces a new cluster");
+    survivor.state.get().config.force_new_cluster = true;
+    join_all(machines.iter().filter(|machine| machine.number != survivor.number).map(|lost| lost.retire()))
+        .await;
+    drop(outages);
+    until(|| survivor.is_serving()).await;
+    for _ in 1..machines.len().min(3) {
+        add(world).await;
+    }
+}

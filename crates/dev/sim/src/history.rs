@@ -1,0 +1,254 @@
+//! The one history that all members must apply, against which each response is checked.
+//!
+//! The first member that applies a revision defines it. Revisions order all operations, so linearizability needs
+//! no search: a response must fit the history at its revision, and that revision must not be older than any that a
+//! client had seen when the call began.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::mvccpb::KeyValue;
+use backend::{Operation, Table, WriteTx};
+use bytes::{Buf as _, Bytes};
+use prost::Message as _;
+use prost::encoding::decode_varint;
+
+use crate::system;
+use crate::trace::{check, note};
+
+/// The keys from the first one up to the second one.
+pub(crate) type KeyRange = (Bytes, Bytes);
+
+pub(crate) struct History {
+    /// The changes of each revision. A deletion has the version 0.
+    revisions: BTreeMap<i64, Vec<KeyValue>>,
+    /// The changes of each key, oldest first.
+    keys: BTreeMap<Bytes, Vec<KeyValue>>,
+    /// The values that clients have sent and no member has applied. Each is unique.
+    unapplied: BTreeSet<Bytes>,
+    values: u64,
+    /// The revisions that a response has claimed for its write.
+    claimed: BTreeSet<i64>,
+    /// The newest revision that a client has seen.
+    pub(crate) seen: i64,
+    /// The newest revision at which a client has asked for a compaction.
+    pub(crate) compacted: i64,
+    leases: BTreeMap<i64, LeaseRecord>,
+    drift: u64,
+}
+
+#[derive(Default)]
+struct LeaseRecord {
+    is_granted: bool,
+    /// The lease must not expire before this time.
+    promised_until: u64,
+    may_be_revoked: bool,
+    /// When the first member deleted it.
+    ended: Option<u64>,
+}
+
+impl History {
+    pub(crate) fn new(drift: u64) -> Self {
+        Self {
+            // An empty keyspace has the revision 1.
+            revisions: BTreeMap::from([(1, Vec::new())]),
+            keys: BTreeMap::new(),
+            unapplied: BTreeSet::new(),
+            values: 0,
+            claimed: BTreeSet::new(),
+            seen: 1,
+            compacted: 0,
+            leases: BTreeMap::new(),
+            drift,
+        }
+    }
+
+    /// The newest revision that a member has applied.
+    pub(crate) fn last(&self) -> i64 {
+        self.revisions.keys().next_back().copied().unwrap_or(1)
+    }
+
+    /// A value for one put.
+    pub(crate) fn new_value(&mut self, bytes: u64) -> Bytes {
+        self.values += 1;
+        let width = usize::try_from(bytes).expect("values are small");
+        let value = Bytes::from(format!("{:.<width$}", self.values));
+        self.unapplied.insert(value.clone());
+        value
+    }
+
+    /// Records what a member commits to its state.
+    pub(crate) fn committed(&mut self, tx: &WriteTx) {
+        let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
+        let mut ended = Vec::new();
+        for operation in tx.operations() {
+            match operation {
+                Operation::Put { table: Table::Rev, mut key, value } => {
+                    let revision = key.get_i64();
+                    let change = KeyValue { mod_revision: revision, ..decode_record(value.as_slice()) };
+                    revisions.entry(revision).or_default().push(change);
+                }
+                Operation::Put { table: Table::Lease, mut key, .. } => {
+                    self.lease(key.get_i64()).is_granted = true
+                }
+                Operation::Delete { table: Table::Lease, mut key } => ended.push(key.get_i64()),
+                _ => {}
+            }
+        }
+        revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
+        ended.into_iter().for_each(|id| self.lease_ends(id));
+    }
+
+    fn applied(&mut self, revision: i64, changes: Vec<KeyValue>) {
+        if let Some(known) = self.revisions.get(&revision) {
+            check!(
+                *known == changes,
+                "members diverge: revision {revision} is {changes:?}, and was {known:?}"
+            );
+            return;
+        }
+        check!(revision == self.last() + 1, "revision {revision} follows {}", self.last());
+        for change in &changes {
+            let before = self.get(&change.key, revision - 1);
+            if change.version == 0 {
+                check!(
+                    before.is_some(),
+                    "revision {revision} deletes {:?}, which does not exist",
+                    change.key
+                );
+            } else {
+                let expected =
+                    before.map_or((revision, 1), |before| (before.create_revision, before.version + 1));
+                check!((change.create_revision, change.version) == expected, "{change:?} follows {before:?}");
+                check!(self.unapplied.remove(&change.value), "a write is applied twice: {change:?}");
+            }
+            self.keys.entry(change.key.clone()).or_default().push(change.clone());
+        }
+        self.revisions.insert(revision, changes);
+    }
+
+    /// A key at a revision.
+    pub(crate) fn get(&self, key: &Bytes, revision: i64) -> Option<&KeyValue> {
+        let changes = self.keys.get(key)?;
+        let earlier = &changes[..changes.partition_point(|change| change.mod_revision <= revision)];
+        earlier.last().filter(|change| change.version > 0)
+    }
+
+    /// The keys of a range at a revision.
+    pub(crate) fn range(&self, (from, to): &KeyRange, revision: i64) -> Vec<KeyValue> {
+        self.keys
+            .range::<Bytes, _>(from..to)
+            .filter_map(|(key, _)| self.get(key, revision))
+            .cloned()
+            .collect()
+    }
+
+    /// The changes of a range in the revisions `first..=last`.
+    pub(crate) fn changes(&self, (from, to): &KeyRange, first: i64, last: i64) -> Vec<KeyValue> {
+        let revisions = self.revisions.range(first..).take_while(|(revision, _)| **revision <= last);
+        revisions
+            .flat_map(|(_, changes)| changes)
+            .filter(|change| (from..to).contains(&&change.key))
+            .cloned()
+            .collect()
+    }
+
+    /// Records that a client has seen a revision. `floor` is the oldest one that it may see.
+    pub(crate) fn observed(&mut self, revision: i64, floor: i64) {
+        check!(revision <= self.last(), "a response has revision {revision}, which no member has applied");
+        check!(
+            revision >= floor,
+            "stale response: revision {revision}, but {floor} was seen before the call began"
+        );
+        self.seen = self.seen.max(revision);
+    }
+
+    /// Records an acknowledged write: its keys with their values, which are empty for deletions.
+    pub(crate) fn acknowledged(&mut self, revision: i64, floor: i64, written: &[(Bytes, Bytes)]) {
+        self.observed(revision, floor + 1);
+        let changes = &self.revisions[&revision];
+        let is_same =
+            changes.iter().map(|change| (&change.key, &change.value)).eq(written.iter().map(|(k, v)| (k, v)));
+        check!(
+            is_same,
+            "lost write: {written:?} was acknowledged at revision {revision}, which is {changes:?}"
+        );
+        check!(self.claimed.insert(revision), "two writes were acknowledged at revision {revision}");
+    }
+
+    fn lease(&mut self, id: i64) -> &mut LeaseRecord {
+        self.leases.entry(id).or_default()
+    }
+
+    /// An id that no lease has had. It is as long as those that members choose.
+    pub(crate) fn new_lease(&mut self) -> i64 {
+        let id = self.leases.keys().next_back().map_or(1 << 60, |last| last + 1);
+        self.lease(id);
+        id
+    }
+
+    /// The leases that were granted and have not ended.
+    pub(crate) fn live_leases(&self) -> Vec<i64> {
+        self.leases
+            .iter()
+            .filter(|(_, lease)| lease.is_granted && lease.ended.is_none())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    pub(crate) fn revoking(&mut self, id: i64) {
+        self.lease(id).may_be_revoked = true;
+    }
+
+    fn lease_ends(&mut self, id: i64) {
+        let lease = self.lease(id);
+        if lease.ended.is_none() {
+            lease.ended = Some(system::now());
+            note!("lease {id:x} ends");
+            self.check_promise(id);
+        }
+    }
+
+    /// Records a grant or renewal for `ttl` seconds, whose call began at `begun`.
+    pub(crate) fn promised(&mut self, id: i64, begun: u64, ttl: i64) {
+        self.lease_answered(id, begun, true);
+        // The clock of the leader may be fast.
+        let until = begun + ttl.unsigned_abs() * 1_000_000 / (1000 + self.drift);
+        let lease = self.lease(id);
+        lease.promised_until = lease.promised_until.max(until);
+        self.check_promise(id);
+    }
+
+    fn check_promise(&mut self, id: i64) {
+        let LeaseRecord { promised_until, may_be_revoked, ended, .. } = *self.lease(id);
+        if let Some(ended) = ended.filter(|_| !may_be_revoked) {
+            check!(
+                ended >= promised_until,
+                "lease {id:x} ended at {ended} ms, but was promised until {promised_until} ms"
+            );
+        }
+    }
+
+    /// Checks a response that says whether a lease exists. Its grant was acknowledged before the call began.
+    pub(crate) fn lease_answered(&mut self, id: i64, begun: u64, exists: bool) {
+        let ended = self.lease(id).ended;
+        if exists {
+            check!(
+                ended.is_none_or(|ended| ended >= begun),
+                "stale response: lease {id:x} exists after its end"
+            );
+        } else {
+            check!(ended.is_some(), "stale response: lease {id:x} is not found, but has not ended");
+        }
+    }
+}
+
+/// Decodes a record of the table `rev`, as docs/formats.md describes it.
+fn decode_record(mut record: &[u8]) -> KeyValue {
+    const HAS_PREDECESSOR: u8 = 2;
+    if record.get_u8() & HAS_PREDECESSOR != 0 {
+        for _ in 0..3 {
+            decode_varint(&mut record).expect("a record is valid");
+        }
+    }
+    KeyValue::decode(record).expect("a record is valid")
+}

@@ -1,0 +1,354 @@
+//! A machine with its disks and clocks, and the process of its member.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use host::{Host, Simulation, Work};
+use raftlog::MemoryLog;
+use server::{ClusterState, Config, Environment, Error, Server};
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::disk::{Disks, StateDisk};
+use crate::network::{Adapter, PEER_PORT, url};
+use crate::trace::{self, check, note};
+use crate::world::{self, Shared, World, until};
+use crate::{network, system};
+
+/// A machine. Faults change its state; its [`Process`] follows at the next step.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    world: &'static World,
+    /// From 1. It is also the address in the network.
+    pub(crate) number: usize,
+    /// The milliseconds of its monotonic clock in a thousand true ones.
+    rate: u64,
+    pub(crate) state: Shared<MachineState>,
+}
+
+pub(crate) struct MachineState {
+    pub(crate) config: Config,
+    pub(crate) disks: Disks,
+    /// Whether a supervisor starts the member whenever it does not run.
+    pub(crate) is_enabled: bool,
+    /// The number of faults that keep the member from starting.
+    outages: usize,
+    status: Status,
+    end: Option<End>,
+    /// How the process ends after this number of further pieces of work.
+    armed: Option<(End, u64)>,
+    pub(crate) pauses: usize,
+    /// Whether the monotonic clock stands still during a pause, as in a suspended virtual machine.
+    pub(crate) pause_stops_clock: bool,
+    /// The longest delay of the disks.
+    pub(crate) disk_delay: u64,
+    /// Added to the wall clock.
+    pub(crate) clock_error: u64,
+    /// Whether the member was asked to leave, or may be refused. Any error may then end it.
+    pub(crate) is_leaving: bool,
+    /// Whether a write was made to fail, which must stop the member.
+    pub(crate) has_failed_disk: bool,
+    is_retired: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Down { until: u64 },
+    Starting,
+    Serving,
+}
+
+/// How a process is ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// SIGTERM.
+    Stop,
+    /// SIGKILL: the system closes its connections.
+    Kill,
+    /// Its connections stay silent until the machine is back.
+    PowerLoss,
+}
+
+impl Machine {
+    pub(crate) fn new(world: &'static World, number: usize) -> &'static Self {
+        let (peer, client) = (vec![url(number, PEER_PORT)], vec![url(number, network::CLIENT_PORT)]);
+        let config = Config {
+            name: format!("m{number}"),
+            data_dir: PathBuf::from(format!("m{number}")),
+            listen_peer_urls: peer.clone(),
+            initial_advertise_peer_urls: peer,
+            listen_client_urls: client.clone(),
+            advertise_client_urls: client,
+            ..world.scenario.config()
+        };
+        let state = MachineState {
+            config,
+            disks: Disks { log: MemoryLog::default(), state: StateDisk::new(world) },
+            is_enabled: false,
+            outages: 0,
+            status: Status::Down { until: 0 },
+            end: None,
+            armed: None,
+            pauses: 0,
+            pause_stops_clock: false,
+            disk_delay: world.scenario.disk_delay,
+            clock_error: 0,
+            is_leaving: false,
+            has_failed_disk: false,
+            is_retired: false,
+        };
+        let drift = world.scenario.drift;
+        let rate = world.number(1000 - drift..=1000 + drift);
+        Box::leak(Box::new(Self { world, number, rate, state: Shared::new(state) }))
+    }
+
+    /// Lets the member start, as a founder of `cluster` or to join it.
+    pub(crate) fn enable(&self, cluster: &[&Self], cluster_state: ClusterState) {
+        let named = cluster.iter().map(|machine| format!("{machine}={}", machine.peer_url()));
+        let mut state = self.state.get();
+        state.config.initial_cluster = named.collect::<Vec<_>>().join(",");
+        state.config.initial_cluster_state = cluster_state;
+        state.is_enabled = true;
+    }
+
+    pub(crate) fn peer_url(&self) -> String {
+        url(self.number, PEER_PORT)
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.state.get().status == Status::Serving
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        matches!(self.state.get().status, Status::Down { .. })
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.state.get().is_leaving
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.state.get().is_retired
+    }
+
+    /// Ends the member, and keeps it down until the result is dropped.
+    pub(crate) async fn take_down(&'static self, end: End) -> Outage {
+        self.state.get().outages += 1;
+        let outage = Outage(self);
+        self.state.get().end = Some(end);
+        until(|| self.is_down()).await;
+        outage
+    }
+
+    /// Like [`take_down`](Self::take_down), in the middle of some work if there is any soon. At most other moments
+    /// the member is idle.
+    pub(crate) async fn interrupt(&'static self, end: End) -> Outage {
+        self.state.get().outages += 1;
+        let _no_restart = Outage(self);
+        self.state.get().armed = Some((end, self.world.skewed(32)));
+        world::timeout(200, until(|| self.is_down())).await;
+        self.state.get().armed = None;
+        self.take_down(end).await
+    }
+
+    /// Takes the machine away for ever.
+    pub(crate) async fn retire(&'static self) {
+        self.state.get().is_enabled = false;
+        drop(self.take_down(End::Kill).await);
+        self.state.get().is_retired = true;
+    }
+
+    /// Replaces the disks of a machine that is down by empty ones.
+    pub(crate) fn lose_disks(&self) {
+        let mut state = self.state.get();
+        state.disks = Disks { log: MemoryLog::default(), state: StateDisk::new(self.world) };
+        fs::remove_dir_all(&state.config.data_dir).expect("the member has run");
+    }
+
+    /// Runs the member as the program does.
+    async fn run_member(&'static self, mut stop: oneshot::Receiver<()>) -> server::Result<()> {
+        let (config, disks) = {
+            let state = self.state.get();
+            (state.config.clone(), state.disks.clone())
+        };
+        let environment = Environment::default()
+            .with_host(Host::simulated(self))
+            .with_network(Arc::new(Adapter { world: self.world, machine: self.number }))
+            .with_disks(Arc::new(disks.state), disks.log);
+        let mut server = tokio::select! {
+            started = Box::pin(Server::start_in(config, environment)) => started?,
+            _ = &mut stop => return Ok(()),
+        };
+        self.state.get().status = Status::Serving;
+        self.state.get().config.force_new_cluster = false;
+        let failed = tokio::select! {
+            error = server.failed() => Err(error),
+            _ = stop => Ok(()),
+        };
+        failed.and(server.shutdown().await)
+    }
+
+    /// Only a cause that the simulation has given may end a member.
+    fn check_exit(&self, error: &Error) {
+        let (state, text) = (self.state.get(), error.to_string());
+        // A new member gives up if it cannot ask the cluster, as in etcd.
+        let is_joining = state.config.initial_cluster_state == ClusterState::Existing
+            && [
+                "cannot fetch cluster info",
+                "incompatible with current",
+                "member count is unequal",
+                "no match found",
+            ]
+            .iter()
+            .any(|cause| text.contains(cause));
+        let has_cause =
+            (state.is_leaving && !matches!(error, Error::Diverged(_))) || state.has_failed_disk || is_joining;
+        drop(state);
+        check!(has_cause, "{self} stopped without a cause: {text}");
+    }
+}
+
+impl std::fmt::Display for Machine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "m{}", self.number)
+    }
+}
+
+impl Simulation for Machine {
+    fn delay(&self, work: Work) -> Duration {
+        let mut state = self.state.get();
+        match &mut state.armed {
+            Some((end, 0)) => {
+                state.end = Some(*end);
+                return Duration::from_millis(3);
+            }
+            Some((_, left)) => *left -= 1,
+            None => {}
+        }
+        Duration::from_millis(match work {
+            Work::Disk => self.world.number(0..=state.disk_delay),
+            _ if self.world.chance(self.world.scenario.busy) => self.world.number(1..=2),
+            _ => 0,
+        })
+    }
+
+    fn unix_time(&self) -> Duration {
+        Duration::from_millis(system::EPOCH + system::now() + self.state.get().clock_error)
+    }
+
+    fn random(&self) -> u64 {
+        self.world.number(0..=u64::MAX)
+    }
+
+    fn limit(&self, name: &'static str, real: usize) -> usize {
+        let seed = self.world.scenario.limits;
+        let mut random = fastrand::Rng::with_seed(xxh3_64_with_seed(name.as_bytes(), seed));
+        if seed == 0 || random.u8(..3) == 0 { real } else { real.min(1 << random.u32(..13)) }
+    }
+}
+
+/// Keeps a member from starting.
+pub(crate) struct Outage(&'static Machine);
+
+impl Drop for Outage {
+    fn drop(&mut self) {
+        self.0.state.get().outages -= 1;
+    }
+}
+
+/// Steps the member of a machine. It has a runtime of its own, so that its clock can drift and a crash drops all
+/// its tasks.
+pub(crate) struct Process {
+    machine: &'static Machine,
+    running: Option<Running>,
+    /// The thousandths of a millisecond by which the clock of the runtime lags.
+    lag: u64,
+}
+
+struct Running {
+    runtime: Runtime,
+    stop: Option<oneshot::Sender<()>>,
+    exit: oneshot::Receiver<server::Result<()>>,
+}
+
+impl Process {
+    pub(crate) fn new(machine: &'static Machine) -> Self {
+        Self { machine, running: None, lag: 0 }
+    }
+
+    pub(crate) fn step(&mut self) {
+        trace::enter(self.machine.number);
+        if self.running.is_some() {
+            self.run();
+        } else {
+            self.start_if_due();
+        }
+        trace::enter(0);
+    }
+
+    fn start_if_due(&mut self) {
+        let machine = self.machine;
+        let mut state = machine.state.get();
+        if state.outages > 0 {
+            return;
+        }
+        machine.world.network.get().power_on(machine.number);
+        if !state.is_enabled || !matches!(state.status, Status::Down { until } if until <= system::now()) {
+            return;
+        }
+        (state.status, state.end, state.has_failed_disk) = (Status::Starting, None, false);
+        // A fault that was armed while the member was down is over.
+        state.disks = state.disks.after_crash();
+        drop(state);
+        note!("the process starts");
+        let (runtime, (stop, stopped), (exited, exit)) =
+            (world::runtime(), oneshot::channel(), oneshot::channel());
+        runtime.spawn(async move { drop(exited.send(machine.run_member(stopped).await)) });
+        self.running = Some(Running { runtime, stop: Some(stop), exit });
+    }
+
+    fn run(&mut self) {
+        let (machine, Some(running)) = (self.machine, &mut self.running) else { return };
+        let mut state = machine.state.get();
+        let (end, is_paused) = (state.end.take(), state.pauses > 0);
+        self.lag += if is_paused && state.pause_stops_clock { 0 } else { machine.rate };
+        drop(state);
+        match end {
+            Some(End::Stop) => running.stop = None,
+            Some(end) => return self.end(end, 0),
+            None => {}
+        }
+        if is_paused {
+            return;
+        }
+        let millis = self.lag / 1000;
+        self.lag %= 1000;
+        if millis > 2 {
+            // After a pause the tasks find that the time has passed.
+            running.runtime.block_on(tokio::time::advance(Duration::from_millis(millis)));
+        } else if millis > 0 {
+            world::advance(&running.runtime, millis);
+        }
+        if let Ok(exit) = running.exit.try_recv() {
+            note!("the process exits: {}", exit.as_ref().err().map_or("ok".to_owned(), Error::to_string));
+            exit.err().inspect(|error| machine.check_exit(error));
+            self.end(End::Kill, machine.world.number(50..=500));
+        }
+    }
+
+    fn end(&mut self, end: End, restart_delay: u64) {
+        let machine = self.machine;
+        if end == End::PowerLoss {
+            machine.world.network.get().power_off(machine.number);
+        }
+        // The destructors of the tasks must not reach the disks.
+        let mut state = machine.state.get();
+        state.disks = state.disks.after_crash();
+        state.status = Status::Down { until: system::now() + restart_delay };
+        drop(state);
+        (self.running, self.lag) = (None, 0);
+    }
+}

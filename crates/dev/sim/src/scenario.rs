@@ -1,0 +1,113 @@
+use fastrand::Rng;
+use server::Config;
+
+use crate::faults::Fault;
+
+/// What a seed draws before its run. Times are in milliseconds.
+///
+/// Each seed has only some kinds of faults and clients. With all of them the cluster would rarely make progress,
+/// and rare states would hide each other.
+#[derive(Debug)]
+pub(crate) struct Scenario {
+    pub(crate) founders: usize,
+    pub(crate) heartbeat: u64,
+    pub(crate) election: u64,
+    /// How long faults are injected.
+    pub(crate) duration: u64,
+    pub(crate) faults: Vec<Fault>,
+    /// The longest pause between the starts of two faults.
+    pub(crate) fault_interval: u64,
+    /// The longest delay on a healthy link, and of a healthy disk.
+    pub(crate) latency: u64,
+    pub(crate) disk_delay: u64,
+    /// How often a thread is not scheduled at once, in percent.
+    pub(crate) busy: u64,
+    /// By how many thousandths the clock of a machine may run fast or slow.
+    pub(crate) drift: u64,
+    /// The bytes that one direction of a connection holds before its writer must wait.
+    pub(crate) socket_bytes: usize,
+    /// Selects the limits of the members that are lowered; 0 for none.
+    pub(crate) limits: u64,
+    pub(crate) snapshot_entries: u64,
+    pub(crate) kept_entries: u64,
+    pub(crate) request_bytes: usize,
+    pub(crate) pre_vote: bool,
+    pub(crate) early_election: bool,
+    pub(crate) immediate_failover: bool,
+    pub(crate) key_clients: u64,
+    pub(crate) lease_holders: u64,
+    pub(crate) watchers: u64,
+    /// The longest pause of a client between two calls.
+    pub(crate) think: u64,
+    pub(crate) value_bytes: u64,
+    /// How often a client gives up early or disconnects, in percent.
+    pub(crate) impatience: u64,
+    pub(crate) compacts: bool,
+}
+
+impl Scenario {
+    pub(crate) fn draw(random: &mut Rng) -> Self {
+        fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
+            choices[random.usize(..choices.len())]
+        }
+        let (heartbeat, election) = pick(random, &[(50, 250), (50, 500), (100, 500), (100, 1000)]);
+        let mut faults = vec![pick(random, Fault::ALL)];
+        // Most consensus bugs need a leader that was replaced without knowing it.
+        faults.extend((random.u8(..4) == 0).then_some(Fault::LookDead));
+        let share = pick(random, &[10, 25, 50]);
+        faults.extend(Fault::ALL.iter().filter(|_| random.u32(..100) < share));
+        let request_bytes = pick(random, &[300, 1 << 20, 1 << 20, 1 << 20]);
+        Self {
+            founders: pick(random, &[1, 3, 3, 3, 3, 5]),
+            heartbeat,
+            election,
+            duration: random.u64(4000..=12_000),
+            faults,
+            fault_interval: pick(random, &[400, 1000, 2500]),
+            latency: pick(random, &[1, 2, 3, election / 50]),
+            disk_delay: pick(random, &[0, 1, 3, election / 50]),
+            busy: pick(random, &[0, 5, 30]),
+            drift: pick(random, &[0, 0, 50]),
+            socket_bytes: pick(random, &[2048, 65_536, 1 << 20]),
+            limits: if random.u8(..4) == 0 { 0 } else { random.u64(1..) },
+            snapshot_entries: pick(random, &[3, 10, 40, 100_000]),
+            kept_entries: pick(random, &[0, 2, 10, 5000]),
+            request_bytes,
+            pre_vote: random.u8(..5) > 0,
+            early_election: random.bool(),
+            immediate_failover: random.u8(..8) > 0,
+            key_clients: random.u64(2..=5),
+            lease_holders: random.u64(0..=3),
+            watchers: random.u64(0..=2),
+            think: pick(random, &[150, 600, 600, 1500]),
+            value_bytes: if request_bytes < 1000 { 16 } else { pick(random, &[16, 16, 600]) },
+            impatience: pick(random, &[0, 5, 30]),
+            compacts: random.bool(),
+        }
+    }
+
+    /// The settings that all members share.
+    pub(crate) fn config(&self) -> Config {
+        let millis = std::time::Duration::from_millis;
+        Config {
+            heartbeat_interval: millis(self.heartbeat),
+            election_timeout: millis(self.election),
+            snapshot_count: self.snapshot_entries,
+            snapshot_catchup_entries: self.kept_entries,
+            max_request_bytes: self.request_bytes,
+            pre_vote: self.pre_vote,
+            initial_election_tick_advance: self.early_election,
+            immediate_failover: self.immediate_failover,
+            watch_progress_notify_interval: millis(500),
+            compaction_batch_limit: 20,
+            // The free space of the real disk must not matter.
+            disk_reserve_bytes: 0,
+            ..Config::default()
+        }
+    }
+
+    /// The time after which a member gives up a request.
+    pub(crate) fn request_timeout(&self) -> u64 {
+        5000 + 2 * self.election
+    }
+}

@@ -33,7 +33,7 @@ pub(crate) struct Context<'a> {
     pub(crate) state: &'a ReplicatedState,
     pub(crate) observer: &'a dyn Observer,
     /// The start of the lifetime of new leases and tokens. No stored record depends on it.
-    pub(crate) now: Duration,
+    pub(crate) now: &'a dyn Fn() -> Duration,
 }
 
 /// Applies one request of the entry at `position`. Permissions are checked again, by the rules at this entry, so

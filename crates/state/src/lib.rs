@@ -20,7 +20,7 @@
 //! let mut machine = StateMachine::open(Arc::new(backend::MemBackend::new()), options)?;
 //! let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
 //! let entry = Entry::new(1, 0, Command::put(put.encode_to_vec().into()).entry());
-//! let outcome = machine.apply([entry], Duration::ZERO, &Unobserved)?;
+//! let outcome = machine.apply([entry], Duration::default, &Unobserved)?;
 //! assert_eq!(outcome.commit.revision, 2);
 //! assert_eq!(machine.state().reader.keys(), 1);
 //! # Ok::<(), etcd_rs_state::Fatal>(())

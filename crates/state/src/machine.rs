@@ -132,7 +132,7 @@ impl StateMachine {
         state.members.reload(tables, observer)
     }
 
-    /// Applies consecutive entries and commits them as one batch. `now` is the time of a monotonic clock, from
+    /// Applies consecutive entries and commits them as one batch. `now` reads a monotonic clock, from
     /// which new leases and tokens live. The commit is durable only after the backend is flushed.
     ///
     /// The batch ends before an entry that changes users or roles, unless that entry is the first. New rules take
@@ -144,10 +144,10 @@ impl StateMachine {
     pub fn apply(
         &mut self,
         entries: impl IntoIterator<Item = Entry>,
-        now: Duration,
+        now: impl Fn() -> Duration,
         observer: &dyn Observer,
     ) -> Result<Outcome, Fatal> {
-        let cx = Context { state: &self.state, observer, now };
+        let cx = Context { state: &self.state, observer, now: &now };
         let mut outcome = Outcome::default();
         let mut txn = self.store.write();
         for entry in entries {
@@ -255,8 +255,9 @@ mod tests {
             let length = u8::try_from(command.len()).unwrap();
             let data = [[0x0a, length].as_slice(), command].concat().into();
             let backend = Arc::new(MemBackend::new());
-            let refused =
-                open(1, &backend).apply([Entry::new(1, 0, data)], Duration::ZERO, &Unobserved).unwrap_err();
+            let refused = open(1, &backend)
+                .apply([Entry::new(1, 0, data)], Duration::default, &Unobserved)
+                .unwrap_err();
             assert!(refused.to_string().contains("upgrade this one"), "{refused}");
             let stored = AppliedMeta::open(&*backend).unwrap().last();
             assert_eq!(stored, None, "the entry is applied after the upgrade");
@@ -296,7 +297,7 @@ mod tests {
             Command::delete_range(delete("d").encode_to_vec().into()),
         ];
         for (index, command) in (0..).zip(commands) {
-            machine.apply([Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved).unwrap();
+            machine.apply([Entry::new(1, index, command.entry())], Duration::default, &Unobserved).unwrap();
         }
         let reader = &machine.state.reader;
         assert_eq!((reader.revision(), reader.keys()), (5, 2));

@@ -58,7 +58,7 @@ impl Member {
     /// Applies `data` as the next entry of the log.
     pub(crate) fn apply(&mut self, term: u64, data: Bytes) -> Outcome {
         let index = self.machine.meta().last().map_or(0, |last| last.index + 1);
-        self.machine.apply([Entry::new(term, index, data)], Duration::ZERO, &self.recorder).unwrap()
+        self.machine.apply([Entry::new(term, index, data)], Duration::default, &self.recorder).unwrap()
     }
 
     /// Whether an entry has caused this event.

@@ -115,7 +115,7 @@ impl Script {
         let entry = |(index, text)| Entry::new(1, index, command(text, self.machine.state()).entry());
         let mut entries: Vec<Entry> = (first..).zip(line.split(" ; ")).map(entry).collect();
         while !entries.is_empty() {
-            let outcome = self.machine.apply(entries.clone(), Duration::ZERO, &self.printed);
+            let outcome = self.machine.apply(entries.clone(), Duration::default, &self.printed);
             let outcome = outcome.expect("no entry is fatal");
             entries.drain(..outcome.entries);
             self.print(&outcome, line.contains(" ; "));

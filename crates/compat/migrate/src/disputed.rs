@@ -92,7 +92,7 @@ mod tests {
 
     fn apply(member: &mut StateMachine, command: &Proposal) {
         let index = member.meta().last().map_or(0, |last| last.index + 1);
-        member.apply([Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved).unwrap();
+        member.apply([Entry::new(1, index, command.entry())], Duration::default, &Unobserved).unwrap();
     }
 
     fn grant(key: &'static str) -> Change {

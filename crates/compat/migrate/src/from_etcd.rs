@@ -181,7 +181,7 @@ async fn apply_log(
         }
         let entry = etcd_entry::translate(&entry, request, &passwords).await?;
         let outcome = machine
-            .apply([entry], Duration::ZERO, &Unobserved)
+            .apply([entry], Duration::default, &Unobserved)
             .map_err(|error| Error::DataDir(format!("applying entry {index} of the log failed: {error}")))?;
         compact(outcome.compactions)?;
         if index.is_multiple_of(PROGRESS_ENTRIES) {
@@ -242,7 +242,7 @@ mod tests {
         ];
         for (index, command) in (0..).zip(&commands) {
             machine
-                .apply([state::Entry::new(1, index, command.entry())], Duration::ZERO, &Unobserved)
+                .apply([state::Entry::new(1, index, command.entry())], Duration::default, &Unobserved)
                 .unwrap();
         }
         assert!(state.users.enabled());

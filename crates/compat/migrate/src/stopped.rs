@@ -167,7 +167,8 @@ impl Application for CopiedState {
                 .with_membership(entry.membership.clone())
         };
         while !batch.is_empty() {
-            let outcome = self.machine.apply(batch.iter().map(state_entry), Duration::ZERO, &Unobserved)?;
+            let outcome =
+                self.machine.apply(batch.iter().map(state_entry), Duration::default, &Unobserved)?;
             batch = &batch[outcome.entries..];
         }
         Ok(())

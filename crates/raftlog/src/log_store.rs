@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
 use host::Host;
+use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -159,6 +160,33 @@ impl LogStore {
     pub(crate) fn state_flushed(&self, position: Option<LogId>) {
         let mut log = self.shared.log();
         log.flushed = log.flushed.max(position);
+    }
+
+    /// Stops the member if a request shows that the leader lacks an entry that is committed here. openraft takes all
+    /// entries up to the commit position for equal, and would append the entries of that leader after them.
+    ///
+    /// A leader of this member's term or a newer one has all committed entries, and terms never decrease along a log.
+    pub(crate) fn check_leader(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
+        let log = self.shared.log();
+        let (Some(committed), Some(vote)) = (log.committed, log.vote) else { return Ok(()) };
+        drop(log);
+        let previous = request.prev_log_id.as_ref().map(types::from_raft);
+        let mut positions = previous.into_iter().chain(request.entries.iter().map(LogEntry::position));
+        let replaces = |position: LogId| position.index <= committed.index && position.term > committed.term;
+        if request.vote.leader_id.term >= vote.leader_id.term && positions.any(replaces) {
+            return Err(self.stop_for_lost_entry(committed));
+        }
+        Ok(())
+    }
+
+    /// This is no assertion, because an operator can cause it. The entries stay in the log.
+    fn stop_for_lost_entry(&self, committed: LogId) -> Error {
+        let error = Error::Core(format!(
+            "the leader lacks entry {committed}, which is committed here; other members may run on older copies of \
+             their data. Keep the data directory of this member, and see docs/recovery.md"
+        ));
+        self.shared.failure.set(error.clone());
+        error
     }
 
     /// The snapshot that was installed last, or whose installation began.
@@ -449,12 +477,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let from = last.map_or(0, |last| last.index + 1);
         let committed = shared.log().committed;
         if let Some(committed) = committed.filter(|committed| committed.index >= from) {
-            // No assertion, because an operator can cause it. The member stops with its files unchanged.
-            shared.failure.set(Error::Core(format!(
-                "the leader lacks entry {committed}, which is committed here; other members may run on older copies of \
-                 their data. Keep the data directory of this member, and see docs/recovery.md"
-            )));
-            return shared.failure.check();
+            return Err(io::Error::other(self.stop_for_lost_entry(committed)));
         }
         shared.log().truncate_after(last);
         shared.durable.truncate(from);

@@ -30,6 +30,7 @@ use crate::contact::Contact;
 use crate::failover::Failover;
 use crate::forward::Proposer;
 use crate::leader_clock::LeaderClock;
+use crate::log_store::LogStore;
 use crate::raft::Raft;
 use crate::read_index::{self, ReadIndex};
 use crate::record::{LogIdRecord, VoteRecord};
@@ -48,6 +49,7 @@ pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,
     pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
     pub(crate) contact: Arc<Contact>,
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) reach: Arc<Reachability>,
@@ -248,14 +250,14 @@ impl PeerHandler {
         requests: Streaming<AppendRequest>,
     ) -> Result<BoxStream<'static, Result<AppendResponse, Status>>, Status> {
         let sender = Arc::new(Sender { leader: AtomicU64::new(0), failover: Arc::clone(&self.failover) });
-        let (seen, contact) = (Arc::clone(&sender), Arc::clone(&self.contact));
+        let (seen, contact, log) = (Arc::clone(&sender), Arc::clone(&self.contact), self.log.clone());
         // An invalid request ends the stream. The leader then asks how far this log goes.
         let requests = requests.map(move |request| {
             let request = request.and_then(AppendRequest::into_raft);
             if let Ok(request) = &request {
                 seen.leader.store(request.vote.leader_id.voted_for, Ordering::Relaxed);
             }
-            request.ok()
+            request.ok().filter(|request| log.check_leader(request).is_ok())
         });
         let requests = requests.take_while(|request| std::future::ready(request.is_some()));
         let requests = requests.filter_map(std::future::ready);
@@ -272,6 +274,7 @@ impl PeerHandler {
     async fn heartbeat(&self, request: AppendRequest) -> Result<AppendResponse, Status> {
         let time = request.time;
         let request = request.into_raft()?;
+        self.log.check_leader(&request).map_err(internal)?;
         let leader = request.vote.leader_id.voted_for;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| crate::types::to_raft(entry.position())).or(previous);

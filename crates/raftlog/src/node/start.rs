@@ -296,6 +296,7 @@ impl NodeContext {
             cluster: config.cluster_id,
             member: config.id,
             raft: raft.clone(),
+            log: failover.log.clone(),
             contact: Arc::clone(&self.contact),
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),

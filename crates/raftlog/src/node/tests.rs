@@ -9,6 +9,7 @@ use crate::{Awaited, Change, Node, ProposeError, Submission};
 
 mod deposed;
 pub(crate) mod members;
+mod rolled_back;
 
 /// If two members request votes in the same millisecond, the votes are split and none is elected. This costs
 /// at most one more election timeout. It is rare, because election timeouts are random.

@@ -233,7 +233,7 @@ async fn open(disk: &MemoryLog, config: Config) -> Node {
 pub(crate) struct Members {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) pipes: Pipes,
-    disks: BTreeMap<u64, MemoryLog>,
+    pub(crate) disks: BTreeMap<u64, MemoryLog>,
 }
 
 impl Members {
@@ -266,6 +266,13 @@ impl Members {
         let disk = &self.disks[&id];
         disk.write(&[DiskChange::Meta(Meta::Vote, record::encode_vote(vote))]).unwrap();
         open(disk, config).await
+    }
+
+    /// Starts a stopped member again, with this log and an empty state.
+    pub(crate) async fn start(&mut self, id: u64, disk: &MemoryLog) {
+        let config = Config { dial: self.pipes.end(id), ..Config::new(id, 7, "unused") };
+        self.nodes.insert(id, open(disk, config).await);
+        self.pipes.serve(id, self.nodes[&id].peer_service());
     }
 
     /// Waits until all members follow the same leader and have the same log. Returns the leader and its term.

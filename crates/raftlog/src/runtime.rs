@@ -2,7 +2,7 @@
 //!
 //! 1. Short waits. When two writes complete in quick succession, openraft waits for a microsecond to batch
 //!    further ones. Tokio's timer has a resolution of a millisecond, which is five times as long as the write
-//!    itself. So a wait that is too short for the timer only lets other tasks run once.
+//!    itself. So that wait only lets other tasks run once.
 //!
 //! 2. Longer timeouts. openraft cancels a heartbeat after one heartbeat interval and a vote after the minimum
 //!    election timeout, and neither can be configured. With a higher latency between the members there would
@@ -29,8 +29,9 @@ pub(crate) fn raise_min_timeout(timeout: Duration) {
     MIN_TIMEOUT.fetch_max(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
 }
 
-/// Shorter waits do not use a timer.
-const TIMER_MIN: Duration = Duration::from_micros(200);
+/// The longest wait that does not use a timer. Such a wait ends early, so openraft's loop of ticks would spin in any
+/// longer one.
+const SHORT_MAX: Duration = Duration::from_micros(1);
 
 pub(crate) struct Runtime(TokioRuntime);
 
@@ -88,7 +89,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        if duration < TIMER_MIN {
+        if duration <= SHORT_MAX {
             Sleep::Short
         } else {
             Sleep::Timer(Box::pin(TokioRuntime::sleep(duration)))
@@ -96,7 +97,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: TokioInstant) -> Sleep {
-        if deadline < TokioInstant::now() + TIMER_MIN {
+        if deadline <= TokioInstant::now() + SHORT_MAX {
             Sleep::Short
         } else {
             Sleep::Timer(Box::pin(TokioRuntime::sleep_until(deadline)))
@@ -157,7 +158,15 @@ mod tests {
         Runtime::sleep(Duration::from_micros(1)).await;
         Runtime::sleep_until(TokioInstant::now() + Duration::from_micros(1)).await;
         assert_eq!(start.elapsed(), Duration::ZERO);
-        Runtime::sleep(Duration::from_millis(5)).await;
-        assert!(start.elapsed() >= Duration::from_millis(5));
+    }
+
+    /// Regression: a tick that was due within 200 us was sent again and again until then.
+    #[tokio::test(start_paused = true)]
+    async fn a_longer_wait_does_not_end_early() {
+        for micros in [2, 100, 5000] {
+            let deadline = TokioInstant::now() + Duration::from_micros(micros);
+            Runtime::sleep_until(deadline).await;
+            assert!(TokioInstant::now() >= deadline);
+        }
     }
 }

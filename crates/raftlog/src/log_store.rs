@@ -275,7 +275,7 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
     if let Some((expected, found)) = gap {
         return Err(damaged(disk, format!("entry {expected} is missing; entry {found} follows")));
     }
-    // The commit position may be written before the entries, so after a crash it may be ahead of them.
+    // Older versions may write the commit position before the entries, so after a crash it may be ahead of them.
     log.committed = position(disk, Meta::Committed)?.min(log.last);
     Ok(log)
 }

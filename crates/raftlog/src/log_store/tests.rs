@@ -18,6 +18,7 @@ use crate::error::ProposeError;
 use crate::lag::Lag;
 use crate::metrics::ApplyMetrics;
 use crate::node::Node;
+use crate::node::tests::members::FastMachine;
 use crate::replay;
 use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
 use crate::state_machine::{ApplyQueue, StateMachine};
@@ -293,6 +294,27 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 #[tokio::test(flavor = "multi_thread")]
 async fn openrafts_storage_test_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
+}
+
+/// Regression: the commit position was written with the first of several batches. After a crash before the
+/// truncation in a later batch, the replaced entries counted as committed and were applied.
+#[tokio::test]
+async fn the_commit_position_is_not_written_before_its_entries() {
+    // The writer is a task, so it takes all steps at once.
+    let (host, disk, failure) = (Host::simulated(&FastMachine), MemoryLog::default(), Failure::new());
+    let sole_voter = Arc::new(SoleVoter::new(1));
+    let (mut log, _writer) =
+        LogStore::open(host, Arc::new(disk.clone()), CACHE, failure.clone(), sole_voter, Arc::default())
+            .unwrap();
+    log.append([entry(1, 0), entry_of(1, 1, 9 << 20)], IOFlushed::noop()).await.unwrap();
+    log.truncate_after(Some(log_id(1, 0))).await.unwrap();
+    log.append([entry(2, 1)], IOFlushed::noop()).await.unwrap();
+    log.save_committed(Some(log_id(2, 1))).await.unwrap();
+    disk.fail_next_write(true);
+    failure.wait().await;
+
+    let positions = open_on(Arc::new(disk), CACHE).unwrap().log.positions();
+    assert_eq!((positions.last, positions.committed), (Some(LogId { term: 1, index: 1 }), None));
 }
 
 #[tokio::test]

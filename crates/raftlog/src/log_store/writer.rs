@@ -62,7 +62,11 @@ impl Writer {
             let Drain { mut steps, deferred, last } = self.shared.queue.take().await;
             while !steps.is_empty() {
                 let rest = steps.split_off(batch_length(&steps, batch_bytes));
-                self.write(mem::replace(&mut steps, rest), deferred).await;
+                // The commit position describes the log after all steps; before a truncation it would name wrong
+                // entries. The purge position must not wait, or the entries after a snapshot would follow a gap.
+                let committed = if rest.is_empty() { deferred.committed } else { self.written.committed };
+                let positions = DeferredPositions { committed, ..deferred };
+                self.write(mem::replace(&mut steps, rest), positions).await;
             }
             if last {
                 if deferred != self.written {

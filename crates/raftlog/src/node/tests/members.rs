@@ -204,7 +204,7 @@ impl Application for Position {
 }
 
 #[derive(Debug)]
-struct FastMachine;
+pub(crate) struct FastMachine;
 
 impl Simulation for FastMachine {
     fn delay(&self, _: Work) -> Duration {

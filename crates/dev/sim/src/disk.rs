@@ -20,7 +20,13 @@ impl Disks {
     /// Other disks, with what a crash at this moment would leave.
     pub(crate) fn after_crash(&self) -> Self {
         let crashed = self.state.drive.get().installed.crash();
-        Self { log: self.log.copy(), state: StateDisk::with(self.state.world, crashed) }
+        Self {
+            log: self.log.copy(),
+            state: StateDisk {
+                is_in_history: self.state.is_in_history,
+                ..StateDisk::with(self.state.world, crashed)
+            },
+        }
     }
 }
 
@@ -30,6 +36,7 @@ pub(crate) struct StateDisk {
     world: &'static World,
     tables: Arc<MemBackend>,
     drive: Arc<Shared<Drive>>,
+    is_in_history: bool,
 }
 
 struct Drive {
@@ -46,12 +53,35 @@ impl StateDisk {
     fn with(world: &'static World, tables: MemBackend) -> Self {
         let tables = Arc::new(tables);
         let drive = Drive { installed: Arc::clone(&tables), fails_next_flush: false };
-        Self { world, tables, drive: Arc::new(Shared::new(drive)) }
+        Self { world, tables, drive: Arc::new(Shared::new(drive)), is_in_history: true }
+    }
+
+    /// Puts a restored state on an empty disk.
+    pub(crate) fn fill_from(&self, restored: &dyn Backend) {
+        copy(restored, &self.tables).expect("the state can be read");
+    }
+
+    /// Marks the state as that of an old life of the cluster, which may apply other entries.
+    pub(crate) fn leave_history(&mut self) {
+        self.is_in_history = false;
     }
 
     pub(crate) fn fail_next_flush(&self) {
         self.drive.get().fails_next_flush = true;
     }
+}
+
+/// Copies all records durably.
+fn copy(from: &dyn Backend, to: &MemBackend) -> Result<()> {
+    let mut tx = to.begin();
+    for table in Table::ALL {
+        let mut records = from.scan(table, &[], None)?;
+        while let Some((key, value)) = records.next()? {
+            tx.put(table, key, value);
+        }
+    }
+    to.commit(tx)?;
+    to.flush()
 }
 
 impl std::fmt::Debug for StateDisk {
@@ -62,7 +92,9 @@ impl std::fmt::Debug for StateDisk {
 
 impl Backend for StateDisk {
     fn commit(&self, tx: WriteTx) -> Result<()> {
-        self.world.history.get().committed(&tx);
+        if self.is_in_history {
+            self.world.history.get().committed(&tx, &self.tables);
+        }
         self.tables.commit(tx)?;
         // RocksDB also flushes by itself.
         if self.world.chance(1) { self.tables.flush() } else { Ok(()) }
@@ -77,16 +109,8 @@ impl Backend for StateDisk {
     }
 
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>> {
-        let (received, tables) = (self.tables.install(dir)?, Arc::new(MemBackend::forgetful()));
-        let mut tx = tables.begin();
-        for table in Table::ALL {
-            let mut records = received.scan(table, &[], None)?;
-            while let Some((key, value)) = records.next()? {
-                tx.put(table, key, value);
-            }
-        }
-        tables.commit(tx)?;
-        tables.flush()?;
+        let tables = Arc::new(MemBackend::forgetful());
+        copy(&*self.tables.install(dir)?, &tables)?;
         self.drive.get().installed = Arc::clone(&tables);
         Ok(Arc::new(Self { tables, ..self.clone() }))
     }

@@ -2,6 +2,7 @@
 
 mod links;
 mod members;
+mod restore;
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse};
 use futures_util::future::join_all;
@@ -59,6 +60,8 @@ faults! {
     RollBack,
     /// All members are lost but one, which forces a new cluster.
     ForceNewCluster,
+    /// All members are restored from a snapshot.
+    Restore,
     /// The leader of a healthy cluster is killed, and must be replaced before an election timeout.
     TimedFailover,
 }
@@ -115,9 +118,11 @@ impl Injector {
         let leader = if world.chance(60) { Operator(world).leader().await } else { None };
         let target = leader.unwrap_or_else(|| world.pick(&world.machines()));
         let is_injected = match fault {
-            Fault::AddMember | Fault::RemoveMember | Fault::LoseDisks | Fault::ForceNewCluster => {
-                self.change_members(fault, target).await
-            }
+            Fault::AddMember
+            | Fault::RemoveMember
+            | Fault::LoseDisks
+            | Fault::ForceNewCluster
+            | Fault::Restore => self.change_members(fault, target).await,
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,
             _ => {
@@ -165,7 +170,7 @@ async fn disturb(world: &'static World, fault: Fault, target: &'static Machine, 
         Fault::Kill => outage(target, End::Kill).await,
         Fault::PowerLoss => outage(target, End::PowerLoss).await,
         Fault::Blackout => {
-            drop(join_all(world.machines().into_iter().map(|one| outage(one, End::PowerLoss))).await)
+            drop(join_all(world.machines().into_iter().map(|one| outage(one, End::PowerLoss))).await);
         }
         Fault::Pause => {
             target.state.get().pause_stops_clock = world.chance(30);

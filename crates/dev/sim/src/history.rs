@@ -5,9 +5,10 @@
 //! client had seen when the call began.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
-use backend::{Operation, Table, WriteTx};
+use backend::{MemBackend, Operation, Table, WriteTx};
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use prost::encoding::decode_varint;
@@ -34,6 +35,9 @@ pub(crate) struct History {
     pub(crate) compacted: i64,
     leases: BTreeMap<i64, LeaseRecord>,
     drift: u64,
+    /// The number of revisions, grants and ends of leases.
+    news: u64,
+    newest_state: Arc<MemBackend>,
 }
 
 #[derive(Default)]
@@ -59,6 +63,8 @@ impl History {
             compacted: 0,
             leases: BTreeMap::new(),
             drift,
+            news: 0,
+            newest_state: Arc::default(),
         }
     }
 
@@ -77,7 +83,8 @@ impl History {
     }
 
     /// Records what a member commits to its state.
-    pub(crate) fn committed(&mut self, tx: &WriteTx) {
+    pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>) {
+        let before = self.news;
         let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
         let mut ended = Vec::new();
         for operation in tx.operations() {
@@ -88,7 +95,8 @@ impl History {
                     revisions.entry(revision).or_default().push(change);
                 }
                 Operation::Put { table: Table::Lease, mut key, .. } => {
-                    self.lease(key.get_i64()).is_granted = true
+                    self.news +=
+                        u64::from(!std::mem::replace(&mut self.lease(key.get_i64()).is_granted, true));
                 }
                 Operation::Delete { table: Table::Lease, mut key } => ended.push(key.get_i64()),
                 _ => {}
@@ -96,6 +104,14 @@ impl History {
         }
         revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
         ended.into_iter().for_each(|id| self.lease_ends(id));
+        if self.news != before {
+            self.newest_state = Arc::clone(state);
+        }
+    }
+
+    /// The state of the member that was the first to apply the newest change of a key or a lease.
+    pub(crate) fn newest_state(&self) -> Arc<MemBackend> {
+        Arc::clone(&self.newest_state)
     }
 
     fn applied(&mut self, revision: i64, changes: Vec<KeyValue>) {
@@ -124,6 +140,7 @@ impl History {
             self.keys.entry(change.key.clone()).or_default().push(change.clone());
         }
         self.revisions.insert(revision, changes);
+        self.news += 1;
     }
 
     /// A key at a revision.
@@ -203,6 +220,7 @@ impl History {
         let lease = self.lease(id);
         if lease.ended.is_none() {
             lease.ended = Some(system::now());
+            self.news += 1;
             note!("lease {id:x} ends");
             self.check_promise(id);
         }

@@ -148,7 +148,7 @@ pub(crate) fn find_planted(seeds: Range<u64>, only: Option<Bug>) -> bool {
         );
         match first {
             Some((seed, finding)) => {
-                println!("{bug:?}: found by seed {seed}: {:.110}", finding.trim_start_matches("FAILED: "))
+                println!("{bug:?}: found by seed {seed}: {:.110}", finding.trim_start_matches("FAILED: "));
             }
             None => {
                 println!("{bug:?}: NOT FOUND by the seeds {seeds:?}");

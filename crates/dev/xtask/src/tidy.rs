@@ -64,7 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "watch",
         ],
     ),
-    ("sim", &["allocator", "api", "backend", "host", "raftlog", "server"]),
+    ("sim", &["allocator", "api", "backend", "boltdb", "host", "migrate", "raftlog", "server"]),
     ("smoke", &[]),
     ("state", &["api", "auth", "backend", "lease", "mvcc"]),
     ("tls", &["dns"]),

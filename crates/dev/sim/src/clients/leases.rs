@@ -76,7 +76,7 @@ impl Caller {
             if revoked.map_or_else(|error| error.says("lease not found"), |_| true) {
                 world.history.get().lease_answered(id, begun, false);
                 // Another member must know it at once.
-                drop(Caller::new(world, self.name.clone()).ask_for(id).await);
+                drop(Self::new(world, self.name.clone()).ask_for(id).await);
             }
         }
     }

@@ -38,6 +38,11 @@ impl Injector {
                 self.calm_with_all_voters().await;
                 self.change.spawn(replace(world, target))
             }
+            Fault::Restore => {
+                // The snapshot needs a state that has run.
+                self.calm().await;
+                self.change.spawn(super::restore::restore_cluster(world))
+            }
             _ => self.change.spawn(force_new_cluster(world)),
         };
         true
@@ -144,7 +149,7 @@ async fn replace(world: &'static World, machine: &'static Machine) {
     let outage = machine.take_down(End::PowerLoss).await;
     machine.state.get().is_leaving = true;
     machine.lose_disks();
-    if world.scenario.founders == 1 {
+    if !machine.state.get().config.initial_cluster.contains(',') {
         // With its first flags, the sole founder has no member to ask, and founds a cluster of its own.
         machine.enable(&world.machines(), ClusterState::Existing);
     }

@@ -32,8 +32,8 @@
 //! | `state` | what the parts of a running member share |
 //! | `watch_hub` | sends committed changes to watch streams |
 //! | `propose` | packs requests into log entries, and the read barrier |
-//! | `grpc` | message framing, statuses, deadlines |
 //! | `net` | listeners, TLS, connection limits, connections to other members |
+//! | `grpc` | message framing, statuses, deadlines |
 //! | `spans` | traces of client calls for OpenTelemetry |
 //! | `config` | flags, environment variables, the configuration file, logging |
 //!

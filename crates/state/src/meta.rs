@@ -55,7 +55,7 @@ impl AppliedMeta {
         // states with features have 48, which older versions refuse.
         if ![24, 40, 48].contains(&record.len()) {
             return Err(Fatal::Undecodable(format!(
-                "the record of the applied position has {} bytes instead of 40; restore this member from a snapshot",
+                "the record of the applied position has an unknown format ({} bytes); the data may be from a newer version",
                 record.len()
             )));
         }

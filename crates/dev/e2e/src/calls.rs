@@ -20,7 +20,7 @@ pub fn revision(header: Option<&pb::ResponseHeader>) -> i64 {
 /// Asserts that a call failed with this code and message.
 ///
 /// # Panics
-/// If it was not, or otherwise.
+/// If the call succeeded, or failed with another status.
 #[track_caller]
 pub fn refused<T: std::fmt::Debug>(result: Result<Response<T>, Status>, code: Code, text: &str) {
     let status = result.expect_err("the call should have been refused");

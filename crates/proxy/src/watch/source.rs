@@ -18,7 +18,7 @@ use super::encode;
 use super::hub::{Hub, Topic};
 use crate::codec::decode;
 
-/// The pauses between attempts to open a watch again double from the first to the second.
+/// Reconnect backoff: starts at `PAUSE_MIN` and doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often a watch that could be shared asks whether it has caught up.

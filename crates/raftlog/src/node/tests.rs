@@ -91,7 +91,7 @@ async fn a_leader_that_one_follower_cannot_call_leads_on() {
     members.close().await;
 }
 
-/// One follower cannot call the other either. With the other as its leader it would be no better off.
+/// One follower cannot call the other either. A leadership transfer would not help.
 #[tokio::test(start_paused = true)]
 async fn a_leader_leads_on_if_no_majority_can_call_another_one() {
     let members = Members::open(|_| {}).await;

@@ -166,7 +166,7 @@ impl Port {
     /// A port for clients.
     pub(crate) fn clients(config: &Config, traffic: Traffic, connections_max: usize) -> Self {
         let mut port = Self::new(connections_max);
-        // Plain HTTP requests are checked by the host that they name, so theirs must stay.
+        // Keep `:authority` on HTTP-only ports, because `--host-whitelist` checks it.
         port.is_grpc = traffic != Traffic::Http;
         port.http.http1().header_read_timeout(SILENCE_MAX).max_buf_size(HEAD_BYTES as usize);
         let calls_max = match config.max_concurrent_streams {

@@ -145,6 +145,9 @@ pub enum ChangeError {
     /// Another change is in progress. Nothing was proposed.
     #[error("another membership change is in progress")]
     Busy,
+    /// The membership is no longer the one that the caller has checked. Nothing was proposed.
+    #[error("the membership has changed meanwhile")]
+    Outdated,
     /// Another leader took over. The change may be committed later.
     #[error("the leader changed before the change was committed")]
     LeaderChanged,
@@ -153,13 +156,24 @@ pub enum ChangeError {
     Stopped,
 }
 
-/// Proposes a change as the leader, after waiting for other changes.
-pub(crate) async fn change(raft: &Raft, change: &Change, data: Bytes) -> Result<LogId, ChangeError> {
+/// The position of the newest membership in the log, which may not be committed.
+pub(crate) fn position(raft: &Raft) -> Option<LogId> {
+    raft.server_metrics().borrow_watched().membership_config.log_id().as_ref().map(types::from_raft)
+}
+
+/// Proposes a change as the leader, after waiting for other changes. With a `basis`, the change must directly follow
+/// the membership at that position.
+pub(crate) async fn change(
+    raft: &Raft,
+    basis: Option<LogId>,
+    change: &Change,
+    data: Bytes,
+) -> Result<LogId, ChangeError> {
     let deadline = Instant::now() + BUSY_TIMEOUT;
     let mut metrics = raft.server_metrics();
     loop {
         drop(metrics.borrow_and_update());
-        match propose(raft, change, data.clone()).await {
+        match propose(raft, basis, change, data.clone()).await {
             // The metrics show a change when it is appended, but not when it is committed.
             Err(ChangeError::Busy) if Instant::now() < deadline => {
                 drop(tokio::time::timeout(RETRY_INTERVAL, metrics.changed()).await);
@@ -169,8 +183,16 @@ pub(crate) async fn change(raft: &Raft, change: &Change, data: Bytes) -> Result<
     }
 }
 
-async fn propose(raft: &Raft, change: &Change, data: Bytes) -> Result<LogId, ChangeError> {
+async fn propose(
+    raft: &Raft,
+    basis: Option<LogId>,
+    change: &Change,
+    data: Bytes,
+) -> Result<LogId, ChangeError> {
     let stored = raft.server_metrics().borrow_watched().membership_config.clone();
+    if basis.is_some_and(|basis| Some(types::to_raft(basis)) != *stored.log_id()) {
+        return Err(ChangeError::Outdated);
+    }
     let mut membership = Membership::of_raft(stored.membership());
     change.apply(&mut membership)?;
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };

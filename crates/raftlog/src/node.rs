@@ -343,12 +343,37 @@ impl Node {
     ///
     /// Fails if this member is not the leader, or if the change is invalid.
     pub async fn change_membership(&self, change: Change, data: Bytes) -> Result<LogId, ChangeError> {
+        self.change(None, change, data).await
+    }
+
+    /// The position of the newest membership in the log, which may not be committed.
+    pub fn membership_position(&self) -> Option<LogId> {
+        membership::position(&self.inner.raft)
+    }
+
+    /// Like [`change_membership`](Self::change_membership), for a change that the caller has checked against the
+    /// state at the [`membership_position`](Self::membership_position) `basis`. A lock cannot do this, because a change
+    /// may be committed after its caller has stopped waiting.
+    ///
+    /// # Errors
+    ///
+    /// Also fails with [`ChangeError::Outdated`] if another change has followed `basis`.
+    pub async fn change_membership_after(
+        &self,
+        basis: LogId,
+        change: Change,
+        data: Bytes,
+    ) -> Result<LogId, ChangeError> {
+        self.change(Some(basis), change, data).await
+    }
+
+    async fn change(&self, basis: Option<LogId>, change: Change, data: Bytes) -> Result<LogId, ChangeError> {
         if change == (Change::Demote { id: self.inner.id }) {
             // openraft would let it lead forever, as a learner.
             let why = "a leader cannot become a learner: transfer the leadership first";
             return Err(ChangeError::Refused(why.to_owned()));
         }
-        let changed = membership::change(&self.inner.raft, &change, data).await?;
+        let changed = membership::change(&self.inner.raft, basis, &change, data).await?;
         tracing::info!(%change, at = %changed, "membership changed");
         Ok(changed)
     }

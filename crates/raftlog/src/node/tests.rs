@@ -7,6 +7,7 @@ use crate::read_index::confirmed;
 use crate::types::Vote;
 use crate::{Awaited, Change, Node, ProposeError, Submission};
 
+mod abandoned_change;
 mod deposed;
 pub(crate) mod members;
 mod rolled_back;

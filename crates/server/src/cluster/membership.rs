@@ -1,7 +1,7 @@
 //! Membership changes on the leader.
 //!
-//! A change is checked ([`checks`]) and proposed under one lock, after a linearizable read, so that
-//! concurrent changes cannot conflict. One entry changes both the member's record and the raft membership.
+//! A change is checked ([`checks`]) when all earlier changes are applied, and the log accepts it only if no other
+//! change has followed them. So changes cannot conflict, even if their callers have given up. One entry changes both the member's record and the raft membership.
 //! These two may differ for a while: a new voter has to catch up first, and a removed one has to learn about
 //! its removal. The leader's [`reconciler`] then makes the remaining changes of the raft membership.
 
@@ -17,7 +17,7 @@ use api::etcdserverpb::{Member, MemberAddRequest, MemberUpdateRequest};
 use api::internal::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate, MembersChanged};
 use api::status;
 use bytes::Bytes;
-use raftlog::{Change, ChangeError, Node, TransferError};
+use raftlog::{Change, ChangeError, LogId, Node, TransferError};
 use tokio::sync::Mutex;
 
 use self::checks::ClusterView;
@@ -80,43 +80,38 @@ impl Membership {
     /// Adds a member. Its id is derived from its URLs and the time.
     pub(crate) async fn add(&self, request: MemberAddRequest) -> Result<MembersChanged, Failure> {
         let urls = peer_urls(&request.peer_ur_ls)?;
-        let _changing = self.changing.lock().await;
         let id = bootstrap::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
         let peer_ur_ls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
         let new = Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() };
-        self.cluster().await?.may_add(&new)?;
-        let member = raftlog::Member { peer_urls: new.peer_ur_ls.clone() };
         let record = Command::member_add(&MemberAdd { member: Some(new.clone()) });
-        let index = self.change(Change::AddLearner { id, member }, &record).await?;
-        Ok(MembersChanged { index, member: Some(new) })
+        let check = |cluster: ClusterView| {
+            cluster.may_add(&new)?;
+            Ok(Change::AddLearner { id, member: raftlog::Member { peer_urls: new.peer_ur_ls.clone() } })
+        };
+        Ok(MembersChanged { index: self.change(&record, check).await?, member: Some(new) })
     }
 
     pub(crate) async fn remove(&self, id: u64) -> Result<MembersChanged, Failure> {
-        let _changing = self.changing.lock().await;
-        self.cluster().await?.may_remove(id)?;
-        let membership = self.node.membership().borrow().clone();
-        let is_voter = membership.voters.contains(&id);
-        // A leader is removed directly: as a learner it would remain the leader. A voter becomes a learner
-        // first, so that it receives the entry of its removal.
-        let change = if is_voter && id != self.member.member_id.get() {
-            Change::Demote { id }
-        } else {
-            Change::Remove { id }
+        let check = |cluster: ClusterView| {
+            cluster.may_remove(id)?;
+            // A leader is removed directly: as a learner it would remain the leader. A voter becomes a learner
+            // first, so that it receives the entry of its removal.
+            let is_demoted = id != cluster.leader && self.node.membership().borrow().voters.contains(&id);
+            Ok(if is_demoted { Change::Demote { id } } else { Change::Remove { id } })
         };
         let record = Command::member_remove(&MemberRemove { id });
-        let index = self.change(change, &record).await?;
-        Ok(MembersChanged { index, member: None })
+        Ok(MembersChanged { index: self.change(&record, check).await?, member: None })
     }
 
     /// Changes the peer URLs of a member. As in etcd, they are not validated.
     pub(crate) async fn update(&self, request: MemberUpdateRequest) -> Result<MembersChanged, Failure> {
         let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request;
-        let _changing = self.changing.lock().await;
-        self.cluster().await?.may_update(id, &peer_urls)?;
+        let check = |cluster: ClusterView| {
+            cluster.may_update(id, &peer_urls)?;
+            Ok(Change::Update { id, member: raftlog::Member { peer_urls: peer_urls.clone() } })
+        };
         let record = Command::member_update(&MemberUpdate { id, peer_urls: peer_urls.clone() });
-        let member = raftlog::Member { peer_urls };
-        let index = self.change(Change::Update { id, member }, &record).await?;
-        Ok(MembersChanged { index, member: None })
+        Ok(MembersChanged { index: self.change(&record, check).await?, member: None })
     }
 
     /// Promotes a learner to a voter.
@@ -133,55 +128,73 @@ impl Membership {
     }
 
     async fn try_promote(&self, id: u64) -> Result<MembersChanged, Failure> {
-        let _changing = self.changing.lock().await;
-        let cluster = self.cluster().await?;
-        let last = self.node.status().last.map_or(0, |last| last.index);
-        let progress = self.node.progress().get(&id).copied();
-        let matched = progress.map(|progress| progress.matched.map_or(0, |matched| matched.index));
-        let own = id == self.member.member_id.get();
-        cluster.may_promote(id, if own { Some(last) } else { matched }, last)?;
+        let check = |cluster: ClusterView| {
+            let last = self.node.status().last.map_or(0, |last| last.index);
+            let progress = self.node.progress().get(&id).copied();
+            let matched = progress.map(|progress| progress.matched.map_or(0, |matched| matched.index));
+            cluster.may_promote(id, if id == cluster.leader { Some(last) } else { matched }, last)?;
+            Ok(Change::Promote { id })
+        };
         let record = Command::member_promote(&MemberPromote { id });
-        let index = self.change(Change::Promote { id }, &record).await?;
-        Ok(MembersChanged { index, member: None })
+        Ok(MembersChanged { index: self.change(&record, check).await?, member: None })
     }
 
-    /// The current state of the cluster, after a linearizable read. Fails unless this member is the leader.
-    async fn cluster(&self) -> Result<ClusterView, Failure> {
-        if !self.node.leadership().borrow().is_leader {
-            return Err(status::NOT_LEADER.into());
-        }
+    /// Waits until the newest change in the log is applied, and returns its position. Fails unless this member is the
+    /// leader.
+    async fn settle(&self) -> Result<LogId, Failure> {
+        let is_leader = self.node.leadership().borrow().is_leader;
+        let basis = self.node.membership_position().filter(|_| is_leader).ok_or(status::NOT_LEADER)?;
+        let applied = tokio::time::timeout(self.timeout, self.node.wait_applied(basis.index)).await;
+        applied.map_err(|_| status::TIMEOUT)?.map_err(|_| status::STOPPED)?;
+        // A leader that was replaced must not refuse a change by its old state.
         read::barrier(&self.node, self.timeout).await?;
+        Ok(basis)
+    }
+
+    fn cluster(&self) -> ClusterView {
         let leader = self.member.member_id.get();
         let mut connected: BTreeSet<u64> = BTreeSet::from([leader]);
         connected.extend(self.node.progress().into_iter().filter_map(|(id, progress)| {
             progress.acknowledged.is_some_and(|age| age < self.silence).then_some(id)
         }));
-        Ok(ClusterView {
+        ClusterView {
             members: self.records(),
             removed: self.member.members.removed(),
             leader,
             connected,
             strict: self.strict,
             learners_max: self.learners_max,
-        })
+        }
     }
 
     fn records(&self) -> BTreeMap<u64, Member> {
         self.member.members.list().into_iter().map(|record| (record.id, record)).collect()
     }
 
-    /// Proposes a change, and returns the index of its entry.
-    async fn change(&self, change: Change, record: &Command) -> Result<u64, Failure> {
-        match self.node.change_membership(change.clone(), record.entry()).await {
-            Ok(at) => Ok(at.index),
-            Err(ChangeError::NotLeader) => Err(status::NOT_LEADER.into()),
-            Err(ChangeError::Busy) => Err(status::TIMEOUT.into()),
-            Err(ChangeError::LeaderChanged) => Err(status::TIMEOUT_DUE_TO_LEADER_FAIL.into()),
-            Err(ChangeError::Stopped) => Err(status::STOPPED.into()),
-            Err(error) => {
-                tracing::warn!(%change, %error, "membership change rejected");
-                Err(status::UNHEALTHY.into())
-            }
+    /// Proposes `record` with the change that `check` returns, and returns the index of their entry.
+    async fn change(
+        &self,
+        record: &Command,
+        check: impl Fn(ClusterView) -> Result<Change, Failure>,
+    ) -> Result<u64, Failure> {
+        let _changing = self.changing.lock().await;
+        loop {
+            let basis = self.settle().await?;
+            let change = check(self.cluster())?;
+            let refusal = match self.node.change_membership_after(basis, change.clone(), record.entry()).await
+            {
+                Ok(at) => return Ok(at.index),
+                Err(ChangeError::Outdated) => continue,
+                Err(ChangeError::NotLeader) => status::NOT_LEADER,
+                Err(ChangeError::Busy) => status::TIMEOUT,
+                Err(ChangeError::LeaderChanged) => status::TIMEOUT_DUE_TO_LEADER_FAIL,
+                Err(ChangeError::Stopped) => status::STOPPED,
+                Err(error) => {
+                    tracing::warn!(%change, %error, "membership change rejected");
+                    status::UNHEALTHY
+                }
+            };
+            return Err(refusal.into());
         }
     }
 
@@ -216,12 +229,11 @@ impl Membership {
             if self.step(&mut reconciler).is_none() {
                 continue;
             }
-            // The records may be outdated, so check again after a linearizable read.
-            if read::barrier(&self.node, self.timeout).await.is_err() {
-                continue;
-            }
+            // The records may be outdated, so check again.
+            let Ok(basis) = self.settle().await else { continue };
             if let Some(change) = self.step(&mut reconciler)
-                && let Err(error) = self.node.change_membership(change.clone(), Bytes::new()).await
+                && let Err(error) =
+                    self.node.change_membership_after(basis, change.clone(), Bytes::new()).await
             {
                 tracing::info!(%change, %error, "membership change failed; will retry");
             }

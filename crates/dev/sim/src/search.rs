@@ -16,6 +16,8 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 
 /// A run that takes more seconds of CPU time than this is in an endless loop.
 const CPU_SECONDS_MAX: u64 = 20;
+/// A run that takes more seconds than this, even on a busy machine, is in a deadlock.
+const SECONDS_MAX: u32 = 300;
 /// Every seed that is a multiple of this runs twice, and must have the same trace.
 const REPEAT_EVERY: u64 = 20;
 /// How many lines of the trace of the first finding are printed.
@@ -44,7 +46,7 @@ fn run(seed: u64, bug: Option<Bug>, is_shown: bool) -> Verdict {
     Verdict { seed, finding, virtual_millis: millis.parse().unwrap_or(0), hash: hash.to_owned(), output }
 }
 
-#[expect(unsafe_code, reason = "the limit must be set in the child")]
+#[expect(unsafe_code, reason = "the limits must be set in the child")]
 fn start(seed: u64, bug: Option<Bug>, is_shown: bool) -> io::Result<(std::process::ExitStatus, String)> {
     // The members sync a few small files, which takes no time in memory.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
@@ -53,8 +55,13 @@ fn start(seed: u64, bug: Option<Bug>, is_shown: bool) -> io::Result<(std::proces
     command.args((!is_shown).then_some("--quiet")).current_dir(directory.path()).stderr(Stdio::inherit());
     command.stdout(if is_shown { Stdio::inherit() } else { Stdio::piped() });
     let limit = Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) };
-    // SAFETY: the closure makes one system call, and neither allocates nor locks.
-    unsafe { command.pre_exec(move || Ok(setrlimit(Resource::Cpu, limit)?)) };
+    // SAFETY: the closure makes two system calls, and neither allocates nor locks.
+    unsafe {
+        command.pre_exec(move || {
+            libc::alarm(SECONDS_MAX);
+            Ok(setrlimit(Resource::Cpu, limit)?)
+        })
+    };
     let output = command.output()?;
     Ok((output.status, String::from_utf8_lossy(&output.stdout).into_owned()))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
+use std::io::{self, Write as _};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use tracing::field::Field;
@@ -72,7 +73,7 @@ pub(crate) fn line(text: fmt::Arguments<'_>) {
     let line = format!("{:3}.{:03} {machine:3} {text}\n", now / 1000, now % 1000);
     trace.hash = xxh3_64_with_seed(line.as_bytes(), trace.hash);
     if trace.is_printed {
-        print!("{line}");
+        print(&line);
     } else {
         trace.text += &line;
     }
@@ -90,7 +91,7 @@ pub(crate) fn count(what: &str) {
 /// Ends a run that has passed. The parent process reads these lines.
 pub(crate) fn pass() -> ! {
     for (what, count) in &trace().counts {
-        println!("count {count} {what}");
+        print(&format!("count {count} {what}\n"));
     }
     end("passed", 0)
 }
@@ -98,14 +99,22 @@ pub(crate) fn pass() -> ! {
 /// Ends the run with a finding, and prints its trace.
 pub(crate) fn fail(finding: fmt::Arguments<'_>) -> ! {
     let finding = format!("FAILED: {finding}");
-    print!("{}", trace().text);
+    print(&trace().text);
     end(&finding, 1)
 }
 
 #[expect(clippy::exit, reason = "a finding ends the run wherever it is made")]
 fn end(verdict: &str, code: i32) -> ! {
-    println!("end {} {:016x} {verdict}", system::now(), trace().hash);
+    print(&format!("end {} {:016x} {verdict}\n", system::now(), trace().hash));
     std::process::exit(code)
+}
+
+/// `print!` would panic if the reader has gone, and the report of that panic needs the trace.
+#[expect(clippy::exit, reason = "the run has no reader any more")]
+fn print(text: &str) {
+    if io::stdout().write_all(text.as_bytes()).is_err() {
+        std::process::exit(1);
+    }
 }
 
 struct MemberLog;

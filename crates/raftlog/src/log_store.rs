@@ -10,6 +10,7 @@
 //! openraft calls these functions from its main loop, so none of them waits for the disk except
 //! [`save_vote`](RaftLogStorage::save_vote), which must.
 
+use std::cmp::Ordering;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -168,11 +169,18 @@ impl LogStore {
     /// A leader of this member's term or a newer one has all committed entries, and terms never decrease along a log.
     pub(crate) fn check_leader(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
         let log = self.shared.log();
-        let (Some(committed), Some(vote)) = (log.committed, log.vote) else { return Ok(()) };
+        // After a crash the state may be ahead of the stored commit position. Entry 0 of a restored state comes from no
+        // leader.
+        let committed = log.committed.max(log.flushed).filter(|committed| committed.index > 0);
+        let (Some(committed), Some(vote)) = (committed, log.vote) else { return Ok(()) };
         drop(log);
         let previous = request.prev_log_id.as_ref().map(types::from_raft);
         let mut positions = previous.into_iter().chain(request.entries.iter().map(LogEntry::position));
-        let replaces = |position: LogId| position.index <= committed.index && position.term > committed.term;
+        let replaces = |position: LogId| match position.term.cmp(&committed.term) {
+            Ordering::Greater => position.index <= committed.index,
+            Ordering::Less => position.index >= committed.index,
+            Ordering::Equal => false,
+        };
         if request.vote.leader_id.term >= vote.leader_id.term && positions.any(replaces) {
             return Err(self.stop_for_lost_entry(committed));
         }

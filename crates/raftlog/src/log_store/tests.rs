@@ -317,6 +317,41 @@ async fn the_commit_position_is_not_written_before_its_entries() {
     assert_eq!((positions.last, positions.committed), (Some(LogId { term: 1, index: 1 }), None));
 }
 
+/// Regression: only a newer term stopped the member, and only by the stored commit position.
+#[tokio::test]
+async fn a_leader_is_refused_exactly_if_its_log_cannot_contain_the_committed_entry() {
+    // Entry 3.5 is committed. A log with the given position can contain it if terms do not decrease along that log.
+    let cases = [
+        (2, 4, true),
+        (2, 5, false),
+        (2, 6, false),
+        (3, 4, true),
+        (3, 5, true),
+        (3, 6, true),
+        (4, 4, false),
+        (4, 5, false),
+        (4, 6, true),
+    ];
+    for (term, index, fits) in cases {
+        for (is_in_state, is_entry, leader_term) in (0..8).map(|n| (n & 1 > 0, n & 2 > 0, 4 + n / 4)) {
+            let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();
+            opened.log.save_vote(&Vote::new(5, 1)).await.unwrap();
+            opened.log.save_committed(Some(log_id(3, if is_in_state { 1 } else { 5 }))).await.unwrap();
+            opened.log.shared.log().flushed = is_in_state.then_some(LogId { term: 3, index: 5 });
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(leader_term, 2),
+                prev_log_id: (!is_entry).then(|| log_id(term, index)),
+                entries: is_entry.then(|| entry(term, index)).into_iter().collect(),
+                leader_commit: None,
+            };
+            // A late request of a replaced leader proves nothing.
+            let is_accepted = fits || leader_term < 5;
+            assert_eq!(opened.log.check_leader(&request).is_ok(), is_accepted, "{request:?}, {is_in_state}");
+            assert_eq!(opened.failure.get().is_none(), is_accepted);
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_committed_entry_is_not_truncated() {
     let mut opened = open_on(Arc::new(MemoryLog::default()), CACHE).unwrap();

@@ -12,23 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::state::{AppliedMeta, Event, Observer, Outcome, StateMachine};
+use ::migrate::{log_position, state_entry};
+use ::state::{Event, Observer, Outcome, StateMachine};
 use host::planted::Bug;
 use mvcc::{ChangeKind, Commit};
-use raftlog::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
+use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
 
 use crate::state::MemberState;
-
-/// Converts an entry of the log for the state machine.
-pub(crate) fn state_entry(entry: &Entry) -> ::state::Entry {
-    ::state::Entry::new(entry.term, entry.index, entry.data.clone()).with_membership(entry.membership.clone())
-}
-
-/// Converts the applied position for the log.
-pub(crate) fn log_position(meta: &AppliedMeta) -> Applied {
-    let last = meta.last().map(|last| LogId { term: last.term, index: last.index });
-    Applied { last, membership: meta.membership().cloned() }
-}
 
 /// Connects the state machine to the proposals, tasks and counters of a running member.
 struct MemberObserver<'a> {

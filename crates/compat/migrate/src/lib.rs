@@ -42,6 +42,7 @@ mod from_etcd;
 #[doc(hidden)]
 pub mod fuzzing;
 mod import;
+mod log_types;
 mod member_record;
 mod restore;
 mod stopped;
@@ -58,6 +59,7 @@ pub use self::error::{Error, Result};
 pub use self::export::{STORAGE_VERSION, write as write_snapshot};
 pub use self::founder::Founder;
 pub use self::from_etcd::{Migrated, Migration};
+pub use self::log_types::{log_position, state_entry};
 pub use self::member_record::MemberRecord;
 pub use self::restore::{RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};

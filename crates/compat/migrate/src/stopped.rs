@@ -17,11 +17,12 @@ use std::time::Duration;
 use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Writer;
-use raftlog::{Application, ApplicationError, Applied, Entry, LogId, Node};
+use raftlog::{Application, ApplicationError, Applied, Entry, Node};
 use sha2::{Digest as _, Sha256};
 use state::{StateMachine, Unobserved};
 
 use crate::error::{Error, Result};
+use crate::log_types::{log_position, state_entry};
 use crate::{DataDir, Identity, export, open_for_replay};
 
 /// The end of errors about the log.
@@ -155,17 +156,11 @@ impl CopiedState {
 
 impl Application for CopiedState {
     fn applied(&self) -> Applied {
-        let meta = self.machine.meta();
-        let last = meta.last().map(|last| LogId { term: last.term, index: last.index });
-        Applied { last, membership: meta.membership().cloned() }
+        log_position(self.machine.meta())
     }
 
     /// Compactions take effect, but their records are not deleted from the copy.
     fn apply(&mut self, mut batch: &[Entry]) -> std::result::Result<(), ApplicationError> {
-        let state_entry = |entry: &Entry| {
-            state::Entry::new(entry.term, entry.index, entry.data.clone())
-                .with_membership(entry.membership.clone())
-        };
         while !batch.is_empty() {
             let outcome =
                 self.machine.apply(batch.iter().map(state_entry), Duration::default, &Unobserved)?;

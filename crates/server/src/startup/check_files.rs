@@ -12,7 +12,6 @@ use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::apply::log_position;
 use crate::config::Config;
 use crate::error::{Error, Result};
 
@@ -41,7 +40,7 @@ pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
 async fn check_databases(data_dir: &DataDir, member: MemberId, mut log: raftlog::Config) -> Result<Size> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
-    let applied = log_position(&meta.unwrap_or_default());
+    let applied = ::migrate::log_position(&meta.unwrap_or_default());
     if let Some(state) = &state {
         let (life, applied) = (Life::open(state, member)?, applied.last.map_or(0, |last| last.index));
         log.answer = Some(Arc::new(SameLife { life, applied }));

@@ -218,9 +218,11 @@ impl StateMachine {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use api::LeaseId;
     use api::etcdserverpb::{
-        DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
+        DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
     };
     use backend::Table;
 
@@ -243,6 +245,21 @@ mod tests {
         let refused = machine.load(ahead, &Unobserved);
         assert!(refused.is_err_and(|error| error.to_string().contains("alice")));
         assert_eq!(machine.state.reader.keys(), 0);
+    }
+
+    /// Regression: a lease lived from the start of its batch, so slow entries before it used up its TTL.
+    #[test]
+    fn each_lease_of_a_batch_lives_from_its_own_grant() {
+        let mut machine = open(1, &Arc::default());
+        machine.state.lessor.promote(Duration::ZERO, Duration::ZERO);
+        let seconds = Cell::new(0);
+        let slow_clock = || Duration::from_secs(seconds.replace(seconds.get() + 30));
+        let grant =
+            |id: u64| Command::lease_grant(&LeaseGrantRequest { id: id.cast_signed(), ttl: 100 }).entry();
+        machine.apply([1, 2].map(|id| Entry::new(1, id, grant(id))), slow_clock, &Unobserved).unwrap();
+        let left =
+            |id| machine.state.lessor.time_to_live(LeaseId::new(id), Duration::from_secs(50), false).unwrap();
+        assert_eq!([left(1).remaining_ttl, left(2).remaining_ttl], [50, 80]);
     }
 
     /// Regression: during a rolling upgrade, an old member skipped a command it did not know, and its state diverged.

@@ -19,7 +19,7 @@ pub(crate) enum DecodeError {
     #[error("{0}")]
     Protobuf(#[from] prost::DecodeError),
     #[error("{0}")]
-    RaftMembership(String),
+    Membership(String),
 }
 
 /// An entry without its index, which is its key on disk, or follows from the previous entries in a message.
@@ -206,7 +206,7 @@ impl MembershipRecord {
             self.configs.into_iter().map(|voters| voters.ids.into_iter().collect()).collect();
         let members: BTreeMap<u64, Member> =
             self.members.into_iter().map(|m| (m.id, Member { peer_urls: m.peer_urls })).collect();
-        RaftMembership::new(configs, members).map_err(|error| DecodeError::RaftMembership(error.to_string()))
+        RaftMembership::new(configs, members).map_err(|error| DecodeError::Membership(error.to_string()))
     }
 }
 
@@ -249,6 +249,6 @@ mod tests {
     fn a_membership_with_an_unknown_voter_is_refused() {
         let record = MembershipRecord { configs: vec![VotersRecord { ids: vec![4] }], members: vec![] };
         let bytes = StoredMembershipRecord { log_id: None, membership: Some(record) }.encode_to_vec();
-        assert!(matches!(decode_stored_membership(&bytes), Err(DecodeError::RaftMembership(_))));
+        assert!(matches!(decode_stored_membership(&bytes), Err(DecodeError::Membership(_))));
     }
 }

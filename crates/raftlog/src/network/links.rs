@@ -209,7 +209,7 @@ struct Known {
     /// The headers of each call; created by the first one.
     headers: Option<MetadataMap>,
     /// The connections, indexed by [`Purpose`].
-    ways: [PeerChannel; 3],
+    channels: [PeerChannel; 3],
     known: watch::Sender<()>,
     /// Whether the last message was delivered; `None` before the first.
     is_active: Option<bool>,
@@ -323,7 +323,7 @@ impl Links {
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
         let (urls, traffic) = (&entry.urls, &entry.traffic);
-        let PeerChannel { channel, next, .. } = &mut entry.ways[purpose as usize];
+        let PeerChannel { channel, next, .. } = &mut entry.channels[purpose as usize];
         let headers = entry.headers.get_or_insert_with(|| self.headers(to));
         let channel = channel.get_or_insert_with(|| self.channel(to, urls, next, traffic, headers)).clone();
         let mut headers = headers.clone();
@@ -489,7 +489,7 @@ impl Links {
         if is_mismatch(&status)
             && let Some(entry) = self.known().get_mut(&from)
         {
-            entry.ways[purpose as usize].give_up(self.connect_timeout);
+            entry.channels[purpose as usize].give_up(self.connect_timeout);
         }
         if is_removal(&status) {
             self.failure.set(crate::Error::Removed { member: self.member });
@@ -563,7 +563,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_to_another_member_is_closed_but_not_too_often() {
         let links = links(&Arc::default());
-        let is_connected = |purpose: Purpose| links.known()[&2].ways[purpose as usize].channel.is_some();
+        let is_connected = |purpose: Purpose| links.known()[&2].channels[purpose as usize].channel.is_some();
         let is_given_up = || {
             links.link(2, Purpose::Bulk).unwrap();
             let refusal = format!("member {MISMATCH}the call is for 2, this is 3");

@@ -166,6 +166,10 @@ async fn force_new_cluster(world: &'static World) {
     // The longest log has all acknowledged writes.
     let survivor =
         machines.iter().max_by_key(|machine| machine.state.get().disks.log.last()).expect("a member");
+    if survivor.state.get().disks.log.last().is_none() {
+        // The cluster was not founded yet. As in etcd, the flag has no effect on a member without data.
+        return;
+    }
     note!("{survivor} forces a new cluster");
     survivor.state.get().config.force_new_cluster = true;
     join_all(machines.iter().filter(|machine| machine.number != survivor.number).map(|lost| lost.retire()))

@@ -3,7 +3,6 @@
 
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::gateway;
-pub use crate::net::guard::filter::fuzz as filter;
 pub use crate::services::fuzzing::{frame, request, timeout};
 
 #[cfg(test)]
@@ -16,7 +15,6 @@ mod tests {
         smoke::run("server_request", request);
         smoke::run("server_flags", flags);
         smoke::run("server_gateway", gateway);
-        smoke::run("server_filter", filter);
         smoke::run("server_config_file", config_file);
         smoke::run("server_timeout", timeout);
     }

@@ -1,22 +1,21 @@
 //! The gRPC protocol below the services: message framing, response bodies, statuses, deadlines and metrics.
 
 pub(crate) mod body;
-pub(crate) mod budget;
 pub(crate) mod deadline;
 pub(crate) mod frame;
 pub(crate) mod header;
 pub(crate) mod metrics;
+pub(crate) mod pieces;
 pub(crate) mod status;
 
 use api::status as texts;
 use bytes::Bytes;
 use host::Host;
-use http::{HeaderValue, Request};
 
 pub(crate) use body::{Body, Frames};
-pub(crate) use budget::{Budget, SMALL_BYTES};
-pub(crate) use frame::{Messages, PREFIX_BYTES, Partial, PartialMemory, push as push_frame};
+pub(crate) use frame::{Messages, PREFIX_BYTES, push as push_frame};
 pub(crate) use metrics::GrpcMetrics;
+pub(crate) use serve::is_grpc;
 pub(crate) use status::Failure;
 
 /// The largest response, as in etcd. The length field of a frame allows twice that.
@@ -31,14 +30,4 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     host.blocking(work).await.map_err(|_| texts::STOPPED.into())
-}
-
-/// Whether the request is a gRPC call: it uses HTTP/2, and its content type is `application/grpc`, which a
-/// codec or parameters may follow.
-pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
-    let content_type = request.headers().get(http::header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    request.version() == http::Version::HTTP_2
-        && content_type
-            .and_then(|value| value.strip_prefix(b"application/grpc"))
-            .is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }

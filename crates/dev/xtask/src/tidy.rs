@@ -35,10 +35,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("mvcc", &["api", "backend"]),
     ("powerfail", &[]),
     ("profile", &[]),
-    ("proxy", &["api", "client", "dns", "profile", "tls"]),
+    ("proxy", &["api", "client", "dns", "profile", "serve", "tls"]),
     ("races", &[]),
     ("raftlog", &["host", "rocksdb"]),
     ("rocksdb", &[]),
+    ("serve", &["tls"]),
     (
         "server",
         &[
@@ -57,6 +58,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "profile",
             "proxy",
             "raftlog",
+            "serve",
             "state",
             "tls",
             "v2",
@@ -82,8 +84,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
-            "bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "server", "sim", "tls",
-            "examples",
+            "bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "serve", "server", "sim",
+            "tls", "examples",
         ],
     ),
 ];

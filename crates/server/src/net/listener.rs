@@ -4,18 +4,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use raftlog::{Dial, Io};
+use serve::{Accepted, Listen, Wire};
 use tls::Acceptor;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::config::url::{Address, Url};
 use crate::error::{Error, Result};
 
-/// After this time without data, the kernel probes the connection; it repeats the probe at the same interval.
-const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 /// The length of the queue of connections to be accepted.
 const BACKLOG: u32 = 1024;
 
@@ -45,16 +43,6 @@ pub(crate) struct Listener {
     wire: Wire,
 }
 
-/// Whether connections use TLS.
-#[derive(Clone, Debug)]
-pub(crate) enum Wire {
-    Plain,
-    Tls(Arc<Acceptor>),
-    /// The first byte of each connection decides, because the address is in a URL with TLS and in one
-    /// without.
-    Either(Arc<Acceptor>),
-}
-
 #[derive(Debug)]
 enum Socket {
     Tcp(TcpListener),
@@ -78,13 +66,6 @@ impl Drop for SocketFile {
         // The file may have been deleted already.
         drop(std::fs::remove_file(&self.path));
     }
-}
-
-/// An accepted connection.
-pub(crate) enum Accepted {
-    Tcp(TcpStream),
-    /// A connection without a remote address.
-    Other(Box<dyn Io + Sync>),
 }
 
 impl Listener {
@@ -174,24 +155,20 @@ impl Listener {
             Socket::Unix { .. } => Ok(None),
         }
     }
+}
 
-    /// Whether its connections use TLS.
-    pub(crate) fn wire(&self) -> &Wire {
+impl Listen for Listener {
+    type Other = Box<dyn Io + Sync>;
+
+    fn wire(&self) -> &Wire {
         &self.wire
     }
 
-    /// Accepts a connection.
-    pub(crate) async fn accept(&self) -> io::Result<Accepted> {
+    async fn accept(&self) -> io::Result<Accepted<Self::Other>> {
         match &self.socket {
-            Socket::Tcp(listener) => {
-                let (stream, _) = listener.accept().await?;
-                if let Err(error) = tune(&stream) {
-                    tracing::debug!(%error, "cannot set the options of a connection");
-                }
-                Ok(Accepted::Tcp(stream))
-            }
+            Socket::Tcp(listener) => listener.accept().await.map(|(stream, _)| Accepted::Tcp(stream)),
             Socket::Unix { listener, .. } => {
-                listener.accept().await.map(|(stream, _)| Accepted::Other(Box::new(stream)))
+                listener.accept().await.map(|(stream, _)| Accepted::Other(Box::new(stream) as Self::Other))
             }
             Socket::Virtual(_, accepted) => accepted
                 .lock()
@@ -243,10 +220,4 @@ fn in_gos_words(error: io::Error, what: String) -> Error {
         _ => error,
     };
     Error::io(what)(error)
-}
-
-fn tune(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE).with_interval(TCP_KEEPALIVE);
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ::migrate::data_dir::private_dir;
 use ::migrate::{DataDir, Origin};
+use ::serve::{Listen as _, Wire};
 use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
@@ -17,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{Environment, Server, Threads, check_files};
+use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
 use crate::cluster::divergence::Checker;
@@ -30,18 +32,18 @@ use crate::cluster::publish;
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::grpc::{Budget, GrpcMetrics, PartialMemory};
-use crate::maintenance::auto_compaction;
+use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
 use crate::maintenance::space::Space;
+use crate::maintenance::{auto_compaction, v2_compaction};
 use crate::net::Access;
-use crate::net::listener::{Binding, Listener, Network, Wire};
+use crate::net::listener::{Binding, Listener, Network};
 use crate::net::security::Security;
-use crate::net::serve::{self, Capacity, MemoryLimit, Port, Traffic};
+use crate::net::serve::{self, Capacity, MemoryLimit, Traffic};
 use crate::services::activity::Activity;
 use crate::services::peer_handler::PeerHandler;
-use crate::services::{self, GrpcServer, Limits, Turns};
+use crate::services::{self, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::state::MemberState;
 use crate::state::compactor::Worker;
@@ -188,6 +190,9 @@ async fn open_log(
     let peer_handler = PeerHandler::new(Arc::clone(&member));
     let mut log = log_config(&config, &data_dir, &member);
     log.bootstrap = origin.founders();
+    if !log.bootstrap.is_empty() {
+        member.life.found();
+    }
     log.dial = dial;
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
     let node = match given_log {
@@ -383,7 +388,7 @@ impl Starting {
             joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
         }
         let answer = move |request| crate::http::answer(Traffic::Grpc, Arc::clone(&grpc_server), request);
-        let port = Port::clients(&joined.config, Traffic::Grpc, connections_max);
+        let port = serve::client_port(&joined.config, Traffic::Grpc, connections_max);
         server.serving.push(tokio::spawn(port.serve(in_process, joined.memory.clone(), answer, stop)));
         Ok(())
     }
@@ -464,6 +469,8 @@ impl Joined {
         tasks.spawn(versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
         if let Some(retention) = config.auto_compaction.retention()? {
             tasks.spawn(auto_compaction::run(Arc::clone(member), node.clone(), retention));
+        } else if config.enable_v2 && config.compact_v2_history {
+            tasks.spawn(v2_compaction::run(Arc::clone(member), node.clone(), config.quota_backend_bytes));
         }
         if !config.downgrade_check_time.is_zero() {
             let interval = config.downgrade_check_time;
@@ -489,7 +496,6 @@ impl Joined {
         let Self { config, member, node, membership, peer_client, .. } = self;
         let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
         server.background.spawn(counting);
-        let budget = Budget::new(config.answer_bytes_max);
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.background.spawn(recorded);
@@ -511,9 +517,7 @@ impl Joined {
             console_write: config.console_write,
             v2: config.enable_v2.then(v2::Service::default),
             access: Access::new(&config.cors, &config.host_whitelist),
-            budget,
-            partial_memory: PartialMemory::default(),
-            snapshot_turns: Turns::default(),
+            admission: Arc::new(Admission::new(member.host, config.answer_bytes_max)),
             stopping,
             leaderless,
             health: watch::Sender::new(true),
@@ -547,7 +551,7 @@ impl Joined {
         server.addresses.extend(listener.address()?);
         let grpc_server = Arc::clone(grpc_server);
         let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
-        let port = Port::clients(&self.config, traffic, connections_max);
+        let port = serve::client_port(&self.config, traffic, connections_max);
         server.serving.push(tokio::spawn(port.serve(listener, self.memory.clone(), answer, stop.clone())));
         Ok(())
     }

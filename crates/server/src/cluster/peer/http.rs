@@ -17,7 +17,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::{PeerSource, PortState, ServedMember};
-use crate::net::guard::HEAD_TIMEOUT;
+use crate::net::serve::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 

@@ -1,7 +1,7 @@
 //! Memory held for clients: the heads of their open calls, and responses that are not sent yet.
 //!
 //! A client decides how fast it reads and how many calls it makes meanwhile, and what waits for it takes
-//! memory in the member. So the memory is counted for each connection and for all together. A connection may
+//! memory in the server. So the memory is counted for each connection and for all together. A connection may
 //! hold as much as is left for the others, and is closed if it holds more. So a single slow client may hold
 //! much, while many share the limit, and clients that read their responses always find room.
 //!
@@ -15,7 +15,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,10 +24,12 @@ use futures_util::future::{AbortHandle, AbortRegistration};
 use http::Request;
 use http_body::{Body, Frame, SizeHint};
 
+use crate::request::ConnectionId;
+
 /// The step, in bytes, in which a connection's memory is added to the total. Most connections hold less than
 /// one step and do not touch the shared counter.
 const STEP_BYTES: isize = 64 * 1024;
-/// The limit of a member: 512 MiB.
+/// The limit of a server: 512 MiB.
 const STEPS_MAX: isize = 8192;
 /// The estimated overhead of a header field.
 const FIELD_BYTES: usize = 100;
@@ -35,16 +37,18 @@ const FIELD_BYTES: usize = 100;
 /// trailers.
 const FRAMES_BYTES: usize = 1024;
 
-/// The memory held by all connections of a member, and its limit. Clones share the count.
+/// The memory held by all connections of a server, and its limit. Clones share the count.
 #[derive(Clone, Debug)]
-pub(crate) struct MemoryLimit {
+pub struct MemoryLimit {
     steps: Arc<AtomicIsize>,
     max: isize,
+    /// The number of connections so far.
+    connections: Arc<AtomicU64>,
 }
 
 impl MemoryLimit {
     pub(super) fn of_steps(max: isize) -> Self {
-        Self { steps: Arc::default(), max }
+        Self { steps: Arc::default(), max, connections: Arc::default() }
     }
 }
 
@@ -57,6 +61,7 @@ impl Default for MemoryLimit {
 /// The memory held by one connection.
 #[derive(Debug)]
 pub(super) struct ConnectionMemory {
+    pub(super) id: ConnectionId,
     total: MemoryLimit,
     bytes: AtomicIsize,
     /// The number of calls so far. Only the connection's own task changes it.
@@ -69,7 +74,11 @@ impl ConnectionMemory {
     /// that it can be closed.
     pub(super) fn new(total: MemoryLimit) -> (Arc<Self>, AbortRegistration) {
         let (connection, end) = AbortHandle::new_pair();
-        (Arc::new(Self { total, bytes: AtomicIsize::new(0), calls: AtomicUsize::new(0), connection }), end)
+        let id = ConnectionId::new(total.connections.fetch_add(1, Ordering::Relaxed) + 1);
+        (
+            Arc::new(Self { id, total, bytes: AtomicIsize::new(0), calls: AtomicUsize::new(0), connection }),
+            end,
+        )
     }
 
     /// Counts the head of a call until its response ends.

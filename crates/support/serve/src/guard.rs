@@ -18,7 +18,7 @@ use tokio::time::Sleep;
 use self::filter::Filter;
 
 /// The timeout for the preface of an HTTP/2 connection, and for the head of a plain HTTP request.
-pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection that ends if a head is late, and whose requests are filtered.
 pub(crate) struct Guarded<I> {

@@ -1,0 +1,11 @@
+//! The entry point for the fuzz target of the filter.
+
+pub use crate::guard::filter::fuzz as filter;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn seeds_and_mutated_seeds_violate_no_invariant() {
+        smoke::run("serve_filter", super::filter);
+    }
+}

@@ -16,6 +16,7 @@ use crate::options::Span;
 use crate::range::{self, Messages};
 use crate::read::{self, missing};
 use crate::record::{self, Predecessor};
+use crate::space::{self, HistoryGrowth, SpaceScan};
 use crate::store::Store;
 use crate::tree::{KEY_BYTES_MAX, Tree};
 use crate::view::{Shared, View, lock};
@@ -66,6 +67,8 @@ struct Edit {
     /// The stored message.
     kv: Bytes,
     previous: Option<Revision>,
+    /// What the change adds to the [history](space).
+    history_bytes: u64,
 }
 
 /// Buffers reused for every change.
@@ -171,6 +174,30 @@ impl<'a> WriteTxn<'a> {
         Usage::of(tree, range::ranks(tree, Span::new(key, range_end)))
     }
 
+    /// What the changes of this transaction after a revision have added to the history, in order.
+    pub fn history_growth(&self, after: i64) -> impl Iterator<Item = HistoryGrowth<'_>> {
+        let first = self.edits.partition_point(|edit| edit.revision.main() <= after);
+        let edits = self.edits[first..].iter().filter(|edit| edit.history_bytes > 0);
+        edits.map(|edit| HistoryGrowth {
+            key: &edit.key,
+            revision: edit.revision.main(),
+            bytes: edit.history_bytes,
+        })
+    }
+
+    /// Visits the history of the keys with a prefix in no particular order, including this transaction's changes and
+    /// compactions. It reads one `index` entry for each change of these keys.
+    ///
+    /// # Errors
+    /// The backend failed or is corrupt.
+    pub fn history(&self, prefix: &[u8], mut visit: impl FnMut(HistoryGrowth<'_>)) -> Result<()> {
+        let compacted = self.state.scheduled;
+        let scan = SpaceScan { prefix, from: b"", compacted, revision: self.base.revision };
+        scan.run(&*self.store.shared.backend, &mut visit, |_| true)?;
+        self.history_growth(compacted).filter(|growth| growth.key.starts_with(prefix)).for_each(visit);
+        Ok(())
+    }
+
     /// The index with this transaction's changes.
     pub(crate) fn tree(&self) -> &Tree {
         &self.store.tree
@@ -215,7 +242,15 @@ impl<'a> WriteTxn<'a> {
         let kv = self.write(&key, revision, &KeyValue::new(&key, &meta, &value), false, previous);
         let previous_revision = previous.map(|previous| previous.mod_revision);
         self.put_bytes += (key.len() + value.len()) as u64;
-        self.edits.push(Edit { revision, key, meta: Some(meta), kv, previous: previous_revision });
+        let history_bytes = previous.map_or(0, |previous| space::put_bytes(&key, &previous));
+        self.edits.push(Edit {
+            revision,
+            key,
+            meta: Some(meta),
+            kv,
+            previous: previous_revision,
+            history_bytes,
+        });
         Ok(previous)
     }
 
@@ -243,7 +278,15 @@ impl<'a> WriteTxn<'a> {
         let kv =
             self.write(&key, revision, &KeyValue { key: &key, ..KeyValue::default() }, true, Some(previous));
         let previous_revision = Some(previous.mod_revision);
-        self.edits.push(Edit { revision, key: key.clone(), meta: None, kv, previous: previous_revision });
+        let history_bytes = space::put_bytes(&key, &previous) + space::tombstone_bytes(&key);
+        self.edits.push(Edit {
+            revision,
+            key: key.clone(),
+            meta: None,
+            kv,
+            previous: previous_revision,
+            history_bytes,
+        });
         Deleted { key, previous }
     }
 
@@ -391,7 +434,7 @@ fn grouped(edits: Vec<Edit>) -> Vec<Changes> {
 }
 
 fn change(edit: Edit) -> Change {
-    let Edit { revision, key, meta, kv, previous } = edit;
+    let Edit { revision, key, meta, kv, previous, .. } = edit;
     match meta {
         None => {
             let kv = key_value::deleted(&key, revision);

@@ -1,8 +1,8 @@
 //! Quotas by prefix, which etcd does not have.
 
 use api::etcdrs::v1::{
-    ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest, RemoveQuotaResponse, SetQuotaRequest,
-    SetQuotaResponse,
+    Limits, ListLimitsResponse, ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest,
+    RemoveQuotaResponse, SetLimitsRequest, SetQuotaRequest, SetQuotaResponse,
 };
 use bytes::Bytes;
 
@@ -28,11 +28,28 @@ impl Client {
         unary!(self, Repeat::Unsafe, store.remove_quota(RemoveQuotaRequest { prefix: prefix.into() })).await
     }
 
-    /// Lists all quotas with what is used of them.
+    /// Lists the quotas of the prefixes that the user may read, with what is used of them.
     ///
     /// # Errors
     /// Any of [`Error`](crate::Error).
     pub async fn quotas(&self) -> Result<ListQuotasResponse> {
         unary!(self, Repeat::Harmless, store.list_quotas(ListQuotasRequest {})).await
+    }
+
+    /// As [`set_quota`](Self::set_quota), with a limit for the history of the prefix.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error). The code is `FailedPrecondition` or `Unimplemented` while a member runs a
+    /// version that does not know such limits.
+    pub async fn set_limits(&self, limits: Limits) -> Result<SetQuotaResponse> {
+        unary!(self, Repeat::Unsafe, store.set_limits(SetLimitsRequest { limits: Some(limits) })).await
+    }
+
+    /// As [`quotas`](Self::quotas), with the limits for the history.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    pub async fn limits(&self) -> Result<ListLimitsResponse> {
+        unary!(self, Repeat::Harmless, store.list_limits(ListQuotasRequest {})).await
     }
 }

@@ -1,6 +1,9 @@
-//! What fills the store and what is used most, which etcd does not tell.
+//! What fills the store, what is used most and which builds run, which etcd does not tell.
 
-use api::etcdrs::v1::{TopRequest, TopResponse, UsageRequest, UsageResponse};
+use api::etcdrs::v1::{
+    BuildsRequest, BuildsResponse, LoadResponse, SpaceResponse, TopRequest, TopResponse, UsageRequest,
+    UsageResponse,
+};
 
 use crate::retry::{Repeat, unary};
 use crate::{Client, Result};
@@ -21,5 +24,29 @@ impl Client {
     /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn top(&self, request: TopRequest) -> Result<TopResponse> {
         unary!(self, Repeat::Harmless, store.top(request)).await
+    }
+
+    /// As [`usage`](Self::usage), with the size of the history. The member visits every revision of the prefix.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    pub async fn space(&self, request: UsageRequest) -> Result<SpaceResponse> {
+        unary!(self, Repeat::Harmless, store.space(request)).await
+    }
+
+    /// As [`top`](Self::top), with the refused writes and the busiest clients.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    pub async fn load(&self, request: TopRequest) -> Result<LoadResponse> {
+        unary!(self, Repeat::Harmless, store.load(request)).await
+    }
+
+    /// The version of etcd-rs that the responding member runs, or that each member runs.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    pub async fn builds(&self, all_members: bool) -> Result<BuildsResponse> {
+        unary!(self, Repeat::Harmless, store.builds(BuildsRequest { all_members })).await
     }
 }

@@ -96,7 +96,11 @@ pub(crate) fn request(
         Command::QuotaAlarm(request) => alarms::apply_quota(state, txn, &request),
         Command::PrefixQuotaSet(request) => {
             permit.root()?;
-            set_prefix_quota(state, txn, request)
+            set_prefix_quota(state, txn, request, 0)?
+        }
+        Command::HistoryQuotaSet(request) => {
+            permit.root()?;
+            set_prefix_quota(state, txn, request.quota.unwrap_or_default(), request.history_bytes)?
         }
         Command::AuthChange(request) => {
             let change = request.change.as_ref().ok_or_else(|| unknown_command(position))?;

@@ -29,11 +29,13 @@ pub struct Command {
     pub own: Option<&'static str>,
     /// The client's deadline by the member's clock, if it has one.
     pub until: Option<Duration>,
+    /// The number of the client's connection, or 0. Commands of one connection are proposed in order.
+    pub connection: u64,
 }
 
 impl Command {
     const fn new(field: u32, body: Bytes) -> Self {
-        Self { field, body, term: 0, identity: None, alone: false, own: None, until: None }
+        Self { field, body, term: 0, identity: None, alone: false, own: None, until: None, connection: 0 }
     }
 
     fn encoded(field: u32, request: &impl prost::Message) -> Self {
@@ -59,6 +61,11 @@ impl Command {
     /// Sets the client's deadline. The command is not proposed after it.
     pub fn until(self, until: Option<Duration>) -> Self {
         Self { until, ..self }
+    }
+
+    /// Sets the client's connection.
+    pub fn on_connection(self, connection: u64) -> Self {
+        Self { connection, ..self }
     }
 
     /// A put, from an encoded `PutRequest`.
@@ -171,6 +178,7 @@ commands! {
     member_update: internal::MemberUpdate = 24,
     member_promote: internal::MemberPromote = 25,
     prefix_quota_set: internal::PrefixQuota = 42,
+    history_quota_set: internal::HistoryQuota = 43,
     => own
     lease_expire: internal::LeaseExpire = 16,
     lease_checkpoint: etcdserverpb::LeaseCheckpointRequest = 17,
@@ -252,6 +260,7 @@ mod tests {
             Command::quota_alarm(&Default::default()) => QuotaAlarm,
             Command::downgrade_set(&Default::default()) => DowngradeSet,
             Command::prefix_quota_set(&Default::default()) => PrefixQuotaSet,
+            Command::history_quota_set(&Default::default()) => HistoryQuotaSet,
             Command::auth_change(Change::TokenAssign(AuthTokenAssign::default())) => AuthChange,
         }
     }

@@ -31,7 +31,7 @@
 //! | `machine`, `observer` | loads all tables, applies a batch, and reports to the caller |
 //! | `apply` | the effect of each command |
 //! | `command`, `entry`, `output`, `error` | the input and the results |
-//! | `alarms`, `members`, `life`, `users`, `prefix_quotas`, `meta` | the tables |
+//! | `alarms`, `members`, `life`, `users`, `prefix_quotas`, `history_limit`, `meta` | the tables |
 //! | `permit`, `quota` | checks that also run before a request is proposed |
 //! | `hashes` | rolling hashes, which members compare |
 
@@ -46,6 +46,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod hashes;
+mod history_limit;
 mod life;
 mod machine;
 mod members;
@@ -69,10 +70,11 @@ pub use command::Command;
 pub use entry::{Entry, Position};
 pub use error::{Error, Fatal};
 pub use hashes::Hashes;
+pub use history_limit::HistoryLimit;
 pub use life::Life;
 pub use machine::{Options, Outcome, StateMachine};
 pub use members::{MemberRole, Members};
-pub use meta::{AppliedMeta, FEATURES, PREFIX_QUOTAS};
+pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS};
 pub use observer::{Event, Observer, Unobserved};
 pub use output::{ApplyResult, OpOutput, Output, OverQuota, Resource, TxnOutput};
 pub use permit::Permit;

@@ -127,7 +127,7 @@ impl StateMachine {
         self.store.for_each_leased(|key, lease| attached.push((lease, key.to_vec())));
         state.lessor.reset(tables, attached)?;
         state.alarms.reload(tables)?;
-        state.prefix_quotas.reload(tables)?;
+        state.prefix_quotas.reload(tables, &self.store.write())?;
         state.life.reload(tables)?;
         state.members.reload(tables, observer)
     }
@@ -162,12 +162,14 @@ impl StateMachine {
             for request in batch.requests {
                 let (id, op) = (request.id, request.command.as_ref().and_then(request_counts::op));
                 let awaited = || is_own && observer.is_awaited(id);
+                let before = (txn.revision(), txn.compact_revision());
                 let result = match apply::request(cx, &mut txn, position, request, &awaited) {
                     Ok(output) => Ok(output),
                     Err(Error::Refused(status)) => Err(status),
                     Err(Error::Fatal(fatal)) => return Err(fatal),
                 };
                 txn.end_request();
+                self.state.prefix_quotas.count_history(&txn, before);
                 if let Some(op) = op {
                     outcome.requests.add(op, &result);
                 }

@@ -93,6 +93,8 @@ pub enum Resource {
     Bytes,
     /// The number of keys.
     Keys,
+    /// The size of the history.
+    History,
 }
 
 impl fmt::Display for OverQuota {
@@ -100,9 +102,14 @@ impl fmt::Display for OverQuota {
         let resource = match self.resource {
             Resource::Bytes => "size in bytes",
             Resource::Keys => "number of keys",
+            Resource::History => "size of the history in bytes",
         };
         let prefix = String::from_utf8_lossy(&self.prefix);
-        write!(f, "etcd-rs: quota of prefix {prefix:?} exceeded; maximum {resource}: {}", self.limit)
+        write!(f, "etcd-rs: quota of prefix {prefix:?} exceeded; maximum {resource}: {}", self.limit)?;
+        if self.resource == Resource::History {
+            f.write_str("; a compaction frees the history")?;
+        }
+        Ok(())
     }
 }
 

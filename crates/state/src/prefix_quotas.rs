@@ -2,24 +2,30 @@
 //!
 //! They are part of the replicated state, and every member checks a write when it applies it. A member that does
 //! not know them would apply a write that the others refuse. So a quota is only proposed if all members know
-//! quotas, and a state with quotas is marked as [`PREFIX_QUOTAS`], so that an older member refuses it.
+//! quotas, and a state with quotas is marked as [`PREFIX_QUOTAS`], so that an older member refuses it. The same
+//! holds for limits of history and [`HISTORY_QUOTAS`].
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use api::internal::PrefixQuota;
+use api::internal::{HistoryQuota, PrefixQuota};
 use backend::{Backend, ReadTx, Table, WriteTx};
 use bytes::Bytes;
 use mvcc::{RangeOptions, Usage, WriteTxn};
 use prost::Message as _;
 
-use crate::{Fatal, Output, OverQuota, PREFIX_QUOTAS, ReplicatedState, Resource};
+use crate::{
+    Fatal, HISTORY_QUOTAS, HistoryLimit, Output, OverQuota, PREFIX_QUOTAS, ReplicatedState, Resource,
+};
 
 /// The key of a quota's record is this followed by the prefix.
 const RECORD: &[u8] = b"quota/";
 /// The end of the range of these keys.
 const RECORDS_END: &[u8] = b"quota0";
+/// The first byte of a record that is a [`HistoryQuota`]. No message begins with it, so older versions refuse the
+/// record instead of ignoring the limit. That protects a restored state, which has no applied position with features.
+const WITH_HISTORY: u8 = 0;
 
 /// The quotas by prefix. Only the state machine changes them.
 #[derive(Debug, Default)]
@@ -30,33 +36,59 @@ pub struct PrefixQuotas {
 
 /// The quotas, by their prefixes.
 #[derive(Debug, Default)]
-pub struct Quotas(BTreeMap<Bytes, PrefixQuota>);
+pub struct Quotas {
+    by_prefix: BTreeMap<Bytes, PrefixQuota>,
+    /// The limits of history. Each has a quota with the same prefix, which may limit nothing else.
+    histories: BTreeMap<Bytes, HistoryLimit>,
+}
 
 impl PrefixQuotas {
-    /// Loads the quotas alone, for tools.
+    /// Loads the quotas alone, without the limits of history, for tools.
     ///
     /// # Errors
     /// Fails if a record cannot be read or is invalid.
     pub fn open(backend: &dyn Backend) -> Result<Self, Fatal> {
-        let quotas = Self::default();
-        quotas.reload(backend)?;
-        Ok(quotas)
+        let stored = stored(backend)?.into_iter().map(|(quota, _)| (quota.prefix.clone(), quota));
+        Ok(Self { quotas: RwLock::new(Quotas { by_prefix: stored.collect(), ..Quotas::default() }) })
     }
 
-    /// Reloads the quotas from the backend.
-    pub(crate) fn reload(&self, backend: &dyn Backend) -> Result<(), Fatal> {
+    /// Reloads the quotas from the backend, and counts the limited histories in its keyspace.
+    pub(crate) fn reload(&self, backend: &dyn Backend, txn: &WriteTxn<'_>) -> Result<(), Fatal> {
         let mut quotas = Quotas::default();
-        records(&*backend.read()?, |_, record| {
-            let quota = PrefixQuota::decode(record).map_err(|error| {
-                Fatal::Undecodable(format!(
-                    "cannot decode the record of a quota ({error}); restore this member from a snapshot"
-                ))
-            })?;
-            quotas.0.insert(quota.prefix.clone(), quota);
-            Ok(())
-        })?;
-        *self.quotas.write().unwrap_or_else(PoisonError::into_inner) = quotas;
+        for (quota, history_bytes) in stored(backend)? {
+            if history_bytes > 0 {
+                let history = HistoryLimit::count(txn, &quota.prefix, history_bytes)?;
+                quotas.histories.insert(quota.prefix.clone(), history);
+            }
+            quotas.by_prefix.insert(quota.prefix.clone(), quota);
+        }
+        *self.write() = quotas;
         Ok(())
+    }
+
+    /// Updates the limited histories after a request. `before` is the revision and the compacted revision before
+    /// that request. Every request passes here, so deletes by leases count, and the division of entries into
+    /// batches makes no difference.
+    pub(crate) fn count_history(&self, txn: &WriteTxn<'_>, before: (i64, i64)) {
+        if self.read().histories.is_empty() {
+            return;
+        }
+        let (revision, compacted) = before;
+        let Quotas { by_prefix, histories } = &mut *self.write();
+        for growth in txn.history_growth(revision) {
+            for quota in around(by_prefix, growth.key) {
+                if let Some(history) = histories.get_mut(&quota.prefix) {
+                    history.grow(growth.revision, growth.bytes);
+                }
+            }
+        }
+        if txn.compact_revision() != compacted {
+            histories.values_mut().for_each(|history| history.compact(txn.compact_revision()));
+        }
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Quotas> {
+        self.quotas.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The current quotas. The guard blocks changes of quotas, so callers keep it only briefly.
@@ -66,44 +98,81 @@ impl PrefixQuotas {
 
     /// What a member must know to apply entries to a state with these quotas.
     pub fn features(&self) -> u64 {
-        if self.read().is_empty() { 0 } else { PREFIX_QUOTAS }
+        let quotas = self.read();
+        match (quotas.is_empty(), quotas.histories.is_empty()) {
+            (true, _) => 0,
+            (false, true) => PREFIX_QUOTAS,
+            (false, false) => PREFIX_QUOTAS | HISTORY_QUOTAS,
+        }
     }
 }
 
 impl Quotas {
     /// Whether no prefix has a quota.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_prefix.is_empty()
     }
 
     /// Whether exactly this prefix has a quota.
     pub fn contains(&self, prefix: &[u8]) -> bool {
-        self.0.contains_key(prefix)
+        self.by_prefix.contains_key(prefix)
     }
 
     /// All quotas, in the order of their prefixes.
     pub fn iter(&self) -> impl Iterator<Item = &PrefixQuota> {
-        self.0.values()
+        self.by_prefix.values()
+    }
+
+    /// The limit for the history of exactly this prefix.
+    pub fn history(&self, prefix: &[u8]) -> Option<&HistoryLimit> {
+        self.histories.get(prefix)
     }
 
     /// The quotas that count this key, longest prefix first. It takes a search for each level of quotas around
     /// the key, however many there are elsewhere.
     pub fn of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a PrefixQuota> {
-        // No prefix of the key that is longer than this one has a quota, except those already returned.
-        let mut longest = Some(key);
-        std::iter::from_fn(move || {
-            loop {
-                let up_to = (Bound::Unbounded, Bound::Included(longest?));
-                let (prefix, quota) = self.0.range::<[u8], _>(up_to).next_back()?;
-                let common = longest?.iter().zip(prefix).take_while(|(a, b)| a == b).count();
-                if common == prefix.len() {
-                    longest = common.checked_sub(1).map(|shorter| &key[..shorter]);
-                    return Some(quota);
-                }
-                longest = Some(&key[..common]);
-            }
-        })
+        around(&self.by_prefix, key)
     }
+}
+
+/// See [`Quotas::of`].
+fn around<'a>(
+    quotas: &'a BTreeMap<Bytes, PrefixQuota>,
+    key: &'a [u8],
+) -> impl Iterator<Item = &'a PrefixQuota> {
+    // No prefix of the key that is longer than this one has a quota, except those already returned.
+    let mut longest = Some(key);
+    std::iter::from_fn(move || {
+        loop {
+            let up_to = (Bound::Unbounded, Bound::Included(longest?));
+            let (prefix, quota) = quotas.range::<[u8], _>(up_to).next_back()?;
+            let common = longest?.iter().zip(prefix).take_while(|(a, b)| a == b).count();
+            if common == prefix.len() {
+                longest = common.checked_sub(1).map(|shorter| &key[..shorter]);
+                return Some(quota);
+            }
+            longest = Some(&key[..common]);
+        }
+    })
+}
+
+/// Reads all quotas, each with its limit of history.
+fn stored(backend: &dyn Backend) -> Result<Vec<(PrefixQuota, u64)>, Fatal> {
+    let mut quotas = Vec::new();
+    records(&*backend.read()?, |_, record| {
+        let quota = match record {
+            [WITH_HISTORY, message @ ..] => HistoryQuota::decode(message)
+                .map(|found| (found.quota.unwrap_or_default(), found.history_bytes)),
+            _ => PrefixQuota::decode(record).map(|quota| (quota, 0)),
+        };
+        quotas.push(quota.map_err(|error| {
+            Fatal::Undecodable(format!(
+                "cannot decode the record of a quota ({error}); restore this member from a snapshot"
+            ))
+        })?);
+        Ok(())
+    })?;
+    Ok(quotas)
 }
 
 /// The range of the keys that a quota counts.
@@ -148,17 +217,33 @@ pub fn restore(tx: &mut WriteTx, key: &[u8], record: &[u8]) {
 }
 
 /// Replaces the limits of a prefix, or removes them if there are none.
-pub(crate) fn set(state: &ReplicatedState, txn: &mut WriteTxn<'_>, quota: PrefixQuota) -> Output {
-    let mut quotas = state.prefix_quotas.quotas.write().unwrap_or_else(PoisonError::into_inner);
-    let key = [RECORD, &quota.prefix].concat();
-    if quota.bytes == 0 && quota.keys == 0 {
-        txn.tx().delete(Table::Cluster, &key);
-        quotas.0.remove(&quota.prefix);
+pub(crate) fn set(
+    state: &ReplicatedState,
+    txn: &mut WriteTxn<'_>,
+    quota: PrefixQuota,
+    history_bytes: u64,
+) -> Result<Output, Fatal> {
+    let (prefix, key) = (quota.prefix.clone(), [RECORD, &quota.prefix].concat());
+    // The count may take long, so it runs without the lock.
+    let is_new = history_bytes > 0 && state.prefix_quotas.read().history(&prefix).is_none();
+    let counted = is_new.then(|| HistoryLimit::count(txn, &prefix, history_bytes)).transpose()?;
+    let mut quotas = state.prefix_quotas.write();
+    let history = quotas.histories.remove(&prefix).or(counted).filter(|_| history_bytes > 0);
+    let record = if let Some(history) = history {
+        quotas.histories.insert(prefix.clone(), history.with_limit(history_bytes));
+        let message = HistoryQuota { quota: Some(quota.clone()), history_bytes };
+        Some([vec![WITH_HISTORY], message.encode_to_vec()].concat())
     } else {
-        txn.tx().put(Table::Cluster, &key, &quota.encode_to_vec());
-        quotas.0.insert(quota.prefix.clone(), quota);
+        (quota.bytes > 0 || quota.keys > 0).then(|| quota.encode_to_vec())
+    };
+    if let Some(record) = record {
+        txn.tx().put(Table::Cluster, &key, &record);
+        quotas.by_prefix.insert(prefix, quota);
+    } else {
+        txn.tx().delete(Table::Cluster, &key);
+        quotas.by_prefix.remove(&prefix);
     }
-    Output::Revision(txn.revision())
+    Ok(Output::Revision(txn.revision()))
 }
 
 #[cfg(test)]
@@ -167,7 +252,8 @@ mod tests {
 
     fn quotas<'a>(prefixes: impl IntoIterator<Item = &'a [u8]>) -> Quotas {
         let quota = |prefix: &[u8]| PrefixQuota { prefix: prefix.to_vec().into(), bytes: 1, keys: 1 };
-        Quotas(prefixes.into_iter().map(|prefix| (prefix.to_vec().into(), quota(prefix))).collect())
+        let by_prefix = prefixes.into_iter().map(|prefix| (prefix.to_vec().into(), quota(prefix))).collect();
+        Quotas { by_prefix, ..Quotas::default() }
     }
 
     #[test]

@@ -55,7 +55,8 @@ pub(crate) fn op(command: &Command) -> Option<&'static str> {
         | Command::MemberUpdate(_)
         | Command::MemberPromote(_)
         | Command::MembersKeep(_)
-        | Command::PrefixQuotaSet(_) => return None,
+        | Command::PrefixQuotaSet(_)
+        | Command::HistoryQuotaSet(_) => return None,
     })
 }
 

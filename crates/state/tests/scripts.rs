@@ -11,11 +11,12 @@
 //! | `raise ALARM MEMBER`, `disarm ALARM MEMBER`, `full MEMBER`, `free MEMBER` | alarms |
 //! | `found ID...`, `add ID [learner=1]`, `promote ID`, `remove ID`, `keep ID`, `version TEXT` | members |
 //! | `user NAME`, `role NAME`, `give USER ROLE`, `take USER ROLE`, `permit ROLE KEY`, `auth on`, `auth off` | users |
-//! | `quota PREFIX [bytes=N] [keys=N]` | quotas by prefix |
+//! | `quota PREFIX [bytes=N] [keys=N] [history=N]` | quotas by prefix |
 //!
 //! | other commands | |
 //! |---|---|
 //! | `show TABLE...` | prints `keys`, `leases`, `alarms`, `members`, `users`, `quotas` or `position` |
+//! | `delete-compacted N` | deletes about that many records of the last compaction, which nothing else does |
 //! | `flush`, `crash` | makes the commits durable; loses all others and opens the state again |
 //! | `save`, `load` | copies the flushed state; loads that copy as a snapshot |
 
@@ -96,6 +97,11 @@ impl Script {
         match words.plain[0] {
             "show" => words.plain[1..].iter().for_each(|table| self.show(table)),
             "flush" => self.backend.flush().expect("memory does not fail"),
+            "delete-compacted" => {
+                let compaction = self.machine.interrupted_compaction().expect("a compaction is unfinished");
+                let more = compaction.run_chunk(words.number(1)).expect("memory does not fail");
+                self.printed.line(format!("records deleted: {}, more: {more}", compaction.deleted()));
+            }
             "crash" => {
                 self.backend = Arc::new(self.backend.crash());
                 self.machine = open(&self.backend);
@@ -163,8 +169,13 @@ impl Script {
                 format!("{names} enabled={} revision={}", rules.enabled(), rules.revision())
             }
             "quotas" => {
-                list(state.prefix_quotas.read().iter().map(|quota| {
-                    format!("{}:bytes={},keys={}", text(&quota.prefix), quota.bytes, quota.keys)
+                let quotas = state.prefix_quotas.read();
+                list(quotas.iter().map(|quota| {
+                    let history = quotas.history(&quota.prefix);
+                    let history =
+                        history.map(|history| format!(",history={}/{}", history.used(), history.limit()));
+                    let history = history.unwrap_or_default();
+                    format!("{}:bytes={},keys={}{history}", text(&quota.prefix), quota.bytes, quota.keys)
                 }))
             }
             "position" => {
@@ -283,7 +294,13 @@ fn command(text: &str, state: &ReplicatedState) -> Command {
         "version" => Command::cluster_version_set(&internal::ClusterVersionSet { version: words.string(1) }),
         "quota" => {
             let (bytes, keys) = (words.option("bytes"), words.option("keys"));
-            Command::prefix_quota_set(&internal::PrefixQuota { prefix: words.string(1).into(), bytes, keys })
+            let quota = internal::PrefixQuota { prefix: words.string(1).into(), bytes, keys };
+            match words.option("history") {
+                0 => Command::prefix_quota_set(&quota),
+                history_bytes => {
+                    Command::history_quota_set(&internal::HistoryQuota { quota: Some(quota), history_bytes })
+                }
+            }
         }
         _ => Command::auth_change(words.auth_change()),
     };

@@ -25,7 +25,7 @@ pub struct Request {
     pub term: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 60"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 60"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -79,6 +79,9 @@ pub mod request {
         /// Only proposed if all members know it; see the features of MemberStatus.
         #[prost(message, tag = "42")]
         PrefixQuotaSet(super::PrefixQuota),
+        /// A command of its own, because older members would ignore a new field of PrefixQuota and diverge.
+        #[prost(message, tag = "43")]
+        HistoryQuotaSet(super::HistoryQuota),
         #[prost(message, tag = "60")]
         AuthChange(super::AuthChange),
     }
@@ -211,6 +214,15 @@ pub struct PrefixQuota {
     #[prost(uint64, tag = "3")]
     pub keys: u64,
 }
+/// A PrefixQuota that limits the history of the prefix, too.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryQuota {
+    #[prost(message, optional, tag = "1")]
+    pub quota: ::core::option::Option<PrefixQuota>,
+    /// Puts are refused while the history has at least this size.
+    #[prost(uint64, tag = "2")]
+    pub history_bytes: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterVersionSet {
     /// In etcd's format: major.minor.0.
@@ -325,9 +337,15 @@ pub struct MemberStatus {
     /// Whether the member's disk is almost full.
     #[prost(bool, tag = "3")]
     pub disk_scarce: bool,
-    /// What the member can apply in addition to the commands of the first version, as bits: 1 for quotas by prefix.
+    /// What the member can apply in addition to the commands of the first version, as bits: 1 for quotas by prefix,
+    /// 2 for quotas of history.
     #[prost(uint64, tag = "4")]
     pub features: u64,
+    /// The version of etcd-rs and its commit; empty from older versions.
+    #[prost(string, tag = "5")]
+    pub etcd_rs_version: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub git_sha: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppliedHash {

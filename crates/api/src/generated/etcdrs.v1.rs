@@ -240,6 +240,130 @@ pub struct MemberVersion {
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
 }
+/// The space that a key, or the keys with a prefix, take now and in the history.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Space {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Whether `prefix` is a key.
+    #[prost(bool, tag = "2")]
+    pub is_key: bool,
+    /// The number of current keys, and the total length of these keys and their values.
+    #[prost(int64, tag = "3")]
+    pub keys: i64,
+    #[prost(int64, tag = "4")]
+    pub bytes: i64,
+    /// The stored size of the values that were replaced or deleted since the last compaction, and of the records of
+    /// the deletes. A compaction at the current revision frees it.
+    #[prost(int64, tag = "5")]
+    pub history_bytes: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SpaceResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// The sum of what this response has visited: the whole prefix with `largest_first`, otherwise this page.
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<Space>,
+    /// In the order of keys. With `largest_first`, by the sum of `bytes` and `history_bytes`.
+    #[prost(message, repeated, tag = "3")]
+    pub children: ::prost::alloc::vec::Vec<Space>,
+    /// Where the next page begins; empty at the end.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub next: ::prost::bytes::Bytes,
+    /// The revision of the last compaction; 0 if there was none.
+    #[prost(int64, tag = "5")]
+    pub compact_revision: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyLoad {
+    #[prost(message, optional, tag = "1")]
+    pub heat: ::core::option::Option<Heat>,
+    /// Writes per second that clients sent to this member and that failed for lack of space or permission.
+    #[prost(double, tag = "2")]
+    pub refused: f64,
+}
+/// The requests that one user sends to this member from one host, per second. They are estimated as those of Heat.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientLoad {
+    /// Empty without authentication.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// The IP address; empty for a Unix socket and for a client in the member's process.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(double, tag = "3")]
+    pub reads: f64,
+    #[prost(double, tag = "4")]
+    pub writes: f64,
+    #[prost(double, tag = "5")]
+    pub refused: f64,
+    /// The size of what was read, and of the requests to write.
+    #[prost(double, tag = "6")]
+    pub bytes: f64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// As the entries of TopResponse. Refused writes count as writes for the order.
+    #[prost(message, repeated, tag = "2")]
+    pub entries: ::prost::alloc::vec::Vec<KeyLoad>,
+    /// The clients that used the prefix of the request, in the order and with the limit of the request.
+    #[prost(message, repeated, tag = "3")]
+    pub clients: ::prost::alloc::vec::Vec<ClientLoad>,
+}
+/// A quota that may limit the history, too.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Limits {
+    #[prost(message, optional, tag = "1")]
+    pub quota: ::core::option::Option<Quota>,
+    /// Puts are refused while the history of the prefix has at least this size; 0: no limit. See Space.
+    #[prost(int64, tag = "2")]
+    pub history_bytes: i64,
+    /// The size of the history now; only in responses, and only if it is limited.
+    #[prost(int64, tag = "3")]
+    pub history_bytes_used: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub limits: ::core::option::Option<Limits>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListLimitsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// In the order of their prefixes.
+    #[prost(message, repeated, tag = "2")]
+    pub limits: ::prost::alloc::vec::Vec<Limits>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BuildsRequest {
+    /// Ask all members, each for at most a second. Otherwise the response has only the member that responds.
+    #[prost(bool, tag = "1")]
+    pub all_members: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuildsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<MemberBuild>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberBuild {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Whether the member has responded.
+    #[prost(bool, tag = "2")]
+    pub responds: bool,
+    /// The version of etcd-rs and its commit. Both are empty if the member is too old to tell them.
+    #[prost(string, tag = "3")]
+    pub version: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub git_sha: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod store_client {
@@ -432,7 +556,7 @@ pub mod store_client {
                 .insert(GrpcMethod::new("etcdrs.v1.Store", "RemoveQuota"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists all quotas and how much of them is used.
+        /// Lists the quotas of the prefixes that the caller may read, and how much of them is used.
         pub async fn list_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::ListQuotasRequest>,
@@ -455,6 +579,113 @@ pub mod store_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("etcdrs.v1.Store", "ListQuotas"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As Usage, with the size of the history and with the prefixes that have only history left. It visits every
+        /// revision of the prefix, but reads no values. A page may end within a child, which the next page then continues.
+        pub async fn space(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::SpaceResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Space");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "Space"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As Top, with the refused writes and the busiest clients.
+        pub async fn load(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Load");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "Load"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As SetQuota, with a limit for the history. All members must run a version that knows such limits.
+        pub async fn set_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/SetLimits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "SetLimits"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As ListQuotas, with the limits for the history.
+        pub async fn list_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListQuotasRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListLimitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/ListLimits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "ListLimits"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the version of etcd-rs itself that members run. Any user may call it.
+        pub async fn builds(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BuildsRequest>,
+        ) -> std::result::Result<tonic::Response<super::BuildsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Builds");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "Builds"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -1,7 +1,8 @@
 //! Checks whether a request would exceed the quota of a prefix, before it writes anything.
 //!
 //! The result of the whole request counts: a transaction may delete what makes room for its puts. Only the
-//! quotas and the index of the keyspace decide, so every member decides alike.
+//! quotas, the index of the keyspace and the [size of the history](crate::HistoryLimit) decide, so every member
+//! decides alike.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use mvcc::{Usage, WriteTxn};
 
 use crate::prefix_quotas::{exceeded, range};
-use crate::{OverQuota, ReplicatedState};
+use crate::{OverQuota, ReplicatedState, Resource};
 
 /// An operation that changes the size of the keyspace.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,15 @@ pub(super) fn check<'a>(
                 added.keys += 1;
                 added.bytes += (request.key.len() + request.value.len()) as u64;
             }
+        }
+    }
+    for &prefix in affected.keys() {
+        if let Some(history) = quotas.history(prefix).filter(|history| history.is_reached()) {
+            return Some(OverQuota {
+                prefix: prefix.clone(),
+                limit: history.limit(),
+                resource: Resource::History,
+            });
         }
     }
     // Mostly there is more than enough space, so the exact result is rarely needed.

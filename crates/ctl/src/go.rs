@@ -5,7 +5,7 @@ mod quote;
 
 pub(crate) use api::GoDuration as Duration;
 pub(crate) use client::dialed;
-pub(crate) use quote::{quote, quote_char, unquote};
+pub(crate) use quote::{printable, printable_lines, quote, quote_char, unquote};
 
 /// Parses an integer like `strconv.ParseInt(text, radix, 64)`. The error is Go's message.
 pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {

@@ -18,6 +18,33 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     quoted
 }
 
+/// A name from a user, such as a key, for one line on a terminal. It is [quoted](quote) if it has a character
+/// that a terminal would not show as text, or if it looks quoted.
+pub(crate) fn printable(name: &[u8]) -> String {
+    match std::str::from_utf8(name) {
+        Ok(text) if text.chars().all(is_printable) && !text.starts_with('"') => text.to_owned(),
+        _ => quote(name),
+    }
+}
+
+/// Lines from a user, such as a value, for a terminal. Newlines and tabs stay; other characters that a terminal
+/// would not show as text are escaped as in [`quote`].
+pub(crate) fn printable_lines(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\n' | '\t' | '\\' | '"' => text.push(c),
+                c => push_escaped(&mut text, c, '"'),
+            }
+        }
+        for byte in chunk.invalid() {
+            push_hex(&mut text, *byte);
+        }
+    }
+    text
+}
+
 /// Formats a character like Go's `%q` for a rune.
 pub(crate) fn quote_char(c: char) -> String {
     let mut quoted = String::from("'");
@@ -59,7 +86,7 @@ fn push_hex(out: &mut String, byte: u8) {
 /// Letters, marks, numbers, punctuation, symbols and the space. Rust leaves the same characters unescaped,
 /// except that it escapes a combining mark at the start of a string; hence the `a`.
 fn is_printable(c: char) -> bool {
-    matches!(c, '\'' | '"') || !format!("a{c}").escape_debug().any(|escaped| escaped == '\\')
+    matches!(c, ' '..='~') || !format!("a{c}").escape_debug().any(|escaped| escaped == '\\')
 }
 
 /// Parses a Go string literal in double quotes; `None` if Go reports `invalid syntax`.
@@ -149,6 +176,20 @@ mod tests {
         }
         assert_eq!(quote_char('x'), "'x'");
         assert_eq!(quote_char('\''), r"'\''");
+    }
+
+    #[test]
+    fn no_control_character_is_printable() {
+        let controls =
+            ('\0'..='\u{a0}').filter(|c| c.is_control()).chain(['\u{202e}', '\u{2066}', '\u{2028}']);
+        for c in controls {
+            let text = format!("a{c}b");
+            assert_eq!(printable(text.as_bytes()), quote(text.as_bytes()));
+            assert_eq!(printable_lines(text.as_bytes()).contains(c), matches!(c, '\n' | '\t'), "{c:?}");
+        }
+        assert_eq!(printable("/a b\\\u{e9}\"".as_bytes()), "/a b\\\u{e9}\"");
+        assert_eq!(printable(br#""a\n""#), r#""\"a\\n\"""#, "it differs from the name with a newline");
+        assert_eq!(printable_lines(b"\"a\\\"\n\x1b[2J\x9b"), "\"a\\\"\n\\x1b[2J\\x9b");
     }
 
     #[test]

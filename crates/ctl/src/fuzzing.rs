@@ -1,7 +1,7 @@
 //! Fuzz targets for the parsers of user input. They panic if an invariant is violated.
 
 pub use crate::command::fuzzing::{flags, line};
-use crate::go;
+use crate::{go, kubernetes};
 
 /// Parses and formats Go's strings, numbers and durations.
 pub fn go(bytes: &[u8]) {
@@ -23,6 +23,13 @@ pub fn go(bytes: &[u8]) {
     }
 }
 
+/// Shows a value as a tree, whose size is bounded and which a terminal shows as text.
+pub fn kubernetes(bytes: &[u8]) {
+    let Some(tree) = kubernetes::tree(bytes) else { return };
+    assert!(!tree.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t')));
+    assert!(tree.len() <= bytes.len() * (2 * kubernetes::DEPTH_MAX + 16));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -32,5 +39,6 @@ mod tests {
         smoke::run("ctl_go", go);
         smoke::run("ctl_line", line);
         smoke::run("ctl_flags", flags);
+        smoke::run("ctl_kubernetes", kubernetes);
     }
 }

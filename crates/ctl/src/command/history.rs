@@ -2,6 +2,7 @@
 
 mod diff;
 mod read;
+mod replay;
 
 use api::etcdserverpb::{RangeResponse, WatchResponse};
 use api::mvccpb::event::EventType;
@@ -11,11 +12,13 @@ use client::LeaseId;
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
-use crate::go::quote;
+use crate::go::{printable_lines, quote};
+use crate::kubernetes;
 use crate::output::{err_line, out};
 use crate::printer::{Answer, Format, Printer};
 
 pub(super) use read::{History, read};
+pub(super) use replay::{Replay, since_compaction};
 
 pub(super) static COMMAND: Command = Command {
     name: "history",
@@ -24,8 +27,14 @@ pub(super) static COMMAND: Command = Command {
     long: "Shows every revision of a key that is not compacted, oldest first.\n\
            \n\
            The cluster keeps old revisions until it is compacted. 'restore' and\n\
-           'undelete' write an old value back.",
-    flags: &[Flag::bool("diff", "show the lines that each revision has changed")],
+           'undelete' write an old value back.\n\
+           \n\
+           Objects of Kubernetes are shown as a tree of fields, and control characters\n\
+           are escaped. --hex and --write-out=json show the exact bytes.",
+    flags: &[
+        Flag::bool("diff", "show the lines that each revision has changed"),
+        Flag::uint("limit", "0", "show only this many of the latest revisions (0: all)"),
+    ],
     action: run!(run),
 };
 
@@ -35,16 +44,20 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let key = key.clone();
     let diff = invocation.parsed.on("diff");
+    let limit = usize::try_from(invocation.parsed.uint("limit")).ok().filter(|limit| *limit != 0);
     let (session, client) = invocation.connect().await?;
-    let history = read(&session, &client, &key).await?;
+    let history = read(&session, &client, &key, limit.unwrap_or(usize::MAX)).await?;
     if history.events.is_empty() {
         return Err(missing(&key, &history));
     }
     if session.format() != Format::Simple {
         return session.print(&Answer::Watch(&response(history, diff)));
     }
-    out(text(&session, &history, diff)?)?;
-    if history.compacted != 0 {
+    print(&session, &history, diff)?;
+    if history.left_out != 0 {
+        let shown = history.events.len();
+        err_line(format!("--limit shows {shown} of {} revisions.", shown + history.left_out));
+    } else if history.compacted != 0 {
         err_line(format!("Older revisions than {} are compacted.", history.compacted));
     }
     Ok(())
@@ -64,10 +77,11 @@ pub(super) fn missing(key: &[u8], history: &History) -> Failure {
 /// The history as the events of a watch, for the formats that other programs read. With `diff`, each event
 /// contains the previous value.
 fn response(history: History, diff: bool) -> WatchResponse {
-    let mut events = history.events;
+    let mut events = Vec::from(history.events);
     if diff {
-        let before: Vec<Option<KeyValue>> = events.iter().map(value).collect();
-        for (event, before) in events.iter_mut().skip(1).zip(before) {
+        let before: Vec<Option<KeyValue>> =
+            [history.before].into_iter().chain(events.iter().map(value)).collect();
+        for (event, before) in events.iter_mut().zip(before) {
             event.prev_kv = before;
         }
     }
@@ -84,24 +98,29 @@ pub(super) fn value(event: &Event) -> Option<KeyValue> {
     event.kv.clone().filter(|_| event.r#type() == EventType::Put)
 }
 
-fn text(session: &Session, history: &History, diff: bool) -> Outcome<Vec<u8>> {
-    let values = Printer { values_only: true, ..session.printer() };
-    let mut text = Vec::new();
-    let mut before: Option<KeyValue> = None;
+fn print(session: &Session, history: &History, diff: bool) -> Outcome {
+    let printer = Printer { values_only: true, ..session.printer() };
+    let mut before = history.before.clone();
     for event in &history.events {
         let now = value(event);
-        text.extend(title(event, now.as_ref()).into_bytes());
+        let mut text = title(event, now.as_ref()).into_bytes();
         match (&before, &now) {
-            (Some(before), Some(now)) if diff => text.extend(diff::lines(&before.value, &now.value)),
-            (_, Some(now)) => {
+            (Some(before), Some(now)) if diff => text.extend(diff::lines(&before.value, &now.value).bytes()),
+            (_, Some(now)) if printer.hex => {
                 let range = RangeResponse { kvs: vec![now.clone()], ..Default::default() };
-                text.extend(values.print(&Answer::Get(&range))?);
+                text.extend(printer.print(&Answer::Get(&range))?);
+            }
+            (_, Some(now)) => {
+                let lines =
+                    kubernetes::tree(&now.value).unwrap_or_else(|| printable_lines(&now.value) + "\n");
+                text.extend(lines.bytes());
             }
             (_, None) => {}
         }
+        out(text)?;
         before = now;
     }
-    Ok(text)
+    Ok(())
 }
 
 /// The line above a value.
@@ -145,7 +164,7 @@ mod tests {
     fn machine_readable_output_contains_the_previous_values_with_diff() {
         let deleted = Event { r#type: EventType::Delete.into(), ..put("", 3, 0) };
         let events = vec![put("a", 2, 0), deleted, put("b", 4, 0)];
-        let history = || History { events: events.clone(), ..Default::default() };
+        let history = || History { events: events.clone().into(), ..Default::default() };
         let previous = |response: WatchResponse| -> Vec<Option<KeyValue>> {
             response.events.into_iter().map(|event| event.prev_kv).collect()
         };

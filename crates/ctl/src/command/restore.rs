@@ -2,6 +2,9 @@
 //!
 //! The write is a transaction that fails if the key was changed since it was read.
 
+mod deletion;
+mod prefix;
+
 use api::etcdserverpb::PutResponse;
 use api::mvccpb::KeyValue;
 use client::{Client, Compare, LeaseId, Put, Txn};
@@ -28,13 +31,18 @@ pub(super) static RESTORE: Command = Command {
 
 pub(super) static UNDELETE: Command = Command {
     name: "undelete",
-    usage: "<key>",
-    short: "Creates a deleted key again with its last value",
-    long: "Creates a deleted key again with its last value.\n\
+    usage: "[options] <key>",
+    short: "Creates deleted keys again with their last values",
+    long: "Creates a deleted key again with its last value, and without a lease. It is\n\
+           too late if the cluster was compacted after the key was deleted.\n\
            \n\
-           The new key has no lease. It is too late if the cluster was compacted after\n\
-           the key was deleted.",
-    flags: &[],
+           With --prefix, undoes the latest deletion of keys with that prefix. The keys\n\
+           get their leases back. A key is left out if it exists again or its lease has\n\
+           ended. The keys are written one by one; an interrupted command can be repeated.",
+    flags: &[
+        Flag::bool("prefix", "undo a deletion of keys with this prefix"),
+        Flag::int("rev", "with --prefix, the revision of the deletion (0: latest)"),
+    ],
     action: run!(undelete),
 };
 
@@ -68,9 +76,20 @@ async fn undelete(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("undelete command requires one key as its argument"));
     };
     let key = key.clone();
+    let (is_prefix, revision) = (invocation.parsed.on("prefix"), invocation.parsed.int("rev"));
+    if revision < 0 {
+        return Err(Failure::bad_args("--rev must not be negative"));
+    }
+    if is_prefix {
+        return prefix::undelete(&invocation.session()?.0, &key, revision).await;
+    }
+    if revision != 0 {
+        return Err(Failure::bad_args("--rev requires --prefix; `restore` writes an old value of one key"));
+    }
     let (session, client) = invocation.connect().await?;
-    let history = history::read(&session, &client, &key).await?;
-    let last = history.events.last().ok_or_else(|| missing(&key, &history))?;
+    // The deletion, and the value before it.
+    let history = history::read(&session, &client, &key, 2).await?;
+    let last = history.events.back().ok_or_else(|| missing(&key, &history))?;
     if value(last).is_some() {
         return Err(Failure::error(format!(
             "key {} exists; `restore` sets it to an older value",

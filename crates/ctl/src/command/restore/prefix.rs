@@ -1,0 +1,164 @@
+//! `undelete --prefix`: creates the keys of one deletion again.
+//!
+//! Each key has its own transaction, which writes only if the key does not exist. So the limits of a transaction
+//! do not limit the number of keys, and an interrupted command can be repeated.
+
+use std::cell::Cell;
+use std::future::ready;
+
+use api::status;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use client::{Client, Code, Compare, LeaseId, Put, Txn};
+use futures_util::{StreamExt as _, stream};
+
+use super::deletion::{self, Deletion};
+use crate::command::{Session, say};
+use crate::failure::{Failure, Outcome};
+use crate::go::quote;
+use crate::output::err_line;
+use crate::printer::Format;
+use crate::progress::{self, Progress};
+
+/// The number of keys in flight. With the largest values they fit into a member's 64 MiB for proposals.
+const IN_FLIGHT: usize = 32;
+/// How many of the keys that were left out for one reason are named. JSON has all of them.
+const NAMED_MAX: usize = 10;
+
+/// Why a key was not created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LeftOut {
+    Exists,
+    /// The key would have ended with its lease. Without the lease, a lock would be held for ever.
+    LeaseEnded,
+    /// The value fitted into a put, but does not fit into a transaction.
+    TooLarge,
+}
+
+/// Each reason with its field in JSON and its text.
+const REASONS: [(LeftOut, &str, &str); 3] = [
+    (LeftOut::Exists, "exists", "exists again"),
+    (LeftOut::LeaseEnded, "lease_ended", "its lease has ended"),
+    (LeftOut::TooLarge, "too_large", "too large for a transaction"),
+];
+
+/// What has happened to the keys of a deletion.
+struct UndeleteReport<'a> {
+    deletion: &'a Deletion,
+    restored: usize,
+    left_out: Vec<(&'a [u8], LeftOut)>,
+}
+
+/// Undoes the deletion at `revision`, or the latest one if it is 0.
+pub(super) async fn undelete(session: &Session, prefix: &[u8], revision: i64) -> Outcome {
+    if !matches!(session.format(), Format::Simple | Format::Json) {
+        return Err(Failure::bad_feature(
+            "undelete --prefix supports only the output formats simple and json",
+        ));
+    }
+    let client = session.connect().await?;
+    let deletion = match revision {
+        0 => deletion::latest(session, &client, prefix).await?,
+        revision => deletion::at(session, &client, prefix, revision).await?,
+    };
+    let (report, error) = create_all(session, &client, &deletion).await;
+    report.print(session.format())?;
+    let revision = deletion.revision;
+    if let Some(error) = error {
+        let hint = format!("To continue, repeat the command with --rev={revision}.");
+        let is_final = error.is(status::COMPACTED);
+        let failure = deletion::failure(error, revision);
+        return Err(if is_final { failure } else { failure.with_hint(hint) });
+    }
+    if report.keys(LeftOut::TooLarge).next().is_some() {
+        return Err(Failure::error(format!(
+            "some values are too large for a transaction; read them with `get --rev={}` and put them",
+            revision - 1
+        )));
+    }
+    Ok(())
+}
+
+/// Creates the keys until the first error. The requests in flight are awaited, so that they are in the report.
+async fn create_all<'a>(
+    session: &Session,
+    client: &Client,
+    deletion: &'a Deletion,
+) -> (UndeleteReport<'a>, Option<client::Error>) {
+    let mut report = UndeleteReport { deletion, restored: 0, left_out: Vec::new() };
+    let (has_failed, mut first_error) = (Cell::new(false), None);
+    let mut results = stream::iter(&deletion.keys)
+        .take_while(|_| ready(!has_failed.get()))
+        .map(|key| async move { (key, create(session, client, key, deletion.revision).await) })
+        .buffered(IN_FLIGHT);
+    let (mut shown, total) = (Progress::new(), deletion.keys.len());
+    while let Some((key, result)) = results.next().await {
+        match result {
+            Ok(None) => report.restored += 1,
+            Ok(Some(reason)) => report.left_out.push((key, reason)),
+            Err(error) => {
+                has_failed.set(true);
+                first_error.get_or_insert(error);
+            }
+        }
+        let done = report.restored + report.left_out.len();
+        shown.show(Some(progress::part(done as u64, total as u64)), || format!("{done} of {total} keys"));
+    }
+    shown.hide();
+    (report, first_error)
+}
+
+/// Creates a key with the value and the lease that it had before the revision `deleted`.
+async fn create(
+    session: &Session,
+    client: &Client,
+    key: &[u8],
+    deleted: i64,
+) -> client::Result<Option<LeftOut>> {
+    let before = session.within(client.get(key.to_vec()).revision(deleted - 1)).await?;
+    // A transaction cannot put and delete the same key, so only a compaction can have removed the value.
+    let Some(old) = before.kvs.into_iter().next() else {
+        return Err(client::Error::Rpc {
+            code: Code::OutOfRange,
+            message: status::COMPACTED.text().to_owned(),
+        });
+    };
+    let absent = Compare::create_revision(old.key.clone()).equal(0);
+    let put = Put::new(old.key, old.value).lease(LeaseId::new(old.lease));
+    match session.within(client.txn(Txn::new().when([absent]).then([put]))).await {
+        Ok(response) => Ok((!response.succeeded).then_some(LeftOut::Exists)),
+        Err(error) if error.is(status::LEASE_NOT_FOUND) => Ok(Some(LeftOut::LeaseEnded)),
+        Err(error) if error.is(status::REQUEST_TOO_LARGE) => Ok(Some(LeftOut::TooLarge)),
+        Err(error) => Err(error),
+    }
+}
+
+impl UndeleteReport<'_> {
+    fn keys(&self, reason: LeftOut) -> impl Iterator<Item = &[u8]> {
+        self.left_out.iter().filter(move |(_, known)| *known == reason).map(|(key, _)| *key)
+    }
+
+    fn print(&self, format: Format) -> Outcome {
+        let (revision, deleted, restored) = (self.deletion.revision, self.deletion.keys.len(), self.restored);
+        if format == Format::Json {
+            let mut json =
+                serde_json::json!({ "revision": revision, "deleted": deleted, "restored": restored });
+            for (reason, field, _) in REASONS {
+                json[field] = self.keys(reason).map(|key| BASE64.encode(key)).collect();
+            }
+            return say(json.to_string());
+        }
+        for (reason, _, text) in REASONS {
+            let mut keys = self.keys(reason);
+            keys.by_ref()
+                .take(NAMED_MAX)
+                .for_each(|key| err_line(format!("Left out {}: {text}", quote(key))));
+            match keys.count() {
+                0 => {}
+                more => err_line(format!("Left out {more} more for the same reason")),
+            }
+        }
+        let keys = if deleted == 1 { "key" } else { "keys" };
+        say(format!("Restored {restored} of {deleted} {keys} that revision {revision} deleted"))
+    }
+}

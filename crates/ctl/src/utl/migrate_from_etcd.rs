@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use server::{Error, Migrate, Migrated};
 
-use crate::command::{Action, Command, Invocation};
+use crate::command::{Action, Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::files;
 use crate::flags::{Flag, Parsed};
 use crate::output::err_line;
+use crate::printer::Format;
 use crate::progress::{self, Progress};
 
 pub(crate) static COMMAND: Command = Command {
@@ -47,7 +48,7 @@ async fn run(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("migrate-from-etcd requires exactly one argument"));
     };
     let source = files::path(source);
-    let (_, parsed) = invocation.session()?;
+    let (session, parsed) = invocation.session()?;
     let migrate = migrate(source, &parsed);
     let mut shown = Progress::new();
     let mut show = |done, total| {
@@ -55,7 +56,23 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let came_over = migrate.run(&mut show).await.map_err(failure)?;
     shown.end(Some(1.0), &format!("{} entries", came_over.entries));
-    tell(&migrate, &came_over)
+    tell(&migrate, &came_over)?;
+    if session.format() == Format::Json {
+        say(json(&migrate, &came_over).to_string())?;
+    }
+    Ok(())
+}
+
+fn json(migrate: &Migrate, migrated: &Migrated) -> serde_json::Value {
+    serde_json::json!({
+        "data_dir": migrate.data_dir.to_string_lossy(),
+        "name": migrated.name,
+        "member_id": migrated.member_id,
+        "cluster_id": migrated.cluster_id,
+        "revision": migrated.revision,
+        "entries": migrated.entries,
+        "skipped_entries": migrated.left_out,
+    })
 }
 
 /// Adds to an error of the log what an operator can do.

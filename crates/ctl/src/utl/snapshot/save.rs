@@ -7,6 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::files::{self, PartFile};
 use crate::flags::Flag;
 use crate::output::out_line;
+use crate::printer::Format;
 use crate::utl::database;
 use crate::utl::stopped::MemberCopy;
 
@@ -32,7 +33,7 @@ async fn run(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("snapshot save expects two arguments <data directory> <filename>"));
     };
     let (data_dir, path) = (files::path(data_dir), files::path(file));
-    let (_, parsed) = invocation.session()?;
+    let (session, parsed) = invocation.session()?;
     let mut log = LogOptions::default();
     log.wal_dir = parsed.get("wal-dir").filter(|dir| !dir.is_empty()).map(Into::into);
     log.allow_loss = parsed.on("allow-loss");
@@ -49,5 +50,8 @@ async fn run(invocation: Invocation) -> Outcome {
     let copy = MemberCopy::read(&dir, &log, database::lock_timeout(&parsed)).await?;
     copy.save(&part.file).map_err(Failure::error)?;
     part.finish()?;
+    if session.format() == Format::Json {
+        return Ok(out_line(serde_json::json!({ "path": path.to_string_lossy() }).to_string())?);
+    }
     Ok(out_line(format!("Snapshot saved at {}", path.display()))?)
 }

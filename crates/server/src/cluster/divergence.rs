@@ -24,7 +24,7 @@ use api::internal::peer_response::Response;
 use api::internal::{Diverged, Fenced, MemberStatusRequest};
 use bytes::Bytes;
 use mvcc::KvHash;
-use raftlog::{CallError, Node};
+use raftlog::Node;
 use tokio::task::JoinSet;
 
 use crate::cluster::peer_client::PeerClient;
@@ -131,8 +131,11 @@ impl Checker {
         }
     }
 
-    /// Tells a member that it has diverged. If it does not support this request, the CORRUPT alarm is raised
-    /// instead.
+    /// Tells a member that it has diverged.
+    ///
+    /// A failed call raises no alarm: a member refuses calls while it starts or stops, also while it stops because
+    /// of an earlier notice, and the alarm would block the writes of the healthy majority. If the member goes on, its
+    /// next heartbeat response leads here again.
     async fn tell(&self, member: u64, diverged: Diverged) {
         tracing::error!(
             member_id = format!("{member:x}"),
@@ -141,14 +144,9 @@ impl Checker {
             hash_of_the_majority = format!("{:016x}", diverged.majority),
             "a member has diverged"
         );
-        match self.peer_client.ask(member, Request::Diverged(diverged)).await {
-            // If it is not fenced, its state was replaced since.
-            Ok(Response::Fenced(_)) => {}
-            Ok(_) | Err(CallError::Refused(_)) => self.raise_corrupt(member).await,
-            // It is told again once it can be reached.
-            Err(error) => {
-                tracing::warn!(member_id = format!("{member:x}"), %error, "cannot notify the diverged member");
-            }
+        // A response without `is_fenced` means that the state of the member was replaced since.
+        if let Err(error) = self.peer_client.ask(member, Request::Diverged(diverged)).await {
+            tracing::warn!(member_id = format!("{member:x}"), %error, "cannot notify the diverged member");
         }
     }
 

@@ -34,7 +34,7 @@ const KEY: &[u8] = b"life";
 #[derive(Clone, PartialEq, Message)]
 struct LifeRecord {
     /// The rolling hash of a restored state. A call has 0 for a cluster that started empty, and none if the caller
-    /// has no state yet.
+    /// joins and has no state yet.
     #[prost(fixed64, optional, tag = "1")]
     start: Option<u64>,
     /// The incarnation of each member, by id. The state also keeps those of removed members.
@@ -60,6 +60,8 @@ struct KnownLife {
     record: LifeRecord,
     /// The incarnation in this member's log; 0 until the log is open.
     own: u64,
+    /// Whether this member is an initial member of its cluster.
+    is_founder: bool,
 }
 
 impl Life {
@@ -108,6 +110,14 @@ impl Life {
         let record = &mut self.write().record;
         change(record);
         tx.put(Table::Meta, KEY, &record.encode_to_vec());
+    }
+
+    /// Notes that this member is an initial member. Unless it was restored, its life starts empty.
+    ///
+    /// Its first log entry has the position of a restored state. So a restored leader would send it the log without
+    /// that state, and must be refused before this member applies an entry.
+    pub fn found(&self) {
+        self.write().is_founder = true;
     }
 
     /// The incarnation of this member.
@@ -166,7 +176,7 @@ impl Life {
         let has_state = !members.is_empty();
         let known = self.read();
         let mut view = known.record.clone();
-        view.start = view.start.or(has_state.then_some(0));
+        view.start = view.start.or((has_state || known.is_founder).then_some(0));
         view.incarnations.insert(self.own_id, known.own);
         view
     }

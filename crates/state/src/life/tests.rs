@@ -92,6 +92,20 @@ fn a_restored_member_refuses_the_old_life_before_it_has_applied_anything() {
     assert_eq!(restored.life.admit(&restored.members, 2, &[]), Ok(()), "an older version sends no record");
 }
 
+/// Regression: an initial member that was not restored applied the log of the restored members to its empty state.
+#[test]
+fn an_empty_initial_member_meets_only_a_life_that_started_empty() {
+    let empty = member(3, 23, None, &[]);
+    empty.life.found();
+    for applied in 0..=3 {
+        for (start, is_admitted) in [(None, true), (Some(7), false)] {
+            let other = member(1, 21, start, &log(20, &[1, 2])[..applied]);
+            other.life.found();
+            assert_eq!([call(&other, &empty).is_ok(), call(&empty, &other).is_ok()], [is_admitted; 2]);
+        }
+    }
+}
+
 #[test]
 fn a_forced_member_refuses_a_member_that_joined_the_old_cluster_after_its_data_ends() {
     let (mut old, mut forced) = (log(10, &[1, 2, 3]), log(10, &[1, 2, 3]));

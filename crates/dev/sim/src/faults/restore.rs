@@ -21,17 +21,22 @@ pub(super) async fn restore_cluster(world: &'static World) {
     save(world);
     machines.iter().for_each(|machine| machine.enable(&machines, ClusterState::New));
 
-    // A minority may start with its old data before it is restored, too.
+    // A minority may start with its old data, or with none, before it is restored, too.
     let (forgotten, others) = machines.split_at(usize::from(machines.len() >= 3 && world.chance(50)));
     others.iter().for_each(|machine| restore(world, machine));
     for machine in forgotten {
-        note!("{machine} keeps its old data");
-        machine.state.get().disks.state.leave_history();
+        if world.chance(50) {
+            note!("{machine} keeps its old data");
+            machine.state.get().disks.state.leave_history();
+        } else {
+            note!("{machine} starts empty");
+            machine.lose_disks();
+        }
     }
     drop(outages);
     for machine in forgotten {
         sleep(world.number(1..=4 * world.scenario.election)).await;
-        check!(!machine.is_serving(), "{machine} serves with the data from before the restore");
+        check!(!machine.is_serving(), "{machine} serves although it was not restored");
         let _outage = machine.take_down(End::Kill).await;
         restore(world, machine);
     }

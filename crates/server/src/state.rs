@@ -9,7 +9,8 @@ pub(crate) mod damage;
 pub(crate) mod disk;
 pub(crate) mod life;
 pub(crate) mod parts;
-pub(crate) mod signals;
+pub(crate) mod refusals;
+mod signals;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,6 +33,7 @@ use self::compactor::Compactions;
 use self::counters::Counters;
 use self::damage::Damage;
 use self::disk::Disk;
+use self::refusals::Refusals;
 use self::signals::Signals;
 use crate::clock::Clock;
 use crate::config::flags::Feature;
@@ -63,7 +65,11 @@ pub(crate) struct MemberState {
     pub(crate) data_dir: PathBuf,
     pub(crate) damage: Damage,
     pub(crate) counters: Counters,
+    /// The keys that are read from this member, and written through any member.
     pub(crate) access_sampler: AccessSampler,
+    /// The requests that clients send to this member.
+    pub(crate) client_sampler: AccessSampler,
+    pub(crate) refusals: Refusals,
     /// The enabled feature gates.
     pub(crate) features: Vec<Feature>,
 }

@@ -5,6 +5,7 @@
 mod calls;
 mod page;
 mod process;
+mod quotas;
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +16,7 @@ use raftlog::{PeerMetrics, SnapshotMetrics};
 
 use self::page::Page;
 use super::{checks, respond};
-use crate::config::flags::{ETCD_VERSION, Feature};
+use crate::config::flags::{ETCD_VERSION, Feature, commit};
 use crate::grpc::Body;
 use crate::services::GrpcServer;
 use crate::state::counters::Promotions;
@@ -29,6 +30,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     health(&mut page, server);
     store(&mut page, server, watches);
     prefixes(&mut page, server);
+    quotas::write(&mut page, server);
     compactions(&mut page, server);
     leases(&mut page, server);
     disk(&mut page, server, &log);
@@ -54,6 +56,9 @@ fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
     page.counter("etcd_server_leader_changes_seen_total", "Leader changes seen.", log.leader_changes);
     page.labelled("etcd_server_id", "ID of this member.", "server_id", &member.member_id.to_string());
     page.labelled("etcd_server_version", "Version of the server.", "server_version", ETCD_VERSION);
+    page.about("etcd_rs_build_info", "gauge", "Version and commit of etcd-rs.");
+    let (version, git_sha) = (env!("CARGO_PKG_VERSION"), page::escaped(commit()));
+    page.line(format_args!("etcd_rs_build_info{{git_sha=\"{git_sha}\",version=\"{version}\"}} 1"));
     if let Some(version) = member.members.version() {
         let minor = version.rsplit_once('.').map_or(version.as_str(), |(minor, _)| minor);
         page.labelled("etcd_cluster_version", "Cluster version.", "cluster_version", minor);
@@ -91,6 +96,7 @@ fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
     let quota = member.quota.limit().map_or_else(|| "+Inf".to_owned(), |limit| limit.to_string());
     page.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", quota);
     page.gauge("etcd_debugging_auth_revision", "Auth revision.", member.users.rules().revision());
+    page.counter("etcd_rs_failed_logins_total", "Failed logins.", member.refusals.logins.count.get());
     page.gauge("etcd_rs_log_cache_bytes", "Memory used by cached log entries.", log.cache_bytes);
     page.counter("etcd_rs_applied_batches_total", "Applied batches of entries.", log.batches_applied);
     let hash = format!("{:016x}", member.applied.hash());

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::etcdrs::v1::{ActivityRequest, ActivityResponse, MemberVersion, Sample};
-use api::internal::MemberStatusRequest;
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
+use api::internal::{MemberStatus, MemberStatusRequest};
 use bytes::Bytes;
 
 use super::caller::Caller;
@@ -102,12 +102,16 @@ pub(super) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) 
 
 /// Asks a member for its version, which is empty if there is no answer.
 async fn version(server: &GrpcServer, id: u64) -> MemberVersion {
+    MemberVersion { id, version: member_status(server, id).await.unwrap_or_default().version }
+}
+
+/// Asks a member for its status. Returns `None` if it does not respond in time.
+pub(super) async fn member_status(server: &GrpcServer, id: u64) -> Option<MemberStatus> {
     let asked = server.peer_client.ask(id, Request::MemberStatus(MemberStatusRequest {}));
-    let version = match tokio::time::timeout(MEMBER_TIMEOUT, asked).await {
-        Ok(Ok(Response::MemberStatus(status))) => status.version,
-        _ => String::new(),
-    };
-    MemberVersion { id, version }
+    match tokio::time::timeout(MEMBER_TIMEOUT, asked).await {
+        Ok(Ok(Response::MemberStatus(status))) => Some(status),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes)
 
 /// Issues a token for a user and password. This member verifies the password, and then a proposal announces
 /// the token to all members. If the users were changed in the meantime, the password is verified again.
-pub(super) async fn authenticate(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthenticateRequest = decode(raw)?;
     let users = &server.member.users;
     loop {
@@ -150,19 +150,25 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, _: &Caller, raw: &Byt
         }
         let user = rules.user(&request.name);
         if user.is_some_and(::auth::User::no_password) {
+            server.member.refusals.failed_login(&request.name, caller.address);
             return Err(status::AUTH_NO_PASSWORD_USER.into());
         }
         let stored = user.map(::auth::User::password_hash);
         if !server.member.authenticator.verify(&request.name, stored, &request.password).await? {
+            server.member.refusals.failed_login(&request.name, caller.address);
             return Err(status::AUTH_FAILED.into());
         }
         let prefix = users.tokens.prefix()?;
         let assign = AuthTokenAssign { username: request.name.clone(), prefix: prefix.clone() };
-        let index =
-            match server.member.proposals.propose(Command::auth_change(Change::TokenAssign(assign))).await? {
-                Output::TokenAssigned { index } => index,
-                other => return Err(kv::mismatched(&other)),
-            };
+        let index = match server
+            .member
+            .proposals
+            .propose(caller.command(Command::auth_change(Change::TokenAssign(assign))))
+            .await?
+        {
+            Output::TokenAssigned { index } => index,
+            other => return Err(kv::mismatched(&other)),
+        };
         if users.rules().revision() != rules.revision() {
             continue;
         }

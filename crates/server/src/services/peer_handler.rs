@@ -144,6 +144,8 @@ fn member_status(member: &MemberState) -> MemberStatus {
         hashes: member.applied.hashes().records(),
         disk_scarce: member.disk.is_scarce(),
         features: FEATURES,
+        etcd_rs_version: env!("CARGO_PKG_VERSION").to_owned(),
+        git_sha: crate::config::flags::commit().to_owned(),
     }
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ::state::prefix_quotas::range;
-use ::state::{Command, Output, PREFIX_QUOTAS};
+use ::state::{Command, HISTORY_QUOTAS, Output, PREFIX_QUOTAS, Permit};
 use api::etcdrs::v1::{
-    ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest, RemoveQuotaResponse, SetQuotaRequest,
-    SetQuotaResponse,
+    Limits, ListLimitsResponse, ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest,
+    RemoveQuotaResponse, SetLimitsRequest, SetQuotaRequest, SetQuotaResponse,
 };
 use api::etcdserverpb::ResponseHeader;
-use api::internal::PrefixQuota;
+use api::internal::{HistoryQuota, PrefixQuota};
 use bytes::Bytes;
 
 use super::caller::Caller;
@@ -22,25 +22,41 @@ const PREFIX_MAX: usize = 4096;
 
 pub(super) async fn set(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: SetQuotaRequest = decode(&raw)?;
-    let quota = checked(request.quota.unwrap_or_default())?;
-    let command =
-        server.authorize_write(caller, Command::prefix_quota_set(&quota), |permit| permit.root()).await?;
-    features::require(&server.member, &server.peer_client, PREFIX_QUOTAS, "quotas by prefix").await?;
+    replace(server, caller, Limits { quota: request.quota, ..Limits::default() }).await
+}
+
+pub(super) async fn set_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    let request: SetLimitsRequest = decode(&raw)?;
+    replace(server, caller, request.limits.unwrap_or_default()).await
+}
+
+async fn replace(server: &GrpcServer, caller: &Caller, limits: Limits) -> Framed {
+    // Without a limit of history, the command is one that older members know.
+    let (command, feature, what) = match checked(limits)? {
+        (quota, 0) => (Command::prefix_quota_set(&quota), PREFIX_QUOTAS, "quotas by prefix"),
+        (quota, history_bytes) => {
+            let quota = HistoryQuota { quota: Some(quota), history_bytes };
+            (Command::history_quota_set(&quota), HISTORY_QUOTAS, "quotas of history")
+        }
+    };
+    let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
+    features::require(&server.member, &server.peer_client, feature, what).await?;
     let header = propose(server, command).await?;
     Ok(frame::message(&SetQuotaResponse { header: Some(header) }))
 }
 
-fn checked(quota: Quota) -> Result<PrefixQuota, Failure> {
-    let Quota { prefix, bytes, keys, .. } = quota;
+/// Returns the quota and its limit of history.
+fn checked(limits: Limits) -> Result<(PrefixQuota, u64), Failure> {
+    let Quota { prefix, bytes, keys, .. } = limits.quota.unwrap_or_default();
     if prefix.len() > PREFIX_MAX {
         return Err(Failure::invalid(format!(
             "etcd-rs: the prefix of a quota may have {PREFIX_MAX} bytes, not {}",
             prefix.len()
         )));
     }
-    match (u64::try_from(bytes), u64::try_from(keys)) {
-        (Ok(0), Ok(0)) => Err(Failure::invalid("etcd-rs: a quota needs a limit of bytes or keys")),
-        (Ok(bytes), Ok(keys)) => Ok(PrefixQuota { prefix, bytes, keys }),
+    match [bytes, keys, limits.history_bytes].map(u64::try_from) {
+        [Ok(0), Ok(0), Ok(0)] => Err(Failure::invalid("etcd-rs: a quota needs a limit of bytes or keys")),
+        [Ok(bytes), Ok(keys), Ok(history_bytes)] => Ok((PrefixQuota { prefix, bytes, keys }, history_bytes)),
         _ => Err(Failure::invalid("etcd-rs: the limit of a quota is negative")),
     }
 }
@@ -66,24 +82,46 @@ async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader
     }
 }
 
-pub(super) async fn list(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(super) async fn list(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    let ListLimitsResponse { header, limits } = readable(server, caller, &raw).await?;
+    let quotas = limits.into_iter().filter_map(|limits| limits.quota).collect();
+    Ok(frame::message(&ListQuotasResponse { header, quotas }))
+}
+
+pub(super) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    Ok(frame::message(&readable(server, caller, &raw).await?))
+}
+
+/// The quotas of the prefixes that the caller may read entirely.
+async fn readable(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Result<ListLimitsResponse, Failure> {
     decode::<ListQuotasRequest>(raw)?;
     server.barrier().await?;
-    let view = server.member.reader.read();
+    let member = &server.member;
+    let (identity, rules) = server.identity(caller).await?;
+    let permit = Permit::new(&rules, identity.as_ref(), &member.lessor);
+    permit.user()?;
+    let view = member.reader.read();
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let quotas = server.member.prefix_quotas.read();
-    let quotas = quotas.iter().map(|quota| {
+    let quotas = member.prefix_quotas.read();
+    let limits = quotas.iter().filter_map(|quota| {
         let keys = range(quota);
-        let used = view.usage(&keys.key, &keys.range_end);
-        Quota {
+        permit.watch(&keys.key, &keys.range_end).ok()?;
+        let (used, history) = (view.usage(&keys.key, &keys.range_end), quotas.history(&quota.prefix));
+        let quota = Quota {
             prefix: quota.prefix.clone(),
             bytes: signed(quota.bytes),
             keys: signed(quota.keys),
             bytes_used: signed(used.bytes),
             keys_used: signed(used.keys),
-        }
+        };
+        Some(Limits {
+            quota: Some(quota),
+            history_bytes: history.map_or(0, |history| signed(history.limit())),
+            history_bytes_used: history.map_or(0, |history| signed(history.used())),
+        })
     });
-    let quotas = quotas.collect();
-    let header = Some(server.member.header(view.revision()));
-    Ok(frame::message(&ListQuotasResponse { header, quotas }))
+    let limits = limits.collect();
+    drop(quotas);
+    member.users.rules().check_after_read(identity.as_ref())?;
+    Ok(ListLimitsResponse { header: Some(member.header(view.revision())), limits })
 }

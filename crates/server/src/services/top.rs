@@ -1,16 +1,16 @@
-//! The method Top of the Store service: which keys and prefixes are read, written and watched most.
+//! The methods Top and Load of the Store service: the busiest keys, prefixes and clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{Heat, TopRequest, TopResponse};
+use api::etcdrs::v1::{ClientLoad, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse};
 use bytes::Bytes;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode};
-use crate::grpc::{Framed, blocking, frame};
-use crate::state::access_sampler::{Operation, name};
+use crate::grpc::{Failure, Framed, blocking, frame};
+use crate::state::access_sampler::{ClientName, Operation, name};
 
 /// The number of entries in a response, unless the request has another limit.
 const ENTRIES: usize = 100;
@@ -20,22 +20,76 @@ const ENTRIES_MAX: usize = 10_000;
 const WATCHERS_MAX: usize = 10_000;
 
 pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    let request: TopRequest = decode(raw)?;
+    let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, false).await?;
+    let entries = entries.into_iter().filter_map(|entry| entry.heat).collect();
+    Ok(frame::message(&TopResponse { header, entries }))
+}
+
+pub(super) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+    Ok(frame::message(&measure(server, decode(raw)?, true).await?))
+}
+
+/// `with_requests` adds the refused writes and the clients.
+async fn measure(
+    server: &GrpcServer,
+    request: TopRequest,
+    with_requests: bool,
+) -> Result<LoadResponse, Failure> {
     let (ranges, watchers) = server.member.watches.ranges(WATCHERS_MAX).await;
     let member = Arc::clone(&server.member);
-    let entries = blocking(server.member.host, move || {
+    blocking(server.member.host, move || {
         let (operations, window) = member.access_sampler.recent();
+        let requests = if with_requests { member.client_sampler.recent().0 } else { Vec::new() };
         let mut entries = HeatTable::new(&request);
-        for operation in &operations {
+        for operation in operations.iter().chain(requests.iter().filter(|request| request.is_refused)) {
             entries.add(operation, window.as_secs_f64());
         }
         for (key, range_end) in &ranges {
             entries.watch(key, range_end, watchers as f64 / ranges.len() as f64);
         }
-        entries.finish()
+        let clients = clients(&request, &requests, window.as_secs_f64());
+        LoadResponse { header: Some(member.header_now()), entries: entries.finish(), clients }
+    })
+    .await
+}
+
+/// The busiest of the clients that used the prefix of the request.
+fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
+    let mut found: BTreeMap<&ClientName, ClientLoad> = BTreeMap::new();
+    for operation in operations.iter().filter(|operation| operation.name.starts_with(&request.prefix)) {
+        let (load, rate) = (found.entry(&operation.client).or_default(), operation.times / seconds);
+        match (operation.is_refused, operation.is_write) {
+            (true, _) => load.refused += rate,
+            (false, true) => load.writes += rate,
+            (false, false) => load.reads += rate,
+        }
+        load.bytes += rate * operation.bytes as f64;
+    }
+    let clients = found.into_iter().map(|(client, load)| ClientLoad {
+        user: client.user().to_owned(),
+        address: client.address.map(|address| address.to_string()).unwrap_or_default(),
+        ..load
     });
-    let header = Some(server.member.header_now());
-    Ok(frame::message(&TopResponse { header, entries: entries.await? }))
+    busiest(request, clients.collect(), |load| [load.reads, load.writes + load.refused, load.bytes, 0.0])
+}
+
+/// Sorts and limits entries as the request asks. `rates` returns the reads, writes, bytes and watchers of an entry.
+fn busiest<T>(request: &TopRequest, mut entries: Vec<T>, rates: impl Fn(&T) -> [f64; 4]) -> Vec<T> {
+    let rank = |entry: &T| {
+        let [reads, writes, bytes, watchers] = rates(entry);
+        let first = match request.order() {
+            Order::Operations => reads + writes,
+            Order::Reads => reads,
+            Order::Writes => writes,
+            Order::Bytes => bytes,
+            Order::Watchers => watchers,
+        };
+        [first, reads + writes, bytes, watchers]
+    };
+    entries.sort_by(|a, b| rank(b).partial_cmp(&rank(a)).expect("rates are numbers"));
+    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+    entries.truncate(limit.unwrap_or(ENTRIES).min(ENTRIES_MAX));
+    entries
 }
 
 /// The heat of each key and prefix that a request asks for.
@@ -51,6 +105,8 @@ struct HeatRow {
     heat: Heat,
     /// The number of watchers, of which there may be parts.
     watchers: f64,
+    /// The refused writes per second.
+    refused: f64,
     /// The number of operations in the sample.
     kept: usize,
     /// Whether an operation in the sample stands for several.
@@ -64,12 +120,20 @@ impl<'a> HeatTable<'a> {
 
     fn add(&mut self, operation: &'a Operation, seconds: f64) {
         let rate = operation.times / seconds;
-        self.update(&operation.name, operation.is_key, |HeatRow { heat, kept, is_estimated, .. }| {
-            *(if operation.is_write { &mut heat.writes } else { &mut heat.reads }) += rate;
-            heat.bytes += rate * operation.bytes as f64;
-            *kept += 1;
-            *is_estimated |= operation.times > 1.0;
-        });
+        self.update(
+            &operation.name,
+            operation.is_key,
+            |HeatRow { heat, refused, kept, is_estimated, .. }| {
+                if operation.is_refused {
+                    *refused += rate;
+                } else {
+                    *(if operation.is_write { &mut heat.writes } else { &mut heat.reads }) += rate;
+                    heat.bytes += rate * operation.bytes as f64;
+                }
+                *kept += 1;
+                *is_estimated |= operation.times > 1.0;
+            },
+        );
     }
 
     fn watch(&mut self, key: &'a [u8], range_end: &[u8], times: f64) {
@@ -102,36 +166,21 @@ impl<'a> HeatTable<'a> {
 
     /// The hottest entries.
     #[expect(clippy::cast_possible_truncation, reason = "there are fewer watchers")]
-    fn finish(self) -> Vec<Heat> {
-        let order = self.request.order();
+    fn finish(self) -> Vec<KeyLoad> {
         let prefix = &self.request.prefix[..];
         // Under load, most keys that were used once are not in the sample, and the rate of the others is a guess.
         let is_known = |name: (&[u8], bool), entry: &HeatRow| {
             name == (prefix, false) || entry.watchers > 0.0 || entry.kept > 1 || !entry.is_estimated
         };
         let known = self.found.into_iter().filter(|(name, entry)| is_known(*name, entry));
-        let entries = known.map(|((name, is_key), HeatRow { heat, watchers, .. })| Heat {
-            prefix: Bytes::copy_from_slice(name),
-            is_key,
-            watchers: watchers.round() as i64,
-            ..heat
+        let rows = busiest(self.request, known.collect(), |(_, HeatRow { heat, watchers, refused, .. })| {
+            [heat.reads, heat.writes + refused, heat.bytes, watchers.round()]
         });
-        let mut entries: Vec<Heat> = entries.collect();
-        let heat = |heat: &Heat| {
-            let watchers = heat.watchers as f64;
-            let first = match order {
-                Order::Operations => heat.reads + heat.writes,
-                Order::Reads => heat.reads,
-                Order::Writes => heat.writes,
-                Order::Bytes => heat.bytes,
-                Order::Watchers => watchers,
-            };
-            [first, heat.reads + heat.writes, heat.bytes, watchers]
-        };
-        entries.sort_by(|a, b| heat(b).partial_cmp(&heat(a)).expect("rates are numbers"));
-        let limit = usize::try_from(self.request.limit).ok().filter(|limit| *limit > 0);
-        entries.truncate(limit.unwrap_or(ENTRIES).min(ENTRIES_MAX));
-        entries
+        let entries = rows.into_iter().map(|((name, is_key), HeatRow { heat, watchers, refused, .. })| {
+            let (prefix, watchers) = (Bytes::copy_from_slice(name), watchers.round() as i64);
+            KeyLoad { heat: Some(Heat { prefix, is_key, watchers, ..heat }), refused }
+        });
+        entries.collect()
     }
 }
 
@@ -140,7 +189,7 @@ mod tests {
     use super::*;
 
     fn operation(name: &str, is_key: bool, is_write: bool) -> Operation {
-        Operation { name: name.as_bytes().into(), is_key, is_write, bytes: 10, times: 4.0 }
+        Operation { times: 4.0, ..Operation::new(name.as_bytes(), is_key, is_write, 10) }
     }
 
     /// The entries as text: name, reads, writes, bytes, watchers.
@@ -161,7 +210,7 @@ mod tests {
             let kind = if heat.is_key { "key" } else { "prefix" };
             format!("{kind} {name} {} {} {} {}", heat.reads, heat.writes, heat.bytes, heat.watchers)
         };
-        entries.finish().into_iter().map(text).collect()
+        entries.finish().into_iter().filter_map(|entry| entry.heat).map(text).collect()
     }
 
     #[test]
@@ -201,7 +250,7 @@ mod tests {
             let mut entries = HeatTable::new(&request);
             operations.iter().for_each(|operation| entries.add(operation, 1.0));
             entries.watch(b"watched", b"", 1.0);
-            assert_eq!(entries.finish()[1].prefix, expected, "{order:?}");
+            assert_eq!(entries.finish()[1].heat.as_ref().unwrap().prefix, expected, "{order:?}");
         }
     }
 }

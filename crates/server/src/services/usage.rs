@@ -8,19 +8,23 @@ use api::status;
 use bytes::Bytes;
 use mvcc::{Child, RangeOptions, ReadTxn};
 
-use super::caller::Caller;
+use super::caller::{Caller, ReadRight};
 use super::{GrpcServer, decode};
-use crate::grpc::{Framed, blocking, frame};
+use crate::grpc::{Failure, Framed, frame};
 
 /// The number of children in a response, unless the request has another limit.
 const CHILDREN: usize = 1000;
 /// The maximum number of children in a response.
-const CHILDREN_MAX: usize = 10_000;
+pub(super) const CHILDREN_MAX: usize = 10_000;
 /// The maximum size of the prefixes in a response, unless it has only one: a key may have more than a megabyte.
-const PREFIX_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const PREFIX_BYTES_MAX: usize = 1024 * 1024;
 
-pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let request: UsageRequest = decode(&raw)?;
+/// Waits for the state that the request asks for, and checks that the caller may read the whole prefix.
+pub(super) async fn authorize(
+    server: &GrpcServer,
+    caller: &Caller,
+    request: &UsageRequest,
+) -> Result<ReadRight, Failure> {
     if !request.serializable {
         if server.member.members.is_learner() {
             return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
@@ -28,10 +32,21 @@ pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
         server.barrier().await?;
     }
     let range = RangeOptions::prefix(request.prefix.clone());
-    let right = server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
+    server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await
+}
+
+/// The maximum number of children in the response to this request.
+pub(super) fn limit(request: &UsageRequest) -> usize {
+    usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(CHILDREN).min(CHILDREN_MAX)
+}
+
+pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    let request: UsageRequest = decode(&raw)?;
+    let right = authorize(server, caller, &request).await?;
+    let range = RangeOptions::prefix(request.prefix.clone());
     let view = server.member.reader.read();
     let header = Some(server.member.header(view.revision()));
-    let response = blocking(server.member.host, move || {
+    let response = server.admission.compute(caller.connection, move || {
         let total = view.usage(&range.key, &range.range_end);
         let total = to_message(Child { prefix: request.prefix.clone(), is_key: false, usage: total });
         let (children, next) = children(&view, &request);
@@ -47,8 +62,7 @@ fn children(view: &ReadTxn, request: &UsageRequest) -> (Vec<Usage>, Bytes) {
     if request.separator.is_empty() {
         return Default::default();
     }
-    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(CHILDREN);
-    let limit = limit.min(CHILDREN_MAX);
+    let limit = limit(request);
     let depth = usize::try_from(request.depth).unwrap_or_default().max(1);
     let children = |from| view.children(&request.prefix, &request.separator, depth, from);
     if request.largest_first {

@@ -1,12 +1,13 @@
-//! A sample of the last reads and writes on this member, which shows the busiest keys.
+//! A sample of the last reads and writes on this member, which shows the busiest keys and clients.
 //!
 //! While there are few operations, each is kept for some seconds. When too many are kept, a random half of
 //! them is dropped, and from then on each is kept with half the probability and counts double. So memory and
 //! effort are bounded at any load, and rates stay correct on average.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mvcc::RangeOptions;
@@ -39,7 +40,7 @@ struct Recent {
 }
 
 /// Operations of a member.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Operation {
     /// The key, or the common prefix of a range.
     pub(crate) name: Box<[u8]>,
@@ -49,6 +50,34 @@ pub(crate) struct Operation {
     pub(crate) bytes: usize,
     /// The number of such operations.
     pub(crate) times: f64,
+    /// The sender; only in a sample of requests.
+    pub(crate) client: ClientName,
+    /// Whether a write failed for lack of space or permission; only in a sample of requests.
+    pub(crate) is_refused: bool,
+}
+
+impl Operation {
+    pub(crate) fn new(name: &[u8], is_key: bool, is_write: bool, bytes: usize) -> Self {
+        let (name, is_key) = match name.get(..NAME_BYTES_MAX) {
+            Some(start) if name.len() > NAME_BYTES_MAX => (start, false),
+            _ => (name, is_key),
+        };
+        Self { name: name.into(), is_key, is_write, bytes, times: 1.0, ..Self::default() }
+    }
+}
+
+/// A user on a host. The port is left out, because a client may open a connection for each request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClientName {
+    pub(crate) user: Option<Arc<str>>,
+    pub(crate) address: Option<IpAddr>,
+}
+
+impl ClientName {
+    /// The name of the user; empty if there is none.
+    pub(crate) fn user(&self) -> &str {
+        self.user.as_deref().unwrap_or_default()
+    }
 }
 
 impl AccessSampler {
@@ -58,27 +87,29 @@ impl AccessSampler {
 
     /// Counts a put or delete of a key. A call that is not kept takes some nanoseconds.
     pub(crate) fn wrote(&self, key: &[u8], bytes: usize) {
-        self.count(|| operation(key, true, true, bytes));
+        self.count(|| Operation::new(key, true, true, bytes));
     }
 
     /// Counts a read of a key or a range, which is given as in [`RangeOptions`].
     pub(crate) fn read(&self, key: &[u8], range_end: &[u8], bytes: usize) {
         self.count(|| {
             let (name, is_key) = name(key, range_end);
-            operation(name, is_key, false, bytes)
+            Operation::new(name, is_key, false, bytes)
         });
     }
 
-    fn count(&self, operation: impl FnOnce() -> Operation) {
+    /// Counts an operation, which is only created if it is kept.
+    pub(crate) fn count(&self, operation: impl FnOnce() -> Operation) {
         let halvings_max = self.clock.host.random().leading_zeros();
         if halvings_max < self.halvings.load(Ordering::Relaxed) {
             return;
         }
+        let operation = operation();
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.clock.now();
         self.expire(&mut recent, now);
         let times = f64::from(self.halvings.load(Ordering::Relaxed)).exp2();
-        recent.kept.push_back((now, halvings_max, Operation { times, ..operation() }));
+        recent.kept.push_back((now, halvings_max, Operation { times, ..operation }));
         while recent.kept.len() > SAMPLES_MAX {
             let halvings = self.halvings.fetch_add(1, Ordering::Relaxed) + 1;
             let times = f64::from(halvings).exp2();
@@ -117,14 +148,6 @@ impl AccessSampler {
         let operations = recent.kept.iter().map(|(.., operation)| operation.clone()).collect();
         (operations, now.clamp(Duration::from_secs(1), WINDOW))
     }
-}
-
-fn operation(name: &[u8], is_key: bool, is_write: bool, bytes: usize) -> Operation {
-    let (name, is_key) = match name.get(..NAME_BYTES_MAX) {
-        Some(start) if name.len() > NAME_BYTES_MAX => (start, false),
-        _ => (name, is_key),
-    };
-    Operation { name: name.into(), is_key, is_write, bytes, times: 1.0 }
 }
 
 /// Returns the key, or the longest prefix that all keys of the range have, and whether it is a key.
@@ -186,6 +209,7 @@ mod tests {
             is_write: true,
             bytes: 7,
             times: 1.0,
+            ..Operation::default()
         };
         assert_eq!(operations, [expected]);
     }

@@ -20,6 +20,7 @@ use crate::state::compactor::{self, Worker};
 use crate::state::counters::Counters;
 use crate::state::damage::Damage;
 use crate::state::disk::Disk;
+use crate::state::refusals::Refusals;
 use crate::state::signals::Signals;
 use crate::state::{AppliedPosition, CurrentBackend, MemberState};
 use crate::watch_hub::Watches;
@@ -84,6 +85,8 @@ impl Parts {
             damage: Damage::default(),
             counters: Counters::default(),
             access_sampler: AccessSampler::new(clock),
+            client_sampler: AccessSampler::new(clock),
+            refusals: Refusals::new(clock),
             features: flags::features(config),
             backend: CurrentBackend::new(backend),
         });

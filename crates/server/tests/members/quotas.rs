@@ -99,3 +99,48 @@ async fn a_quota_is_only_set_while_all_members_respond() {
     eventually(async || set(&cluster, "a", quota("u", 1)).await.is_ok()).await;
     cluster.end().await;
 }
+
+/// Also a member that was restarted after a compaction, and one that joined later.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_member_counts_the_same_history() {
+    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
+    let limits = rs::Limits { quota: Some(quota("t/", 0)), history_bytes: 100, history_bytes_used: 0 };
+    let request = rs::SetLimitsRequest { limits: Some(limits) };
+    let set: Answer<rs::SetQuotaResponse> =
+        cluster.client("a").call("/etcdrs.v1.Store/SetLimits", &request).await;
+    set.unwrap();
+    for _ in 0..3 {
+        cluster.put("a", "t/1").await.unwrap();
+    }
+    let request = pb::CompactionRequest { revision: 3, physical: false };
+    let compacted: Answer<pb::CompactionResponse> =
+        cluster.client("b").call("/etcdserverpb.KV/Compact", &request).await;
+    compacted.unwrap();
+    for _ in 0..3 {
+        cluster.put("b", "t/1").await.unwrap();
+    }
+    cluster.stop("c").await;
+    cluster.join("c").await;
+    for n in 0..60 {
+        eventually(async || cluster.put("a", &format!("other{n}")).await.is_ok()).await;
+    }
+    cluster.add("a", "d", false).await.unwrap();
+    cluster.join("d").await;
+
+    for name in ["a", "b", "c", "d"] {
+        let client = cluster.client(name);
+        eventually(async || cluster.put(name, "t/1").await.expect_err("a refusal").text.contains("history"))
+            .await;
+        let listed: Answer<rs::ListLimitsResponse> =
+            client.call("/etcdrs.v1.Store/ListLimits", &rs::ListQuotasRequest {}).await;
+        assert_eq!(listed.unwrap().limits[0].history_bytes_used, 4 * 30, "{name}");
+        eventually(async || {
+            let request = rs::BuildsRequest { all_members: true };
+            let builds: Answer<rs::BuildsResponse> = client.call("/etcdrs.v1.Store/Builds", &request).await;
+            builds.unwrap().members.iter().filter(|build| build.version == env!("CARGO_PKG_VERSION")).count()
+                == 4
+        })
+        .await;
+    }
+    cluster.end().await;
+}

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 
 use api::authpb::{Permission, permission::Type};
-use api::etcdrs::v1::{Heat, TopRequest, Usage, UsageRequest, UsageResponse};
+use api::etcdrs::v1::{
+    BuildsRequest, Heat, Limits, ListQuotasRequest, Quota, SetLimitsRequest, TopRequest, Usage, UsageRequest,
+    UsageResponse,
+};
 use api::etcdserverpb::WatchCreateRequest;
 use e2e::random::Source;
 use e2e::{
-    Http, Member, Session, Settings, Target, Watcher, each_target, prefix_end, range, refused, run_alone,
+    Http, Member, Session, Settings, Target, Watcher, each_target, eventually, prefix_end, put, range,
+    refused, run_alone,
 };
 use serde_json::{Value, json};
 use tonic::Code;
@@ -45,8 +49,86 @@ async fn listed(member: &Member, depth: usize) -> Vec<Usage> {
     children.into_values().collect()
 }
 
+async fn limit(session: &Session, prefix: &str, bytes: i64, history_bytes: i64) {
+    let quota = Some(Quota { prefix: prefix.to_owned().into(), bytes, ..Quota::default() });
+    let limits = Some(Limits { quota, history_bytes, ..Limits::default() });
+    session.store().set_limits(SetLimitsRequest { limits }).await.unwrap();
+}
+
+/// The lines of `/metrics` that begin with this text.
+async fn metrics(member: &Member, start: &str) -> Vec<String> {
+    let page = Http::send(member, "GET", "/metrics", &[], "").await.body().await;
+    page.lines().filter(|line| line.starts_with(start)).map(str::to_owned).collect()
+}
+
 each_target! {
     ours;
+
+    /// Prefixes are sorted by their size with the history, also those without current keys.
+    async fn space_includes_the_history(member) {
+        member.put("a/1", &"v".repeat(500)).await;
+        member.put("b/1", &"v".repeat(1000)).await;
+        member.delete("b/1").await;
+        member.put("c", "v").await;
+        let request = UsageRequest { largest_first: true, limit: 2, ..below("") };
+        let found = Session::anonymous(&member).store().space(request).await.unwrap().into_inner();
+        let spaces = found.total.iter().chain(&found.children);
+        let sizes: Vec<_> = spaces.map(|space| (&space.prefix[..], space.bytes, space.history_bytes)).collect();
+        assert_eq!(sizes, [(&b""[..], 505, 1051), (b"b/", 0, 1051), (b"a/", 503, 0)]);
+    }
+
+    /// Regression: every user could list the prefixes of all quotas with their sizes.
+    async fn a_user_learns_nothing_of_prefixes_that_it_may_not_read(member) {
+        let admin = Session::anonymous(&member);
+        for prefix in ["tenants/", "tenants/acme/", "tenants/ann/small/"] {
+            limit(&admin, prefix, if prefix.ends_with("small/") { 1 } else { 100 }, 1000).await;
+        }
+        admin.add_user("ann", "secret").await;
+        admin.add_role("own").await;
+        let (key, range_end) = ("tenants/ann/".into(), prefix_end("tenants/ann/"));
+        admin.permit("own", Permission { perm_type: Type::Readwrite.into(), key, range_end }).await;
+        admin.grant_role("ann", "own").await;
+        admin.enable("root").await;
+        let ann = Session::login(&member, "ann", "secret").await;
+
+        let quotas = ann.store().list_quotas(ListQuotasRequest {}).await.unwrap().into_inner().quotas;
+        assert_eq!(quotas.iter().map(|quota| &quota.prefix).collect::<Vec<_>>(), ["tenants/ann/small/"]);
+        let limits = ann.store().list_limits(ListQuotasRequest {}).await.unwrap().into_inner().limits;
+        assert_eq!(limits.into_iter().filter_map(|limits| limits.quota).collect::<Vec<_>>(), quotas);
+        ann.store().space(below("tenants/ann/")).await.unwrap();
+        let denied = "etcdserver: permission denied";
+        refused(ann.store().space(below("tenants/")).await, Code::PermissionDenied, denied);
+        refused(ann.store().load(TopRequest::default()).await, Code::PermissionDenied, denied);
+        refused(ann.store().set_limits(SetLimitsRequest::default()).await, Code::PermissionDenied, denied);
+
+        let named = "etcd-rs: quota of prefix \"tenants/ann/small/\" exceeded; maximum size in bytes: 1";
+        refused(ann.kv().put(put("tenants/ann/small/k", "v")).await, Code::ResourceExhausted, named);
+        let unnamed = "etcd-rs: quota exceeded; the user may not read its prefix";
+        refused(ann.kv().put(put("tenants/ann/k", &"v".repeat(100))).await, Code::ResourceExhausted, unnamed);
+        assert!(metrics(&member, "").await.iter().all(|line| !line.contains("tenants")));
+
+        // A write leaves the sample after ten seconds, so each attempt sends another.
+        let root = Session::login(&member, "root", "root").await;
+        let client = eventually("a refused client", async || {
+            ann.kv().put(put("forbidden", "v")).await.unwrap_err();
+            let request = TopRequest { prefix: "forbidden".into(), ..TopRequest::default() };
+            root.store().load(request).await.unwrap().into_inner().clients.pop()
+        })
+        .await;
+        assert!(client.user == "ann" && client.refused > 0.0 && client.writes == 0.0, "{client:?}");
+    }
+
+    /// The metrics and the API tell the same version of etcd-rs.
+    async fn the_version_of_etcd_rs_is_told(member) {
+        for all_members in [false, true] {
+            let found = Session::anonymous(&member).store().builds(BuildsRequest { all_members }).await.unwrap();
+            let [build] = &found.get_ref().members[..] else { panic!("{found:?}") };
+            let (git_sha, version) = (&build.git_sha, env!("CARGO_PKG_VERSION"));
+            assert_eq!((build.responds, &build.version[..]), (true, version));
+            let line = format!("etcd_rs_build_info{{git_sha=\"{git_sha}\",version=\"{version}\"}} 1");
+            assert_eq!(metrics(&member, "etcd_rs_build_info").await, [line]);
+        }
+    }
 
     /// After random writes, the usage of each prefix is what a listing of the keys gives, page by page.
     async fn usage_equals_a_listing_of_the_keys(member) {
@@ -177,6 +259,49 @@ each_target! {
         let answer: Value = serde_json::from_str(&answer.body().await).unwrap();
         assert_eq!(answer["entries"][1]["prefix"], "YS8x");
     }
+}
+
+/// Quotas have metrics. Refused writes and failed logins are counted, and the first of them are logged.
+#[test]
+fn refusals_are_counted_and_logged() {
+    run_alone(async {
+        let settings = Settings { quota_backend_bytes: Some(100_000), ..Settings::default() };
+        let member = Member::start_with(Target::Binary, settings).await;
+        let admin = Session::anonymous(&member);
+        limit(&admin, "a/", 8, 0).await;
+        member.put("a/1", "v").await;
+        for _ in 0..30 {
+            member.kv().put(put("a/2", "long")).await.unwrap_err();
+        }
+        admin.enable("root").await;
+        let root = Session::login(&member, "root", "root").await;
+        member.authenticate("root", "guessed").await.unwrap_err();
+        member.authenticate("mallory\n", "guessed").await.unwrap_err();
+        root.kv().put(put("large", &"v".repeat(200_000))).await.unwrap_err();
+        assert_eq!(metrics(&member, "etcd_rs_failed_logins").await, ["etcd_rs_failed_logins_total 2"]);
+        root.auth().auth_disable(api::etcdserverpb::AuthDisableRequest {}).await.unwrap();
+        let expected = [
+            r#"etcd_rs_quota_refusals_total{resource="bytes"} 30"#,
+            r#"etcd_rs_quota_refusals_total{resource="keys"} 0"#,
+            r#"etcd_rs_quota_refusals_total{resource="history"} 0"#,
+            r#"etcd_rs_quota_refusals_total{resource="store"} 1"#,
+            r#"etcd_rs_quota_fullest_ratio{resource="bytes"} 0.5"#,
+            r#"etcd_rs_quota_fullest_ratio{resource="keys"} 0"#,
+            r#"etcd_rs_quota_fullest_ratio{resource="history"} 0"#,
+            r#"etcd_rs_quota_used{prefix="a/",resource="bytes"} 4"#,
+            r#"etcd_rs_quota_limit{prefix="a/",resource="bytes"} 8"#,
+        ];
+        assert_eq!(metrics(&member, "etcd_rs_quota_").await, expected);
+
+        let log = eventually("the last log line", async || {
+            std::fs::read_to_string(member.log()).ok().filter(|log| log.contains("because the store is full"))
+        })
+        .await;
+        let lines = |text| log.lines().filter(move |line| line.contains(text));
+        assert!((1..30).contains(&lines("refused by the quota of a prefix").count()), "{log}");
+        assert_eq!(lines("login failed").filter(|line| line.contains("127.")).count(), 2, "{log}");
+        assert!(log.contains("mallory") && !log.contains("guessed"), "{log}");
+    });
 }
 
 /// `--prefix-metrics` adds the size of each named prefix to the metrics.

@@ -1,0 +1,184 @@
+//! The method Space of the Store service: what fills the store, with the history.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use api::etcdrs::v1::{Space, SpaceResponse, UsageRequest};
+use bytes::Bytes;
+use mvcc::{KeySpace, ReadTxn};
+
+use super::caller::Caller;
+use super::usage::{CHILDREN_MAX, PREFIX_BYTES_MAX, authorize, limit};
+use super::{GrpcServer, decode};
+use crate::grpc::{Failure, Framed, frame};
+
+/// A page ends with the key at which it has read this many revisions, so that other clients get their turns.
+const ENTRIES_MAX: u64 = 50_000;
+
+pub(super) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+    let request: UsageRequest = decode(&raw)?;
+    let right = authorize(server, caller, &request).await?;
+    let page = if request.largest_first {
+        largest(server, caller, &request).await?
+    } else {
+        read(server, caller, request.clone(), limit(&request)).await?
+    };
+    right.recheck(&server.member.users.rules())?;
+    let SpacePage { total, children, next } = page;
+    Ok(frame::message(&SpaceResponse {
+        header: Some(server.member.header_now()),
+        total: Some(Space { prefix: request.prefix, ..total }),
+        children,
+        next,
+        compact_revision: server.member.reader.compact_revision().max(0),
+    }))
+}
+
+/// The children in a part of a prefix, and their sum.
+#[derive(Debug, Default)]
+struct SpacePage {
+    total: Space,
+    children: Vec<Space>,
+    /// The first key of the next page; empty at the end.
+    next: Bytes,
+}
+
+async fn read(
+    server: &GrpcServer,
+    caller: &Caller,
+    request: UsageRequest,
+    limit: usize,
+) -> Result<SpacePage, Failure> {
+    let reader = server.member.reader.clone();
+    let work = move || page(&reader.read(), &request, limit, ENTRIES_MAX);
+    Ok(server.admission.compute(caller.connection, work).await??)
+}
+
+/// Reads all pages and keeps the largest children. The memory follows their number, not that of all children.
+async fn largest(server: &GrpcServer, caller: &Caller, request: &UsageRequest) -> Result<SpacePage, Failure> {
+    let mut all = SpacePage::default();
+    loop {
+        let request_of_page = UsageRequest { from: all.next, ..request.clone() };
+        let page = read(server, caller, request_of_page, CHILDREN_MAX).await?;
+        add(&mut all.total, &page.total);
+        page.children.into_iter().for_each(|child| append(&mut all.children, child));
+        all.next = page.next;
+        // The next page may continue the last child.
+        let open = if all.next.is_empty() { None } else { all.children.pop() };
+        keep_largest(&mut all.children, limit(request));
+        all.children.extend(open);
+        if all.next.is_empty() {
+            return Ok(all);
+        }
+    }
+}
+
+fn keep_largest(children: &mut Vec<Space>, limit: usize) {
+    children.sort_by_key(|child| Reverse(child.bytes + child.history_bytes));
+    let mut bytes = 0;
+    let fitting = children.iter().take_while(|child| {
+        bytes += child.prefix.len();
+        bytes <= PREFIX_BYTES_MAX
+    });
+    let fitting = fitting.count();
+    children.truncate(fitting.clamp(1, limit));
+}
+
+fn page(view: &ReadTxn, request: &UsageRequest, limit: usize, entries_max: u64) -> mvcc::Result<SpacePage> {
+    let depth = usize::try_from(request.depth).unwrap_or_default().max(1);
+    let mut page = SpacePage::default();
+    let (mut entries, mut prefix_bytes) = (0, 0);
+    view.key_spaces(&request.prefix, &request.from, |found| {
+        let key = &found.key[..];
+        let level = (0..depth)
+            .try_fold(request.prefix.len(), |start, _| mvcc::end_of_level(key, start, &request.separator));
+        let prefix = &key[..level.unwrap_or(key.len())];
+        // A compacted key may still have records.
+        let is_listed = !request.separator.is_empty() && (found.usage.keys > 0 || found.history_bytes > 0);
+        let is_new = is_listed && page.children.last().is_none_or(|last| last.prefix != prefix);
+        let is_full = page.children.len() >= limit || prefix_bytes + prefix.len() > PREFIX_BYTES_MAX;
+        if entries >= entries_max || (is_new && is_full && !page.children.is_empty()) {
+            page.next = Bytes::copy_from_slice(key);
+            return false;
+        }
+        entries += found.entries;
+        if is_new {
+            prefix_bytes += prefix.len();
+            let prefix = Bytes::copy_from_slice(prefix);
+            page.children.push(Space { prefix, is_key: level.is_none(), ..Space::default() });
+        }
+        let sizes = sizes(found);
+        add(&mut page.total, &sizes);
+        if let Some(child) = page.children.last_mut() {
+            add(child, &sizes);
+        }
+        true
+    })?;
+    Ok(page)
+}
+
+fn sizes(found: &KeySpace) -> Space {
+    Space {
+        keys: found.usage.keys.cast_signed(),
+        bytes: found.usage.bytes.cast_signed(),
+        history_bytes: found.history_bytes.cast_signed(),
+        ..Space::default()
+    }
+}
+
+fn add(sum: &mut Space, more: &Space) {
+    sum.keys += more.keys;
+    sum.bytes += more.bytes;
+    sum.history_bytes += more.history_bytes;
+}
+
+/// Appends a child, or adds it to the last one if it continues that one.
+fn append(children: &mut Vec<Space>, child: Space) {
+    match children.last_mut().filter(|last| last.prefix == child.prefix) {
+        Some(last) => add(last, &child),
+        None => children.push(child),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::MemBackend;
+    use mvcc::{LeaseId, Store};
+
+    use super::*;
+
+    #[test]
+    fn pages_of_any_size_add_up_to_the_same_children() {
+        let mut store = Store::open(Arc::new(MemBackend::new())).unwrap();
+        let mut txn = store.write();
+        for key in ["a", "a/1", "a/1", "a/2", "b/1", "b/2", "c", "c", "d/1"] {
+            txn.put(key.into(), "v".into(), LeaseId::NONE).unwrap();
+            txn.end_request();
+        }
+        txn.delete_range(&"b/".into(), &"b0".into()).unwrap();
+        txn.commit().unwrap();
+        let view = store.reader().read();
+        let children = |limit, entries_max| {
+            let mut request = UsageRequest { separator: "/".into(), ..UsageRequest::default() };
+            let mut children = Vec::new();
+            loop {
+                let page = page(&view, &request, limit, entries_max).unwrap();
+                assert!(page.children.len() <= limit);
+                page.children.into_iter().for_each(|child| append(&mut children, child));
+                request.from = page.next;
+                if request.from.is_empty() {
+                    return children;
+                }
+            }
+        };
+        let whole = children(100, 100);
+        let found: Vec<_> =
+            whole.iter().map(|child| (&child.prefix[..], child.keys, child.history_bytes)).collect();
+        assert_eq!(found, [(&b"a"[..], 1, 0), (b"a/", 2, 30), (b"b/", 0, 102), (b"c", 1, 28), (b"d/", 1, 0)]);
+        for limit in 1..6 {
+            for entries_max in 1..12 {
+                assert_eq!(children(limit, entries_max), whole, "{limit} children, {entries_max} entries");
+            }
+        }
+    }
+}

@@ -70,3 +70,33 @@ tests:
     - {labels: '{alertname="EtcdQuotaNearlyUsed"}', value: 1}
     - {labels: '{alertname="EtcdAlarmRaised"}', value: 1}
     - {labels: '{alertname="EtcdGrpcErrors"}', value: 1}
+
+- name: failing and slow calls alert for a member, but not for another program
+  interval: 1m
+  input_series:
+  - {series: 'grpc_server_handled_total{job="shop", instance="x", grpc_code="Internal"}', values: 0+10x30}
+  - {series: 'grpc_server_handling_seconds_bucket{job="shop", instance="x", grpc_type="unary", le="5"}', values: 0+10x30}
+  - {series: 'grpc_server_handling_seconds_bucket{job="shop", instance="x", grpc_type="unary", le="+Inf"}', values: 0+10x30}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_code="Internal"}', values: 0+10x30}
+  - {series: 'grpc_server_handling_seconds_bucket{job="etcd", instance="a", grpc_type="unary", le="5"}', values: 0+10x30}
+  - {series: 'grpc_server_handling_seconds_bucket{job="etcd", instance="a", grpc_type="unary", le="+Inf"}', values: 0+10x30}
+  promql_expr_test:
+  - expr: count by (job) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples: [{labels: '{job="etcd"}', value: 2}]
+
+- name: a prefix fills its quota, and logins fail
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_quota_fullest_ratio{job="etcd", instance="a", resource="bytes"}', values: 0.5x30}
+  - {series: 'etcd_rs_quota_fullest_ratio{job="etcd", instance="a", resource="history"}', values: 1x30}
+  - {series: 'etcd_rs_quota_refusals_total{job="etcd", instance="a", resource="bytes"}', values: 7x30}
+  - {series: 'etcd_rs_quota_refusals_total{job="etcd", instance="a", resource="history"}', values: 0+1x30}
+  - {series: 'etcd_rs_failed_logins_total{job="etcd", instance="a"}', values: 0+60x30}
+  promql_expr_test:
+  - expr: count by (alertname, resource) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="EtcdPrefixQuotaNearlyUsed", resource="history"}', value: 1}
+    - {labels: '{alertname="EtcdPrefixQuotaRefusesWrites", resource="history"}', value: 1}
+    - {labels: '{alertname="EtcdLoginsFailing"}', value: 1}

@@ -14,17 +14,17 @@ groups:
     expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket[5m]))
   - record: instance:etcd_mvcc_db_total_size_in_bytes:quota_ratio
     expr: etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes
-  # The share of calls that failed because of the server, by method.
+  # The share of calls that failed because of the server, by method. Other programs have grpc_* metrics, too.
   - record: instance_method:grpc_server_handled:error_ratio
     expr: |
-      sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{
+      sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*",
         grpc_code=~"Unknown|DeadlineExceeded|ResourceExhausted|Internal|Unavailable|DataLoss"}[5m]))
-      / (sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total[5m])) > 0)
+      / (sum by (job, instance, grpc_service, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m])) > 0)
   # Only with --metrics=extensive.
   - record: instance_method:grpc_server_handling_seconds:p99
     expr: |
       histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le) (
-        rate(grpc_server_handling_seconds_bucket{grpc_type="unary"}[5m])))
+        rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary"}[5m])))
 
 - name: etcd-rs.cluster
   rules:
@@ -75,13 +75,20 @@ groups:
     annotations:
       summary: "Writes through {{ $labels.instance }} fail: {{ $value | humanize }} each second."
   - alert: EtcdGrpcErrors
-    expr: instance_method:grpc_server_handled:error_ratio > 0.05
+    expr: instance_method:grpc_server_handled:error_ratio{job=~".*etcd.*"} > 0.05
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} calls to {{ $labels.instance }} fail."
+  - alert: EtcdLoginsFailing
+    expr: rate(etcd_rs_failed_logins_total{job=~".*etcd.*"}[5m]) > 0.1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "Logins to {{ $labels.instance }} fail: {{ $value | humanize }} each second."
+      description: The member's log names the users and addresses.
   - alert: EtcdGrpcSlow
-    expr: instance_method:grpc_server_handling_seconds:p99{grpc_method!~"Defragment|Hash|HashKV"} > 0.5
+    expr: instance_method:grpc_server_handling_seconds:p99{job=~".*etcd.*", grpc_method!~"Defragment|Hash|HashKV"} > 0.5
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -114,6 +121,19 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "At its present growth {{ $labels.instance }} reaches its quota within four hours."
+  - alert: EtcdPrefixQuotaNearlyUsed
+    expr: max by (job, resource) (etcd_rs_quota_fullest_ratio{job=~".*etcd.*"}) > 0.8
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }}: a prefix uses {{ $value | humanizePercentage }} of its quota of {{ $labels.resource }}."
+      description: etcd-rs-ctl quota list names the prefix. A compaction frees history.
+  - alert: EtcdPrefixQuotaRefusesWrites
+    expr: sum by (job, resource) (increase(etcd_rs_quota_refusals_total{job=~".*etcd.*", resource!="store"}[5m])) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }}: a prefix has reached its quota of {{ $labels.resource }}, and writes are refused."
+      description: etcd-rs-ctl top and the log of the members name the prefix and the client.
   - alert: EtcdFileDescriptorsNearlyUsed
     expr: process_open_fds{job=~".*etcd.*"} / process_max_fds > 0.8
     for: 10m

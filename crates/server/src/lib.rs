@@ -34,6 +34,7 @@
 //! | `propose` | packs requests into log entries, and the read barrier |
 //! | `net` | listeners, TLS, connection limits, connections to other members |
 //! | `grpc` | message framing, statuses, deadlines |
+//! | `admission` | the memory and threads that clients may use, and their turns |
 //! | `spans` | traces of client calls for OpenTelemetry |
 //! | `config` | flags, environment variables, the configuration file, logging |
 //!
@@ -43,6 +44,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod admission;
 mod apply;
 mod clock;
 mod cluster;

@@ -3,7 +3,8 @@
 //! Requests are batched. An entry takes all requests that a connection has received together. While several
 //! entries of this member are in flight, new requests gather in a batch, which is proposed once an earlier entry
 //! is applied. So the cost of an entry is shared by more requests the higher the load is. A single request is
-//! proposed at once.
+//! proposed at once. Requests that do not fit into the batch [take turns](crate::admission::FairQueue) by connection,
+//! after the member's own commands.
 //!
 //! ```text
 //! propose ──►  Waiting  ──► node.submit(entry) ──► log, disk, commit ──► Applier
@@ -39,6 +40,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use self::waiting::{Entry, Waiter, Waiting};
+use crate::admission::{BACKLOG_MAX, PROPOSAL_BYTES_MAX};
 use crate::clock::Clock;
 use crate::counter::Counter;
 use crate::spans::Proposal;
@@ -47,10 +49,6 @@ use crate::spans::Proposal;
 /// idle while all callers wait for the same disk write; with more, the entries become small. Measured: 2 gives
 /// 12 % fewer puts, and 8 gains nothing.
 const IN_FLIGHT_MAX: usize = 4;
-/// New requests are rejected while more committed entries than this wait to be applied, as in etcd.
-const BACKLOG_MAX: u64 = 5000;
-/// New requests are rejected while more bytes than this are queued.
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The proposals of this member, shared by all connections and the Applier.
 #[derive(Debug)]
@@ -192,15 +190,17 @@ impl Proposals {
         if command.own.is_none() || Bug::LimitRefusesExpiry.is_planted() {
             self.admit_as(id, command)?;
             // The backlog counts entries, so only a request that starts a new batch is rejected because of it.
-            if waiting.closed_bytes > WAITING_BYTES_MAX
-                || waiting.begins_batch(command)
-                    && self.log.get().is_some_and(|log| log.backlog() > BACKLOG_MAX)
+            if waiting.begins_batch(command) && self.log.get().is_some_and(|log| log.backlog() > BACKLOG_MAX)
             {
                 return Err(status::REQUEST_TOO_MANY_REQUESTS);
             }
         }
         let until = command.until.map_or(deadline, |until| until.min(deadline));
         waiting.push(command, Waiter { sender, deadline, until, traced });
+        // A queued request has not reached the log, so its refusal is definite.
+        while let Some(waiter) = waiting.shed(PROPOSAL_BYTES_MAX) {
+            drop(waiter.sender.send(Err(status::REQUEST_TOO_MANY_REQUESTS)));
+        }
         if waiting.in_flight < IN_FLIGHT_MAX && !std::mem::replace(&mut waiting.leaving, true) {
             drop(waiting);
             let proposals = Arc::clone(self);
@@ -275,10 +275,13 @@ impl Proposals {
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+    use api::internal::request::Command as Decoded;
     use bytes::Bytes;
     use prost::Message as _;
 
     use super::*;
+
+    const MIB: usize = 1024 * 1024;
 
     fn proposals() -> Arc<Proposals> {
         Arc::new(Proposals::new(1, Clock::start(host::Host::REAL), 1024, Duration::from_secs(7)))
@@ -303,6 +306,90 @@ mod tests {
             self.entries.fetch_add(1, Ordering::Relaxed);
             Ok(())
         }
+    }
+
+    /// Takes all waiting requests as the log would. Returns the commands of each entry.
+    fn proposed(proposals: &Arc<Proposals>) -> Vec<Vec<Decoded>> {
+        let batches = std::iter::from_fn(|| proposals.waiting().next_batch());
+        let entries = batches.filter_map(|batch| {
+            Sent { proposals: Arc::clone(proposals), entry: batch.entry(proposals.origin) }.awaited()
+        });
+        let requests = entries.map(|awaited| api::internal::Batch::decode(awaited.data).unwrap().requests);
+        requests
+            .map(|requests| requests.into_iter().filter_map(|request| request.command).collect())
+            .collect()
+    }
+
+    /// Proposals whose log takes nothing more.
+    fn stalled() -> Arc<Proposals> {
+        let proposals = Proposals::new(1, Clock::start(host::Host::REAL), 2 * MIB, Duration::from_secs(3600));
+        proposals.waiting().in_flight = IN_FLIGHT_MAX;
+        Arc::new(proposals)
+    }
+
+    /// A put whose bytes all have the value `mark`.
+    fn marked(connection: u64, mark: u8, bytes: usize) -> Command {
+        Command::put(vec![mark; bytes].into()).on_connection(connection)
+    }
+
+    fn mark(command: &Decoded) -> Option<u8> {
+        if let Decoded::Put(put) = command { put.first().copied() } else { None }
+    }
+
+    /// Regression: a small put waited for all large puts of another connection.
+    #[test]
+    fn own_commands_and_modest_connections_pass_large_requests() {
+        let proposals = stalled();
+        let mut commands: Vec<_> = (10..13).map(|mark| marked(1, mark, MIB)).collect();
+        commands.extend([marked(1, 13, 10), marked(2, 20, 10)]);
+        commands.push(Command::lease_expire(&api::internal::LeaseExpire { ids: vec![1] }));
+        let _waiting: Vec<_> =
+            commands.iter().map(|command| proposals.enqueue(command, None).unwrap()).collect();
+        let entries: Vec<Vec<_>> =
+            proposed(&proposals).iter().map(|entry| entry.iter().map(mark).collect()).collect();
+        assert_eq!(entries, [&[None, Some(20)][..], &[Some(10)], &[Some(11)], &[Some(12)], &[Some(13)]]);
+    }
+
+    #[test]
+    fn the_requests_of_a_connection_keep_their_order() {
+        let sizes = [10, 300_000, 600_000];
+        // Each digit chooses the size and the connection of a request.
+        for choice in (0..6_usize.pow(5)).step_by(23) {
+            let proposals = stalled();
+            let digit = |at: u8| choice / 6_usize.pow(at.into()) % 6;
+            let enqueue =
+                |at| proposals.enqueue(&marked(digit(at) as u64 / 3, at, sizes[digit(at) % 3]), None);
+            let _waiting: Vec<_> = (0..5).map(enqueue).collect();
+            let mut order: Vec<_> = proposed(&proposals).iter().flatten().filter_map(mark).collect();
+            let mut expected: Vec<_> = (0..5).collect();
+            for marks in [&mut order, &mut expected] {
+                marks.sort_by_key(|at| digit(*at) / 3);
+            }
+            assert_eq!(order, expected, "{choice}");
+        }
+    }
+
+    #[test]
+    fn a_change_of_permissions_is_alone_in_its_entry() {
+        let proposals = stalled();
+        let change = Command::auth_change(api::internal::auth_change::Change::RoleAdd(Default::default()));
+        let commands = [&marked(0, 1, 10), &change, &change, &marked(0, 2, 10), &marked(0, 3, 10)];
+        let _waiting = commands.map(|command| proposals.enqueue(command, None).unwrap());
+        assert_eq!(proposed(&proposals).iter().map(Vec::len).collect::<Vec<_>>(), [1, 1, 1, 2]);
+    }
+
+    #[test]
+    fn a_full_queue_refuses_the_connection_with_the_most_bytes() {
+        let (proposals, large) = (stalled(), marked(1, 1, MIB));
+        let is_refused = |response: &mut oneshot::Receiver<ApplyResult>| {
+            response.try_recv().is_ok_and(|result| result.unwrap_err() == status::REQUEST_TOO_MANY_REQUESTS)
+        };
+        let mut greedy: Vec<_> = (0..70).map(|_| proposals.enqueue(&large, None).unwrap()).collect();
+        let accepted = PROPOSAL_BYTES_MAX / MIB - 1;
+        assert_eq!(greedy.iter_mut().position(is_refused), Some(accepted));
+        let mut modest = proposals.enqueue(&marked(2, 2, MIB), None).unwrap();
+        assert!(!is_refused(&mut modest));
+        assert_eq!(greedy.iter_mut().position(is_refused), Some(accepted - 1));
     }
 
     #[tokio::test]
@@ -413,18 +500,15 @@ mod tests {
                 }
                 let (sender, answer) = oneshot::channel();
                 let deadline = Duration::from_secs(second);
-                proposals.waiting().push(&put, Waiter { sender, deadline, until: deadline, traced: None });
+                proposals
+                    .waiting()
+                    .push(&put, Waiter { sender, deadline, until: Duration::MAX, traced: None });
                 answer
             })
             .collect();
-        assert!(proposals.waiting().closed.len() > 2, "several batches time out, and a part of one");
         proposals.expire_at(Duration::from_secs(1499));
-        let mut waiting = proposals.waiting();
-        let mut left = 0;
-        while let Some(batch) = waiting.next_batch() {
-            left += api::internal::Batch::decode(batch.entry(1).bytes).unwrap().requests.len();
-        }
-        assert_eq!((left, waiting.closed_bytes), (500, 0));
+        let left = proposed(&proposals).into_iter().flatten().count();
+        assert_eq!(left, 500, "the open batch has timed out, and a part of the queue");
         for (second, answer) in responses.iter_mut().enumerate() {
             assert_eq!(answer.try_recv().is_ok(), second < 1500, "after {second} s");
         }
@@ -464,7 +548,6 @@ mod tests {
         proposals.waiting().in_flight = IN_FLIGHT_MAX;
         let put = Command::put(vec![0; 1000].into());
         let waiting: Vec<_> = (0..10_000).map(|_| proposals.enqueue(&put, None).unwrap()).collect();
-        assert!(proposals.waiting().closed.len() > 1);
         proposals.failed(0, 1, &ProposeError::Stopped);
         assert!(waiting.into_iter().all(|receiver| receiver.blocking_recv().is_err()));
         assert!(proposals.waiting().next_batch().is_none());

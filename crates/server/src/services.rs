@@ -9,9 +9,11 @@
 
 pub(crate) mod activity;
 mod auth;
+mod builds;
 mod caller;
 mod candidate;
 mod check;
+mod clients;
 mod cluster;
 mod election;
 mod encode;
@@ -30,6 +32,7 @@ mod prefix_quotas;
 mod range_stream;
 mod reflection;
 mod snapshot;
+mod space;
 mod top;
 mod traced;
 mod usage;
@@ -54,18 +57,16 @@ use caller::Caller;
 use host::planted::Bug;
 use methods::{Handler, Method};
 
-pub(crate) use self::snapshot::Turns;
+pub(crate) use self::methods::reserves_memory;
 pub(crate) use self::v2::{V2Client, expire_directories};
 
+use crate::admission::{Admission, SMALL_BYTES};
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
-use crate::grpc::{
-    Body, Budget, Failure, Framed, Frames, GrpcMetrics, Messages, PartialMemory, SMALL_BYTES, deadline,
-    header,
-};
+use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
 use crate::net::Access;
 use crate::spans::{self, Tracer};
 use crate::state::MemberState;
@@ -99,12 +100,8 @@ pub(crate) struct GrpcServer {
     pub(crate) v2: Option<::v2::Service>,
     /// The origins and hosts that plain HTTP requests may have.
     pub(crate) access: Access,
-    /// The memory budget for large responses.
-    pub(crate) budget: Arc<Budget>,
-    /// The memory of incomplete requests.
-    pub(crate) partial_memory: PartialMemory,
-    /// Limits the number of concurrent snapshots.
-    pub(crate) snapshot_turns: Turns,
+    /// The memory and threads that clients may use.
+    pub(crate) admission: Arc<Admission>,
     /// Becomes true when the member begins to stop.
     pub(crate) stopping: tokio::sync::watch::Receiver<bool>,
     /// Decides about calls that require a leader.
@@ -154,11 +151,15 @@ impl GrpcServer {
                 return refused;
             }
         };
-        let mut messages = Messages::new(body, encoding, self.limits.receive_bytes, &self.partial_memory);
+        let connection = ::serve::Origin::of(&head.extensions).connection;
+        let mut messages =
+            Messages::new(body, encoding, self.limits.receive_bytes, &self.admission, connection);
         match self.call(head.uri.path(), &head, &mut messages).await {
             Ok(GrpcResponse::Many(frames)) => answer(Body::Stream(frames)),
-            Ok(GrpcResponse::One(frame)) if frame.len() >= SMALL_BYTES => {
-                answer(Body::Stream(Box::new(self.budget.leave(frame))))
+            Ok(GrpcResponse::One(frame))
+                if frame.len() >= SMALL_BYTES && reserves_memory(head.uri.path()) =>
+            {
+                answer(Body::Stream(Box::new(pieces::leave(&self.admission, connection, frame))))
             }
             Ok(GrpcResponse::One(frame)) => answer(Body::Unary(Some(frame))),
             Err(failure) => failed(&failure),

@@ -16,6 +16,7 @@ const LAYERS: &[&str] = &[
     "counter",
     "config",
     "spans",
+    "admission",
     "grpc",
     "net",
     "propose",

@@ -15,7 +15,8 @@ use super::{Failure, Framed, header};
 
 /// The source of a streaming response: framed messages, then a status.
 pub(crate) trait Frames: Send {
-    /// Returns the next bytes to send, which are whole framed messages, or `None` at the end of the call.
+    /// Returns the next bytes to send, or `None` at the end of the call. The bytes are whole framed messages;
+    /// only a gRPC client may get a message in pieces.
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>>;
 }
 

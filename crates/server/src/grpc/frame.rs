@@ -6,7 +6,6 @@
 mod encoding;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
-mod partial;
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -18,12 +17,14 @@ use hyper::body::Incoming;
 use prost::Message;
 
 pub(crate) use self::encoding::Encoding;
-pub(crate) use self::partial::{Partial, PartialMemory};
 use super::metrics::Received;
 use super::{Failure, Frames};
+use crate::admission::{Admission, ConnectionId, Partial};
 
 /// The size of the prefix of each message.
 pub(crate) const PREFIX_BYTES: usize = 5;
+/// A complete request up to this size is not counted, so that it takes no lock.
+const UNCOUNTED_BYTES_MAX: usize = 4096;
 
 /// Appends a frame whose message is the concatenation of `parts`.
 pub(crate) fn push(frames: &mut BytesMut, parts: &[&[u8]]) {
@@ -69,7 +70,7 @@ pub(crate) struct Messages<'a> {
     taken: usize,
     /// Counts the messages of a stream; `None` for unary calls.
     counter: Option<Received>,
-    /// Accounts for the memory of the buffer while a message is incomplete.
+    /// Accounts for the memory of the buffer, and of the message of a unary call until the call ends.
     partial: Partial<'a>,
     /// Accounts for the memory of a decompressed message, until the next one is read or the call ends. A
     /// small request can create a large message.
@@ -148,16 +149,33 @@ impl ReceiveBuffer {
 }
 
 impl<'a> Messages<'a> {
-    pub(crate) fn new(body: Incoming, encoding: Encoding, limit: usize, memory: &'a PartialMemory) -> Self {
-        Self::of(FrameSource::Body(body), encoding, limit, memory)
+    pub(crate) fn new(
+        body: Incoming,
+        encoding: Encoding,
+        limit: usize,
+        admission: &'a Admission,
+        connection: ConnectionId,
+    ) -> Self {
+        Self::of(FrameSource::Body(body), encoding, limit, admission, connection)
     }
 
     /// Reads frames that the member has created from a request in another format.
-    pub(crate) fn made(frames: Box<dyn Frames>, limit: usize, memory: &'a PartialMemory) -> Self {
-        Self::of(FrameSource::Made(frames), Encoding::Identity, limit, memory)
+    pub(crate) fn made(
+        frames: Box<dyn Frames>,
+        limit: usize,
+        admission: &'a Admission,
+        connection: ConnectionId,
+    ) -> Self {
+        Self::of(FrameSource::Made(frames), Encoding::Identity, limit, admission, connection)
     }
 
-    fn of(source: FrameSource, encoding: Encoding, limit: usize, memory: &'a PartialMemory) -> Self {
+    fn of(
+        source: FrameSource,
+        encoding: Encoding,
+        limit: usize,
+        admission: &'a Admission,
+        connection: ConnectionId,
+    ) -> Self {
         Self {
             source: Some(source),
             buffer: ReceiveBuffer::Whole(Bytes::new()),
@@ -165,8 +183,8 @@ impl<'a> Messages<'a> {
             limit,
             taken: 0,
             counter: None,
-            partial: Partial::new(memory),
-            inflated: Partial::new(memory),
+            partial: Partial::new(admission, connection),
+            inflated: Partial::new(admission, connection),
         }
     }
 
@@ -241,9 +259,13 @@ impl<'a> Messages<'a> {
 
     /// Reads the message of a unary request.
     pub(crate) async fn only(&mut self) -> Result<Bytes, Failure> {
-        std::future::poll_fn(|cx| self.poll_next(cx))
-            .await
-            .unwrap_or_else(|| Err(Failure::internal("the request contains no message")))
+        let message = std::future::poll_fn(|cx| self.poll_next(cx)).await;
+        let message = message.unwrap_or_else(|| Err(Failure::internal("the request contains no message")))?;
+        // The handler keeps the message while it waits for its turn.
+        if message.len() > UNCOUNTED_BYTES_MAX && !self.partial.hold(self.buffer.grown() + message.len()) {
+            return Err(status::REQUEST_TOO_MANY_REQUESTS.into());
+        }
+        Ok(message)
     }
 
     fn buffered(&mut self) -> Result<Option<Bytes>, Failure> {
@@ -316,12 +338,13 @@ mod tests {
     }
 
     fn silent_after(said: &'static [u8]) -> Messages<'static> {
-        Messages::made(Box::new(Silent(Some(said))), 100, &PartialMemory::default()).take()
+        let admission = Admission::new(host::Host::REAL, 0);
+        Messages::made(Box::new(Silent(Some(said))), 100, &admission, ConnectionId::default()).take()
     }
 
     #[tokio::test(start_paused = true)]
     async fn incomplete_messages_time_out_and_idle_streams_do_not() {
-        let long = 2 * partial::MESSAGE_TIMEOUT;
+        let long = std::time::Duration::from_secs(3600);
         let mut begun = silent_after(b"\0\0\0\0\x05ab");
         let given_up = tokio::time::timeout(long, begun.only()).await.expect("the message times out");
         assert_eq!(given_up, Err(status::TIMEOUT.into()));

@@ -29,9 +29,10 @@ use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use self::requests::Requests;
 use super::{respond, text};
-use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, SMALL_BYTES, blocking};
+use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
+use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, pieces};
 use crate::net::CommonName;
-use crate::services::{GrpcResponse, GrpcServer};
+use crate::services::{GrpcResponse, GrpcServer, reserves_memory};
 
 /// The path of each method, and its gRPC name. Paths of etcd's API are below `/v3/`.
 const PATHS: &[(&str, &str)] = &[
@@ -92,6 +93,11 @@ const PATHS: &[(&str, &str)] = &[
     ("/etcdrs/v1/usage", "etcdrs.v1.Store/Usage"),
     ("/etcdrs/v1/top", "etcdrs.v1.Store/Top"),
     ("/etcdrs/v1/activity", "etcdrs.v1.Store/Activity"),
+    ("/etcdrs/v1/space", "etcdrs.v1.Store/Space"),
+    ("/etcdrs/v1/load", "etcdrs.v1.Store/Load"),
+    ("/etcdrs/v1/limits/set", "etcdrs.v1.Store/SetLimits"),
+    ("/etcdrs/v1/limits/list", "etcdrs.v1.Store/ListLimits"),
+    ("/etcdrs/v1/builds", "etcdrs.v1.Store/Builds"),
 ];
 
 /// The descriptor of each method, by path.
@@ -120,20 +126,25 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     if head.method != Method::POST {
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
+    if server.console && super::console::is_call(&head.headers) {
+        // The console's user logs in with a password; the certificate only admits the connection.
+        head.extensions.remove::<CommonName>();
+    }
     if server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return text(StatusCode::BAD_REQUEST, why);
     }
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let limit = server.limits.receive_bytes;
-    let requests =
-        Requests::new(body, method.input(), !method.is_client_streaming(), limit, &server.partial_memory);
+    let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
+    let partial = Partial::new(&server.admission, connection).take();
+    let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
     head.headers = metadata(&head.headers);
-    match server
-        .call(&call, &head, &mut Messages::made(Box::new(requests), limit, &server.partial_memory))
-        .await
-    {
-        Ok(GrpcResponse::One(frame)) => one(server, method.output(), frame).await,
+    let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
+    match server.call(&call, &head, &mut messages).await {
+        Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {
+            Ok(body) => ok(body),
+            Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
+        },
         Ok(GrpcResponse::Many(frames)) => many(method.output(), frames).await,
         Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),
         Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
@@ -155,15 +166,25 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// The response of a unary method.
-async fn one(server: &Arc<GrpcServer>, message: MessageDescriptor, frame: Bytes) -> Response<Body> {
-    let (is_small, write) = (frame.len() < SMALL_BYTES, move || json::text(&message, frame));
-    let written = if is_small { Ok(write()) } else { blocking(server.member.host, write).await };
-    match written.flatten() {
-        Ok(text) if is_small => ok(Body::Full(text)),
-        Ok(text) => ok(Body::Plain(Box::new(server.budget.leave(text)))),
-        Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
+/// The body for the response of the unary method `call`.
+async fn one(
+    server: &GrpcServer,
+    connection: ConnectionId,
+    call: &str,
+    message: MessageDescriptor,
+    frame: Bytes,
+) -> Result<Body, Failure> {
+    if frame.len() < SMALL_BYTES {
+        return json::text(&message, &frame).map(Body::Full);
     }
+    // The frame keeps its share until the text is counted instead.
+    let (admission, bytes) = (&server.admission, frame.len());
+    let (text, _frame) =
+        admission.run(connection, bytes, move || (json::text(&message, &frame), frame)).await?;
+    if !reserves_memory(call) {
+        return text.map(Body::Full);
+    }
+    Ok(Body::Plain(Box::new(pieces::leave(admission, connection, admission.charge(connection, text?)))))
 }
 
 /// The response of a streaming method. It begins with the first message, so that a call that fails before it

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use ::state::{ApplyResult, Command, command};
 use api::status::Status;
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::oneshot;
 
+use crate::admission::{ConnectionId, FairQueue};
 use crate::spans::Proposal;
 
-/// A batch is closed once it has this many bytes.
+/// A batch is full once it has this many bytes. A larger request is alone in its batch, so that no other request
+/// waits until it is written.
 const BATCH_BYTES: usize = 512 * 1024;
 
 /// The requests of a member that are not proposed yet, and all waiting callers.
@@ -21,12 +23,10 @@ const BATCH_BYTES: usize = 512 * 1024;
 pub(super) struct Waiting {
     /// The id of the next request.
     pub(super) next_id: u64,
-    /// The open batch, to which requests are added.
+    /// The open batch, which is proposed next. While nothing is queued, requests are added to it directly.
     gathering: Batch,
-    /// Closed batches that are not proposed yet.
-    pub(super) closed: VecDeque<Batch>,
-    /// The size of the closed batches in bytes.
-    pub(super) closed_bytes: usize,
+    /// The requests that did not fit into the open batch. They get their ids when they leave the queue.
+    queued: FairQueue<(Command, Waiter)>,
     /// The number of proposed entries that this member has not applied yet.
     pub(super) in_flight: usize,
     /// The id after that of the last proposed request.
@@ -54,8 +54,7 @@ impl Waiting {
         Self {
             next_id: first_id,
             gathering: Batch::default(),
-            closed: VecDeque::new(),
-            closed_bytes: 0,
+            queued: FairQueue::default(),
             in_flight: 0,
             sent_id: first_id,
             led_id: first_id,
@@ -73,53 +72,56 @@ impl Waiting {
         id
     }
 
-    /// Adds a request to the open batch, and its caller to the waiters.
+    /// Adds a request to the open batch or to the queue.
+    ///
+    /// A request enters the batch only if no request of its connection is queued, so a connection's requests keep
+    /// their order. The member's own commands pass the queue. That is safe, because a queued request has no effect and
+    /// no response yet: it could as well have arrived later.
     pub(super) fn push(&mut self, command: &Command, waiter: Waiter) {
+        if command.own.is_some() || self.may_gather(command) {
+            self.gather(command, waiter);
+        } else {
+            let (connection, bytes) =
+                (ConnectionId::new(command.connection), command.request_len(self.next_id));
+            self.queued.push(connection, bytes, (command.clone(), waiter));
+        }
+    }
+
+    fn may_gather(&self, command: &Command) -> bool {
+        self.queued.is_empty() && self.gathering.has_room() && self.shares_batch(command)
+    }
+
+    fn shares_batch(&self, command: &Command) -> bool {
+        !command.is_alone() && command.request_len(self.next_id) <= BATCH_BYTES
+    }
+
+    /// Whether the command may need a further entry.
+    pub(super) fn begins_batch(&self, command: &Command) -> bool {
+        self.gathering.requests.is_empty() || !self.may_gather(command)
+    }
+
+    fn gather(&mut self, command: &Command, waiter: Waiter) {
         let id = self.next_id;
         self.next_id += 1;
-        self.gather(id, command);
-        self.waiters.push(waiter);
-    }
-
-    /// Whether the command cannot be added to the open batch.
-    pub(super) fn begins_batch(&self, command: &Command) -> bool {
-        let gathered = self.gathering.requests.len();
-        gathered == 0 || gathered >= BATCH_BYTES || command.is_alone()
-    }
-
-    fn gather(&mut self, id: u64, command: &Command) {
-        if !self.gathering.requests.is_empty() && self.begins_batch(command) {
-            self.close();
-        }
         if self.gathering.requests.is_empty() {
             self.gathering.first_id = id;
         }
         self.gathering.end_id = id + 1;
         command.encode(id, &mut self.gathering.requests);
-        if command.is_alone() {
-            self.close();
-        }
+        self.waiters.push(waiter);
     }
 
-    fn close(&mut self) {
-        let batch = std::mem::take(&mut self.gathering);
-        self.closed_bytes += batch.requests.len();
-        self.closed.push_back(batch);
+    /// If more than `bytes_max` are queued, removes a request of the connection that has the most.
+    pub(super) fn shed(&mut self, bytes_max: usize) -> Option<Waiter> {
+        self.queued.shed(bytes_max).map(|(_, waiter)| waiter)
     }
 
-    /// Removes the callers that timed out, and their requests if they are still queued. All callers have the
-    /// same timeout, so the oldest requests time out first.
+    /// Removes the callers that timed out, and returns them with the ids of their requests. A queued request is
+    /// removed, too, and counts as the newest. A request in a batch is [left out](Entry::keep_awaited) later.
     pub(super) fn expire(&mut self, now: Duration) -> Vec<(u64, Waiter)> {
-        let expired = self.waiters.expired(now);
-        let alive = self.waiters.base;
-        while let Some(batch) = self.closed.front_mut() {
-            self.closed_bytes -= batch.drop_before(alive);
-            if !batch.requests.is_empty() {
-                return expired;
-            }
-            self.closed.pop_front();
-        }
-        self.gathering.drop_before(alive);
+        let mut expired = self.waiters.expired(now);
+        let queued = self.queued.cancel_late(|(_, waiter)| waiter.deadline <= now);
+        expired.extend(queued.into_iter().map(|(_, waiter)| (u64::MAX, waiter)));
         expired
     }
 
@@ -127,28 +129,31 @@ impl Waiting {
     pub(super) fn stop(&mut self) {
         self.stopped = true;
         self.gathering = Batch::default();
-        self.closed.clear();
-        self.closed_bytes = 0;
+        self.queued = FairQueue::default();
         self.waiters.slots.clear();
     }
 
+    /// Fills the open batch with the queued requests whose turn it is, and takes it.
     pub(super) fn next_batch(&mut self) -> Option<Batch> {
-        if let Some(batch) = self.closed.pop_front() {
-            self.closed_bytes -= batch.requests.len();
-            return Some(batch);
+        while self.gathering.has_room() {
+            let Some((place, _, (next, _))) = self.queued.heads().next() else { break };
+            let shares_batch = self.shares_batch(next);
+            if (shares_batch || self.gathering.requests.is_empty())
+                && let Some((command, waiter)) = self.queued.serve(place)
+            {
+                self.gather(&command, waiter);
+            }
+            if !shares_batch {
+                break;
+            }
         }
         (!self.gathering.requests.is_empty()).then(|| std::mem::take(&mut self.gathering))
     }
 }
 
 impl Batch {
-    /// Removes the requests with ids below `id`, and returns their size in bytes.
-    fn drop_before(&mut self, id: u64) -> usize {
-        let dropped = command::requests(&self.requests).take_while(|(first_id, _)| *first_id < id);
-        let bytes = dropped.map(|(_, request)| request.len()).sum();
-        self.requests.advance(bytes);
-        self.first_id = self.first_id.max(id);
-        bytes
+    fn has_room(&self) -> bool {
+        self.requests.len() < BATCH_BYTES
     }
 
     pub(super) fn entry(self, origin: u64) -> Entry {
@@ -273,13 +278,12 @@ impl Waiters {
         told
     }
 
-    /// Removes the waiters that timed out. All have the same timeout, so they are the first ones.
+    /// Removes the waiters that timed out. Requests may pass each other in the queue, so any waiter may be late.
     fn expired(&mut self, now: Duration) -> Vec<(u64, Waiter)> {
-        let in_time = |slot: &Option<Waiter>| slot.as_ref().is_some_and(|waiter| waiter.deadline > now);
-        let late = self.slots.iter().position(in_time).unwrap_or(self.slots.len());
-        let expired = (self.base..).zip(self.slots.drain(..late));
-        let expired = expired.filter_map(|(id, slot)| Some((id, slot?))).collect();
-        self.base += late as u64;
+        let slots = (self.base..).zip(&mut self.slots);
+        let expired =
+            slots.filter_map(|(id, slot)| Some((id, slot.take_if(|waiter| waiter.deadline <= now)?)));
+        let expired = expired.collect();
         self.trim();
         expired
     }

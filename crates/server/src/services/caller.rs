@@ -3,6 +3,7 @@
 //! The table of [methods](super::methods) defines what each call requires. If that depends on the keys or
 //! names in the request, the handler checks it. While authentication is disabled, nothing is checked.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +16,23 @@ use http::request::Parts;
 
 use super::GrpcServer;
 use super::methods::Needs;
+use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::clock::Clock;
 use crate::grpc::{Failure, deadline, header};
 use crate::net::CommonName;
+use crate::state::access_sampler::ClientName;
 
 /// The credentials and the deadline of a call.
 #[derive(Clone)]
 pub(crate) struct Caller {
     token: Option<Arc<str>>,
     common_name: Option<Arc<str>>,
+    /// The host of the client, if it has connected over TCP.
+    pub(super) address: Option<IpAddr>,
+    /// The connection whose turns the call takes.
+    pub(super) connection: ConnectionId,
+    /// Whether the memory for the response is [reserved already](Prepaid).
+    pub(super) is_prepaid: bool,
     /// The deadline by the member's clock, if the client has set one.
     pub(super) until: Option<Duration>,
 }
@@ -38,7 +47,15 @@ impl Caller {
         };
         let timeout = deadline::timeout(&head.headers).unwrap_or_default();
         let until = timeout.map(|timeout| clock.now().saturating_add(timeout));
-        Self { token: token(&head.headers), common_name, until }
+        let ::serve::Origin { connection, address, .. } = ::serve::Origin::of(&head.extensions);
+        let address = address.map(|address| address.ip().to_canonical());
+        let is_prepaid = head.extensions.get::<Prepaid>().is_some();
+        Self { token: token(&head.headers), common_name, address, connection, is_prepaid, until }
+    }
+
+    /// Gives a command the caller's deadline and connection.
+    pub(super) fn command(&self, command: Command) -> Command {
+        command.until(self.until).on_connection(self.connection.get())
     }
 
     /// The same caller without a deadline, for work that must continue after it.
@@ -55,6 +72,14 @@ fn token(headers: &HeaderMap) -> Option<Arc<str>> {
 }
 
 impl GrpcServer {
+    /// Waits until there is memory for a response of this size.
+    pub(super) async fn reserve(&self, caller: &Caller, bytes: usize) -> Share {
+        if caller.is_prepaid {
+            return Share::default();
+        }
+        self.admission.reserve(caller.connection, bytes).await
+    }
+
     /// Returns the caller's identity and the current rules. The identity is `None` while authentication is
     /// disabled, or if the caller has no credentials.
     pub(super) async fn identity(&self, caller: &Caller) -> Result<(Option<Identity>, Arc<Rules>), Failure> {
@@ -95,6 +120,12 @@ impl GrpcServer {
         let identity =
             |username: &Arc<str>| Identity { username: Arc::clone(username), revision: rules.revision() };
         Ok(caller.common_name.as_ref().map(identity))
+    }
+
+    /// Names the caller for operators. A caller with invalid credentials has no user.
+    pub(super) fn client_name(&self, caller: &Caller) -> ClientName {
+        let identity = self.identify(caller, &self.member.users.rules()).ok().flatten();
+        ClientName { user: identity.map(|identity| identity.username), address: caller.address }
     }
 
     /// Refuses calls that the caller may not make, independently of the request.
@@ -150,7 +181,7 @@ impl GrpcServer {
         command: Command,
         ask: impl Fn(Permit<'_>) -> ::auth::Result<()>,
     ) -> Result<Command, Failure> {
-        let command = command.until(caller.until);
+        let command = caller.command(command);
         let (identity, said) = self.asked(caller, &ask).await?;
         if said.is_ok() {
             return Ok(command.by(identity));

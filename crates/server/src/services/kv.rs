@@ -14,9 +14,9 @@ use bytes::Bytes;
 use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcResponse, GrpcServer, check, decode, encode, list};
-use crate::grpc::budget::{self, Share};
-use crate::grpc::{Failure, Framed, blocking, frame};
+use super::{GrpcResponse, GrpcServer, check, clients, decode, encode, list};
+use crate::admission::{SMALL_BYTES, Share};
+use crate::grpc::{Failure, Framed, frame};
 use crate::maintenance::space;
 use crate::propose;
 use crate::state::MemberState;
@@ -25,7 +25,7 @@ use crate::state::access_sampler::AccessSampler;
 /// With more keys than this, a response is created on a thread for blocking work, so that it does not delay
 /// others.
 const LARGE_KEYS: i64 = 1000;
-/// The same limit in bytes.
+/// The same limit for the size of a single value.
 const LARGE_BYTES: usize = 1024 * 1024;
 /// If creating a response would take more memory than this, it is sent while it is read. Smaller ones, and so
 /// any single value, gain more from the cache of the backend.
@@ -61,6 +61,7 @@ pub(super) async fn answer_range(
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
+    clients::read(server, caller, &request);
     let options = range_options(&request);
     let walks = walks_far_back(&server.member.reader, &options);
     if options.count_only {
@@ -68,45 +69,46 @@ pub(super) async fn answer_range(
             return read(&server.member, &options, &right).map(GrpcResponse::One);
         }
         let member = Arc::clone(&server.member);
-        return blocking(server.member.host, move || read(&member, &options, &right))
-            .await?
-            .map(GrpcResponse::One);
+        let count = move || read(&member, &options, &right);
+        return server.admission.compute(caller.connection, count).await?.map(GrpcResponse::One);
     }
     let many = walks || has_many_keys(&server.member.reader, &options);
-    let past = options.revision > 0;
-    let guess = server.budget.guess();
-    let bytes = if many {
+    let (past, guess) = (options.revision > 0, server.admission.guess());
+    let mut bytes = if many {
         let (reader, options) = (server.member.reader.clone(), options.clone());
-        blocking(server.member.host, move || weigh(&reader, &options, guess)).await?
+        server.admission.compute(caller.connection, move || weigh(&reader, &options, guess)).await?
     } else {
         weigh(&server.member.reader, &options, guess)
     };
-    if !many && !past && bytes < budget::SMALL_BYTES {
+    if !many && !past && bytes < SMALL_BYTES {
         return read(&server.member, &options, &right).map(GrpcResponse::One);
     }
     if in_parts && bytes > LIST_BYTES && list::is_possible(&options) {
-        let request = list::ListRequest { server: Arc::clone(server), options, right, bytes: raw.len() };
+        let (server, connection) = (Arc::clone(server), caller.connection);
+        let request = list::ListRequest { server, connection, options, right, bytes: raw.len() };
+        // A list is in memory only once, apart from the values that are being read.
+        let estimate = if walks { bytes } else { bytes / 2 + LIST_BYTES / 2 };
         // The box keeps the future of small reads small.
-        return Box::pin(request.begin(bytes)).await.map(GrpcResponse::Many);
+        return Box::pin(request.begin(estimate)).await.map(GrpcResponse::Many);
     }
-    let mut share = server.budget.reserve(bytes).await;
     loop {
-        let framed;
-        (framed, share) = if many || bytes > LARGE_BYTES {
+        let share = server.reserve(caller, bytes).await;
+        // A page takes milliseconds. On the threads of the connections, many pages would delay all other calls.
+        let is_page = bytes >= SMALL_BYTES && !options.range_end.is_empty();
+        let (framed, share) = if many || is_page || bytes > LARGE_BYTES {
             let (member, options, right) = (Arc::clone(&server.member), options.clone(), right.clone());
-            share.during(server.member.host, move || read(&member, &options, &right)).await?
+            let work = move || (read(&member, &options, &right), share);
+            server.admission.run(caller.connection, if many { usize::MAX } else { bytes }, work).await?
         } else {
             (read(&server.member, &options, &right), share)
         };
         let frame = framed?;
-        if frame.len() <= share.bytes() || share.is_whole(&server.budget) {
+        if caller.is_prepaid || share.allows(frame.len()) {
             return Ok(GrpcResponse::One(share.hold(frame)));
         }
         // The response is larger than expected: the data has grown, or its size could not be estimated.
         // Waiting for a larger share while holding this one could deadlock.
-        let bytes = 2 * frame.len();
-        drop((frame, share));
-        share = server.budget.reserve(bytes).await;
+        bytes = 2 * frame.len();
     }
 }
 
@@ -142,16 +144,21 @@ fn weigh(reader: &mvcc::Reader, options: &RangeOptions, guess: usize) -> usize {
 }
 
 /// Reserves memory for what a transaction may compare, read or return as previous pairs. The largest part
-/// counts.
-async fn reserve(server: &GrpcServer, request: &TxnRequest) -> Result<Share, Failure> {
-    let (reader, guess) = (server.member.reader.clone(), server.budget.guess());
-    let bytes = if walks_far(&reader, request) {
-        let request = request.clone();
-        blocking(server.member.host, move || weigh_txn(&reader, &request, guess)).await?
-    } else {
-        weigh_txn(&reader, request, guess)
-    };
-    Ok(server.budget.reserve(bytes).await)
+/// counts. Also returns on how many bytes the transaction may work.
+async fn reserve(
+    server: &GrpcServer,
+    caller: &Caller,
+    request: &Arc<TxnRequest>,
+) -> Result<(Share, usize), Failure> {
+    let (reader, guess) = (server.member.reader.clone(), server.admission.guess());
+    if !walks_far(&reader, request) {
+        let bytes = weigh_txn(&reader, request, guess);
+        return Ok((server.reserve(caller, bytes).await, bytes));
+    }
+    let request = Arc::clone(request);
+    let bytes =
+        server.admission.compute(caller.connection, move || weigh_txn(&reader, &request, guess)).await?;
+    Ok((server.reserve(caller, bytes).await, usize::MAX))
 }
 
 /// Whether estimating the size of a transaction requires reading many keys.
@@ -194,39 +201,56 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
 }
 
 pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let request: PutRequest = decode(&raw)?;
+    let (request, bytes): (PutRequest, _) = (decode(&raw)?, raw.len());
+    let response = answer_put(server, caller, &request, raw).await;
+    clients::wrote(server, caller, (&request.key, b""), bytes, &response);
+    response
+}
+
+async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequest, raw: Bytes) -> Framed {
     let cost = ::state::put_cost(&request.key, &request.value);
     admit(server, cost).await?;
-    check::put(&request)?;
-    let command = server.authorize_write(caller, Command::put(raw), |permit| permit.put(&request)).await?;
+    check::put(request)?;
+    let command = server.authorize_write(caller, Command::put(raw), |permit| permit.put(request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
-        share = server.budget.reserve(weigh(&server.member.reader, &replaced(&request), 0)).await;
+        share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
     }
     match propose(server, cost, command).await? {
         Output::Put { revision, prev } => {
             let header = Some(server.member.header(revision));
             Ok(share.hold(encode::frame(&encode::Put { header, prev })?))
         }
-        Output::OverQuota(excess) => Err(Failure::exhausted(excess.to_string())),
+        Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
         other => Err(mismatched(&other)),
     }
 }
 
 pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let request: DeleteRangeRequest = decode(&raw)?;
-    check::delete_range(&request)?;
+    let (request, bytes): (DeleteRangeRequest, _) = (decode(&raw)?, raw.len());
+    let response = answer_delete_range(server, caller, &request, raw).await;
+    clients::wrote(server, caller, (&request.key, &request.range_end), bytes, &response);
+    response
+}
+
+async fn answer_delete_range(
+    server: &Arc<GrpcServer>,
+    caller: &Caller,
+    request: &DeleteRangeRequest,
+    raw: Bytes,
+) -> Framed {
+    check::delete_range(request)?;
     let command = Command::delete_range(raw);
-    let command = server.authorize_write(caller, command, |permit| permit.delete_range(&request)).await?;
+    let command = server.authorize_write(caller, command, |permit| permit.delete_range(request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
-        let (reader, deleted) = (server.member.reader.clone(), deleted(&request));
+        let (reader, deleted) = (server.member.reader.clone(), deleted(request));
         let bytes = if has_many_keys(&reader, &deleted) {
-            blocking(server.member.host, move || weigh(&reader, &deleted, 0)).await?
+            server.admission.compute(caller.connection, move || weigh(&reader, &deleted, 0)).await?
         } else {
             weigh(&reader, &deleted, 0)
         };
-        share = server.budget.reserve(bytes).await;
+        share = server.reserve(caller, bytes).await;
     }
     match server.member.proposals.propose(command).await? {
         Output::DeleteRange { revision, deleted, prevs } => {
@@ -239,6 +263,18 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
 
 pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
+    let bytes = raw.len();
+    let response = answer_txn(server, caller, Arc::clone(&request), raw).await;
+    clients::transacted(server, caller, &request, bytes, &response);
+    response
+}
+
+async fn answer_txn(
+    server: &Arc<GrpcServer>,
+    caller: &Caller,
+    request: Arc<TxnRequest>,
+    raw: Bytes,
+) -> Framed {
     let cost = ::state::txn_cost(&request);
     admit(server, cost).await?;
     check::txn(&request, server.limits.txn_ops)?;
@@ -247,7 +283,7 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
     } else {
         let command =
             server.authorize_write(caller, Command::txn(raw), |permit| permit.txn(&request)).await?;
-        let share = reserve(server, &request).await?;
+        let (share, _) = reserve(server, caller, &request).await?;
         (propose(server, cost, command).await?, share)
     };
     match answer {
@@ -256,7 +292,7 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
             let header = server.member.header(output.revision);
             Ok(share.hold(encode::frame(&encode::Txn::new(header, output))?))
         }
-        Output::OverQuota(excess) => Err(Failure::exhausted(excess.to_string())),
+        Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
         Output::TooLarge { bytes, bytes_max } => Err(Failure::too_large_to_send(bytes, bytes_max)),
         other => Err(mismatched(&other)),
     }
@@ -289,13 +325,13 @@ async fn read_txn(
         server.barrier().await?;
     }
     let right = server.authorize_read(caller, |permit| permit.txn(&request)).await?;
-    let share = reserve(server, &request).await?;
+    let (share, bytes) = reserve(server, caller, &request).await?;
     server.member.counters.txns.add(1);
     let asks_nothing = *request == TxnRequest::default();
     let reader = server.member.reader.clone();
     // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
-    let evaluate = move || ::state::evaluate(&reader, &request, OVERTAKEN_MAX);
-    let (evaluated, share) = share.during(server.member.host, evaluate).await?;
+    let evaluate = move || (::state::evaluate(&reader, &request, OVERTAKEN_MAX), share);
+    let (evaluated, share) = server.admission.run(caller.connection, bytes, evaluate).await?;
     let answer = evaluated?;
     // An empty transaction needs no authentication.
     if !asks_nothing {
@@ -306,7 +342,7 @@ async fn read_txn(
 
 pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: CompactionRequest = decode(raw)?;
-    match server.member.proposals.propose(Command::compaction(&request).until(caller.until)).await {
+    match server.member.proposals.propose(caller.command(Command::compaction(&request))).await {
         Ok(Output::Compaction { revision, running }) => {
             if request.physical {
                 server.member.compactions.finished(running.revision()).await;

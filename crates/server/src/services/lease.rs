@@ -91,7 +91,7 @@ pub(super) async fn time_to_live(server: &Arc<GrpcServer>, caller: &Caller, raw:
     server
         .authorize(caller, |permit| response.keys.iter().try_for_each(|key| permit.watch(key, &[])))
         .await?;
-    Ok(within_budget(server, &response).await)
+    Ok(within_budget(server, caller, &response).await)
 }
 
 pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> Framed {
@@ -101,13 +101,18 @@ pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> 
     let right = server.authorize_read(caller, ask).await?;
     right.recheck(&server.member.users.rules())?;
     let leases = leases.into_iter().map(|id| LeaseStatus { id: id.get() }).collect();
-    Ok(within_budget(server, &LeaseLeasesResponse { header: Some(server.member.header_now()), leases }).await)
+    Ok(within_budget(
+        server,
+        caller,
+        &LeaseLeasesResponse { header: Some(server.member.header_now()), leases },
+    )
+    .await)
 }
 
 /// Encodes the response when the memory budget has room for it: there may be any number of leases, and of
 /// keys on a lease.
-async fn within_budget(server: &GrpcServer, response: &impl Message) -> Bytes {
-    let share = server.budget.reserve(response.encoded_len()).await;
+async fn within_budget(server: &GrpcServer, caller: &Caller, response: &impl Message) -> Bytes {
+    let share = server.reserve(caller, response.encoded_len()).await;
     share.hold(frame::message(response))
 }
 

@@ -14,8 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::caller::ReadRight;
 use super::{GrpcServer, encode, kv};
+use crate::admission::{ConnectionId, Share};
 use crate::grpc::body::FutureFrames;
-use crate::grpc::budget::{PIECE_BYTES, Share};
+use crate::grpc::pieces::{self, PIECE_BYTES};
 use crate::grpc::{Failure, Framed, Frames, SEND_BYTES, frame};
 
 /// The size of the values that are read at a time. They fit into the cache of a core.
@@ -31,6 +32,7 @@ pub(super) fn is_possible(options: &RangeOptions) -> bool {
 /// A range that the caller may read.
 pub(super) struct ListRequest {
     pub(super) server: Arc<GrpcServer>,
+    pub(super) connection: ConnectionId,
     pub(super) options: RangeOptions,
     pub(super) right: ReadRight,
     /// The size of the encoded request, for the log.
@@ -49,12 +51,10 @@ impl ListRequest {
     pub(super) async fn begin(self, mut estimate: usize) -> Result<Box<dyn Frames>, Failure> {
         let this = Arc::new(self);
         loop {
-            let share = this.server.budget.reserve(estimate).await;
+            let share = this.server.admission.reserve(this.connection, estimate).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
-            this.server
-                .member
-                .host
-                .blocking(move || reading.read(share, |attempt| drop(reply.send(attempt))));
+            let read = move || reading.read(share, |attempt| drop(reply.send(attempt)));
+            this.server.admission.start(this.connection, read).await;
             match attempt.await.map_err(|_| api::status::STOPPED)?? {
                 Attempt::Begun(frames) => return Ok(frames),
                 Attempt::Again(bytes) => estimate = bytes,
@@ -84,17 +84,18 @@ impl ListRequest {
         if length > SEND_BYTES {
             return reply(Err(Failure::too_large_to_send(length, SEND_BYTES)));
         }
-        if length > share.bytes() && !share.is_whole(&server.budget) {
+        if !share.allows(length) {
             // The keys may grow further until the next attempt.
             return reply(Ok(Attempt::Again(2 * length)));
         }
         share.shrink(length);
         server.member.access_sampler.read(&options.key, &options.range_end, length);
 
-        let (budget, (sender, mut queued)) = (Arc::clone(&server.budget), mpsc::unbounded_channel());
+        let (admission, connection) = (Arc::clone(&server.admission), self.connection);
+        let (sender, mut queued) = mpsc::unbounded_channel();
         reply(Ok(Attempt::Begun(Box::new(FutureFrames::new(|client| async move {
             let _share = share;
-            budget.send_pieces(stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
+            pieces::forward(&admission, connection, stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
         })))));
         let mut pieces = ResponsePieces { sender, piece: Vec::new() };
         pieces.push(&frame::prefix(length));

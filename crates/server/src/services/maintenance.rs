@@ -84,7 +84,7 @@ pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes
     if request.action != i32::from(AlarmAction::Get) {
         server.root(caller).await?;
     }
-    match server.member.proposals.propose(Command::alarm(&request).until(caller.until)).await? {
+    match server.member.proposals.propose(caller.command(Command::alarm(&request))).await? {
         Output::Alarms { revision, alarms } => {
             let header = Some(server.member.header(revision));
             Ok(frame::message(&AlarmResponse { header, alarms }))

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 
 use super::caller::Caller;
 use super::{
-    GrpcServer, activity, auth, cluster, decode, election, health, kv, lease, lock, maintenance,
-    prefix_quotas, range_stream, reflection, snapshot, top, usage, watch,
+    GrpcServer, activity, auth, builds, cluster, decode, election, health, kv, lease, lock, maintenance,
+    prefix_quotas, range_stream, reflection, snapshot, space, top, usage, watch,
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 
@@ -19,6 +19,8 @@ pub(super) struct Method {
     pub(super) needs: Needs,
     /// Whether a learner serves it.
     pub(super) on_learner: bool,
+    /// Whether the handler of a unary method reserves memory for a large response.
+    reserves: bool,
     pub(super) handler: Handler,
 }
 
@@ -53,6 +55,12 @@ pub(super) fn find(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.path == path)
 }
 
+/// Whether a large response of this method holds a share. Any other response must be passed to the connection
+/// whole, so that the limit of the connection counts it.
+pub(crate) fn reserves_memory(path: &str) -> bool {
+    find(path).is_some_and(|method| method.reserves)
+}
+
 /// Returns the service name of each method.
 pub(super) fn services() -> impl Iterator<Item = &'static str> {
     METHODS.iter().filter_map(|method| method.path.trim_start_matches('/').split('/').next())
@@ -61,12 +69,17 @@ pub(super) fn services() -> impl Iterator<Item = &'static str> {
 impl Method {
     /// A method that learners refuse.
     const fn new(path: &'static str, needs: Needs, handler: Handler) -> Self {
-        Self { path, needs, on_learner: false, handler }
+        Self { path, needs, on_learner: false, reserves: false, handler }
     }
 
     /// The same method, served by learners, too.
     const fn on_learner(self) -> Self {
         Self { on_learner: true, ..self }
+    }
+
+    /// The same method, whose handler reserves memory for its response.
+    const fn reserving(self) -> Self {
+        Self { reserves: true, ..self }
     }
 }
 
@@ -126,18 +139,18 @@ macro_rules! stream {
 static METHODS: &[Method] = &[
     // The most frequent methods come first.
     // On a learner, the handler refuses linearizable ranges.
-    Method::new(kv::RANGE, Needs::Request, Handler::Range).on_learner(),
-    retried!("/etcdserverpb.KV/Put", Request, kv::put),
-    retried!("/etcdserverpb.KV/Txn", Request, kv::txn),
-    retried!("/etcdserverpb.KV/DeleteRange", Request, kv::delete_range),
+    Method::new(kv::RANGE, Needs::Request, Handler::Range).on_learner().reserving(),
+    retried!("/etcdserverpb.KV/Put", Request, kv::put).reserving(),
+    retried!("/etcdserverpb.KV/Txn", Request, kv::txn).reserving(),
+    retried!("/etcdserverpb.KV/DeleteRange", Request, kv::delete_range).reserving(),
     unary!("/etcdserverpb.KV/Compact", Root, kv::compact),
     stream!("/etcdserverpb.KV/RangeStream", Request, range_stream::open),
     stream!("/etcdserverpb.Watch/Watch", Request, watch::open),
     stream!("/etcdserverpb.Lease/LeaseKeepAlive", Request, lease::keep_alive),
     retried!("/etcdserverpb.Lease/LeaseGrant", Request, lease::grant),
     retried!("/etcdserverpb.Lease/LeaseRevoke", User, lease::revoke),
-    unary!("/etcdserverpb.Lease/LeaseTimeToLive", User, lease::time_to_live),
-    retried!("/etcdserverpb.Lease/LeaseLeases", User, lease::leases),
+    unary!("/etcdserverpb.Lease/LeaseTimeToLive", User, lease::time_to_live).reserving(),
+    retried!("/etcdserverpb.Lease/LeaseLeases", User, lease::leases).reserving(),
     unary!("/etcdserverpb.Cluster/MemberList", User, cluster::member_list),
     // It requires the role root, but the handler checks the URLs first.
     unary!("/etcdserverpb.Cluster/MemberAdd", Request, cluster::member_add),
@@ -187,7 +200,12 @@ static METHODS: &[Method] = &[
     unary!("/etcdrs.v1.Store/Activity", User, activity::activity).on_learner(),
     retried!("/etcdrs.v1.Store/SetQuota", Root, prefix_quotas::set),
     retried!("/etcdrs.v1.Store/RemoveQuota", Root, prefix_quotas::remove),
-    unary!("/etcdrs.v1.Store/ListQuotas", User, prefix_quotas::list),
+    retried!("/etcdrs.v1.Store/ListQuotas", User, prefix_quotas::list),
+    retried!("/etcdrs.v1.Store/Space", Request, space::space).on_learner(),
+    unary!("/etcdrs.v1.Store/Load", Root, top::load).on_learner(),
+    retried!("/etcdrs.v1.Store/SetLimits", Root, prefix_quotas::set_limits),
+    retried!("/etcdrs.v1.Store/ListLimits", User, prefix_quotas::list_limits),
+    unary!("/etcdrs.v1.Store/Builds", User, builds::builds).on_learner(),
     unary!("/grpc.health.v1.Health/Check", Nothing, health::check),
     unary!("/grpc.health.v1.Health/List", Nothing, health::list),
     stream!(health::WATCH, Nothing, health::watch),

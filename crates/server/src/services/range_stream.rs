@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 use super::caller::Caller;
 use super::methods::Opened;
 use super::{GrpcServer, check, decode, encode, kv};
+use crate::admission::{Admission, ConnectionId};
 use crate::grpc::body::FutureFrames;
-use crate::grpc::budget::Budget;
 use crate::grpc::frame::PREFIX_BYTES;
-use crate::grpc::{Failure, Framed, Messages, frame};
+use crate::grpc::{Failure, Framed, Messages, frame, pieces};
 use crate::state::MemberState;
 
 pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
@@ -29,14 +29,14 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
 async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened {
     let request: RangeRequest = decode(&raw)?;
     check::range_stream(&request)?;
-    let (member, budget) = (Arc::clone(&server.member), Arc::clone(&server.budget));
-    let chunk_bytes = server.limits.request_bytes;
+    let (member, admission) = (Arc::clone(&server.member), Arc::clone(&server.admission));
+    let (connection, chunk_bytes) = (caller.connection, server.limits.request_bytes);
     if request.sort_target() != SortTarget::Key && !request.count_only {
         let mut range = SortedResponse::new(kv::range(server, caller, raw).await?);
         return Ok(Box::new(FutureFrames::new(|client| async move {
             loop {
                 let (chunk, is_last) = range.next_chunk(chunk_bytes);
-                budget.send(chunk, &client).await?;
+                pieces::send(&admission, connection, chunk, &client).await?;
                 if is_last {
                     return Ok(());
                 }
@@ -47,20 +47,24 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
         server.barrier().await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
+    super::clients::read(server, caller, &request);
     let mut options = range_options(&request);
     options.target = mvcc::Target::Key;
     let range = (options.key.clone(), options.range_end.clone());
     let chunks = server.member.reader.stream(options, chunk_bytes)?;
     // All chunks are read at the current revision, so one check is enough.
     right.recheck(&server.member.users.rules())?;
-    Ok(Box::new(FutureFrames::new(|client| send(member, budget, chunk_bytes, range, chunks, client))))
+    Ok(Box::new(FutureFrames::new(|client| {
+        send(member, admission, connection, chunk_bytes, range, chunks, client)
+    })))
 }
 
 /// Sends the chunks one by one. Each is read on a thread for blocking work, when the client has received the
 /// previous one and the memory budget has room.
 async fn send(
     member: Arc<MemberState>,
-    budget: Arc<Budget>,
+    admission: Arc<Admission>,
+    connection: ConnectionId,
     chunk_bytes: usize,
     (key, range_end): (Bytes, Bytes),
     chunks: mvcc::RangeStream,
@@ -69,12 +73,13 @@ async fn send(
     let mut rest = Some(chunks);
     while let Some(chunks) = rest {
         // The data is in memory twice while it is encoded.
-        let share = budget.reserve(2 * chunk_bytes).await;
+        let share = admission.reserve(connection, 2 * chunk_bytes).await;
         let state = Arc::clone(&member);
-        let (chunk, share) = share.during(member.host, move || read(&state, chunks)).await?;
+        let (chunk, share) =
+            admission.run(connection, chunk_bytes, move || (read(&state, chunks), share)).await?;
         let (frame, more) = chunk?;
         member.access_sampler.read(&key, &range_end, frame.len());
-        budget.send(share.hold(frame), &client).await?;
+        pieces::send(&admission, connection, share.hold(frame), &client).await?;
         rest = more;
     }
     Ok(())
@@ -152,18 +157,20 @@ mod tests {
     async fn dropped_streams_stop_waiting_for_memory() {
         let member = parts(1, &Arc::default()).member;
         let chunks = member.reader.stream(RangeOptions::new("a", "b"), MIB).unwrap();
-        let budget = Budget::new(2 * MIB);
-        let taken = budget.reserve(2 * MIB).await;
-        let waiting = Arc::clone(&budget);
+        let (admission, connection) =
+            (Arc::new(Admission::new(member.host, 2 * MIB)), ConnectionId::default());
+        let taken = admission.reserve(connection, 2 * MIB).await;
+        let waiting = Arc::clone(&admission);
         let range = (Bytes::from("a"), Bytes::from("b"));
-        let mut stream = FutureFrames::new(|client| send(member, waiting, MIB, range, chunks, client));
+        let mut stream =
+            FutureFrames::new(|client| send(member, waiting, connection, MIB, range, chunks, client));
         // Lets the task run.
         tokio::task::yield_now().await;
         assert!(poll_fn(|cx| stream.poll_frames(cx)).now_or_never().is_none());
         drop(stream);
         // Lets the task end.
         tokio::task::yield_now().await;
-        let mut next = Box::pin(budget.reserve(2 * MIB));
+        let mut next = Box::pin(admission.reserve(connection, 2 * MIB));
         assert!(next.as_mut().now_or_never().is_none());
         drop(taken);
         assert!(next.as_mut().now_or_never().is_some());

@@ -19,11 +19,12 @@ use bytes::Bytes;
 use host::Host;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 use super::GrpcServer;
 use super::caller::Caller;
 use super::methods::Opened;
+use crate::admission::{ConnectionId, Pool};
 use crate::error::Error;
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages, blocking, frame};
@@ -31,53 +32,27 @@ use crate::state::MemberState;
 
 /// The size of a piece.
 const PIECE_BYTES: usize = 32 << 10;
-/// The number of concurrent snapshots of a member.
-const TURNS_MAX: usize = 4;
 /// How long a client may read nothing while others wait.
 const READ_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn open(server: &GrpcServer, _: &Caller, messages: &mut Messages<'_>) -> Opened {
+pub(super) async fn open(server: &GrpcServer, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
     messages.only().await?;
-    Ok(Box::new(stream(Arc::clone(&server.member), server.snapshot_turns.clone(), READ_STALL_TIMEOUT)))
+    let (member, turns) = (Arc::clone(&server.member), server.admission.snapshots.clone());
+    Ok(Box::new(stream(member, turns, caller.connection, READ_STALL_TIMEOUT)))
 }
 
-fn stream(member: Arc<MemberState>, turns: Turns, stall_timeout: Duration) -> FutureFrames {
-    FutureFrames::new(move |sender| serve(member, Client { sender, turns, stall_timeout }))
-}
-
-/// Limits the number of concurrent snapshots. Clones share the turns.
-#[derive(Clone)]
-pub(crate) struct Turns {
-    free: Arc<Semaphore>,
-    /// Held by the call that gets the next free turn.
-    next: Arc<Semaphore>,
-}
-
-impl Default for Turns {
-    fn default() -> Self {
-        Self::new(TURNS_MAX)
-    }
-}
-
-impl Turns {
-    fn new(turns: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(turns)), next: Arc::new(Semaphore::new(1)) }
-    }
-
-    /// Waits for a turn. Dropping the permit ends the turn.
-    async fn take(&self) -> OwnedSemaphorePermit {
-        let _next = self.next.acquire().await;
-        Arc::clone(&self.free).acquire_owned().await.expect("the turns are never closed")
-    }
-
-    fn are_wanted(&self) -> bool {
-        self.next.available_permits() == 0
-    }
+fn stream(
+    member: Arc<MemberState>,
+    turns: Pool,
+    connection: ConnectionId,
+    stall_timeout: Duration,
+) -> FutureFrames {
+    FutureFrames::new(move |sender| serve(member, Client { sender, turns, connection, stall_timeout }))
 }
 
 /// Waits for a turn and sends the snapshot.
 async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> {
-    let turn = client.turns.take().await;
+    let turn = client.turns.acquire(client.connection, 1).await;
     // This thread waits for the client, which a simulated host cannot do.
     let sent = blocking(Host::REAL, move || {
         let _turn = turn;
@@ -94,7 +69,8 @@ async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> 
 /// The client of a snapshot, as seen by the thread that writes it.
 struct Client {
     sender: mpsc::Sender<Framed>,
-    turns: Turns,
+    turns: Pool,
+    connection: ConnectionId,
     stall_timeout: Duration,
 }
 
@@ -108,7 +84,7 @@ impl Client {
             match tokio::time::timeout(self.stall_timeout, self.sender.reserve()).await {
                 Ok(Ok(room)) => return Ok(room),
                 Ok(Err(_)) => return Err(io::Error::new(ErrorKind::BrokenPipe, "the client disconnected")),
-                Err(_) if self.turns.are_wanted() => {
+                Err(_) if self.turns.delayed_since(self.connection).is_some() => {
                     let text = "the client reads nothing while others wait for their snapshots";
                     return Err(io::Error::new(ErrorKind::TimedOut, text));
                 }
@@ -219,12 +195,14 @@ mod tests {
     /// for reads.
     #[test]
     fn stalled_snapshots_leave_threads_for_reads() {
-        let turns = Turns::new(2);
+        let turns = Pool::new(2);
         let runtime = Builder::new_current_thread().enable_time().max_blocking_threads(3).build().unwrap();
         runtime.block_on(async {
             let member = new_member();
-            let open = || stream(Arc::clone(&member), turns.clone(), READ_STALL_TIMEOUT);
-            let mut stalled: Vec<FutureFrames> = (0..10).map(|_| open()).collect();
+            let open = |number| {
+                stream(Arc::clone(&member), turns.clone(), ConnectionId::new(number), READ_STALL_TIMEOUT)
+            };
+            let mut stalled: Vec<FutureFrames> = (0..10).map(open).collect();
             assert!(next(&mut stalled[0]).await.unwrap().is_ok());
             let read = tokio::time::timeout(READ_STALL_TIMEOUT / 2, blocking(Host::REAL, || ()));
             assert!(read.await.is_ok());
@@ -233,11 +211,12 @@ mod tests {
 
     #[tokio::test]
     async fn stalled_snapshots_are_aborted_while_others_wait() {
-        let turn = Turns::new(1);
+        let turn = Pool::new(1);
         let member = new_member();
-        let mut stalled = stream(Arc::clone(&member), turn.clone(), Duration::from_millis(1));
+        let mut stalled =
+            stream(Arc::clone(&member), turn.clone(), ConnectionId::new(1), Duration::from_millis(1));
         assert!(next(&mut stalled).await.unwrap().is_ok());
-        let mut patient = stream(member, turn, READ_STALL_TIMEOUT);
+        let mut patient = stream(member, turn, ConnectionId::new(2), READ_STALL_TIMEOUT);
         while let Some(piece) = next(&mut patient).await {
             assert!(piece.is_ok());
         }

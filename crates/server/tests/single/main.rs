@@ -12,4 +12,5 @@ mod pings;
 mod quota;
 mod reflection;
 mod stop;
+mod turns;
 mod txn;

@@ -144,6 +144,15 @@ impl Host {
         self.simulation.map_or_else(|| fastrand::u64(..), Simulation::random)
     }
 
+    /// The number of cores that this process may use. A simulated machine has two.
+    #[must_use]
+    pub fn cores(self) -> usize {
+        match self.simulation {
+            None => std::thread::available_parallelism().map_or(1, usize::from),
+            Some(_) => 2,
+        }
+    }
+
     /// The size of a queue, cache or batch. A simulation lowers it, so that little load reaches it.
     #[must_use]
     pub fn limit(self, name: &'static str, real: usize) -> usize {

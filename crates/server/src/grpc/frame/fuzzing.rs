@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Encoding, Messages, Partial, PartialMemory, ReceiveBuffer, push};
+use super::{Encoding, Messages, ReceiveBuffer, push};
+use crate::admission::{Admission, ConnectionId, Partial};
 
 const LIMIT: usize = 64;
 
@@ -21,7 +22,7 @@ pub fn frame(bytes: &[u8]) {
 
 /// Returns the messages, and whether the reader refused the rest.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
-    let memory = PartialMemory::default();
+    let admission = Admission::new(host::Host::REAL, 0);
     let mut messages = Messages {
         source: None,
         buffer: ReceiveBuffer::Whole(Bytes::new()),
@@ -29,8 +30,8 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
         limit: LIMIT,
         taken: 0,
         counter: None,
-        partial: Partial::new(&memory),
-        inflated: Partial::new(&memory),
+        partial: Partial::new(&admission, ConnectionId::default()),
+        inflated: Partial::new(&admission, ConnectionId::default()),
     };
     let mut read = Vec::new();
     for piece in pieces {

@@ -9,6 +9,6 @@ use super::{METHODS, json, requests};
 pub fn gateway(bytes: &[u8]) {
     let message = METHODS["kv/txn"].input();
     let Ok(frame) = requests::message(&message, bytes) else { return };
-    let Ok(text) = json::text(&message, frame.clone()) else { panic!("an encoded message does not decode") };
+    let Ok(text) = json::text(&message, &frame) else { panic!("an encoded message does not decode") };
     assert_eq!(requests::message(&message, &text), Ok::<Bytes, _>(frame));
 }

@@ -6,23 +6,11 @@ use prost_reflect::MessageDescriptor;
 
 use crate::grpc::{Failure, PREFIX_BYTES};
 
-/// Converts a framed message to JSON. The result also keeps the frame, which may hold a share of the memory
-/// budget.
-pub(super) fn text(message: &MessageDescriptor, frame: Bytes) -> Result<Bytes, Failure> {
+/// Converts a framed message to JSON.
+pub(super) fn text(message: &MessageDescriptor, frame: &Bytes) -> Result<Bytes, Failure> {
     let mut text = Vec::with_capacity(2 * frame.len());
     write(message, frame.slice(PREFIX_BYTES..), &mut text)?;
-    Ok(Bytes::from_owner(Text { text, _frame: frame }))
-}
-
-struct Text {
-    text: Vec<u8>,
-    _frame: Bytes,
-}
-
-impl AsRef<[u8]> for Text {
-    fn as_ref(&self) -> &[u8] {
-        &self.text
-    }
+    Ok(text.into())
 }
 
 /// Appends an encoded message as JSON.

@@ -8,7 +8,8 @@ use http_body::Body;
 use prost_reflect::MessageDescriptor;
 
 use super::parse::parse;
-use crate::grpc::{Failure, Frames, Partial, PartialMemory, push_frame};
+use crate::admission::Partial;
+use crate::grpc::{Failure, Frames, push_frame};
 
 /// Reads consecutive JSON objects, and returns each as a framed message.
 pub(super) struct Requests<B> {
@@ -32,9 +33,9 @@ impl<B> Requests<B> {
         message: MessageDescriptor,
         is_unary: bool,
         limit: usize,
-        memory: &PartialMemory,
+        partial: Partial<'static>,
     ) -> Self {
-        let (buffer, scan, partial) = (BytesMut::new(), Scan::default(), Partial::new(memory).take());
+        let (buffer, scan) = (BytesMut::new(), Scan::default());
         Self { body, message, buffer, scan, is_due: is_unary, limit: limit.saturating_mul(2), partial }
     }
 
@@ -146,6 +147,7 @@ mod tests {
     use http_body_util::StreamBody;
 
     use super::*;
+    use crate::admission::Admission;
 
     #[test]
     fn the_end_of_an_object_is_found_in_data_of_any_size() {
@@ -168,7 +170,14 @@ mod tests {
         let silent_after = |said: &'static str| {
             let said = Ok::<_, Infallible>(Frame::data(Bytes::from_static(said.as_bytes())));
             let body = StreamBody::new(stream::iter([said]).chain(stream::pending()));
-            Requests::new(body, descriptor(), false, 1000, &PartialMemory::default())
+            let admission = Admission::new(host::Host::REAL, 0);
+            Requests::new(
+                body,
+                descriptor(),
+                false,
+                1000,
+                Partial::new(&admission, Default::default()).take(),
+            )
         };
         let long = Duration::from_secs(60 * 60);
         let mut begun = silent_after("\n{\"key\":");

@@ -1,0 +1,89 @@
+//! A client that reads nothing does not delay the others.
+
+use api::etcdserverpb as pb;
+use etcd_rs_server::{Config, Server};
+use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::common::{self, Client, config};
+
+const MIB: usize = 1024 * 1024;
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+async fn put(client: &Client, key: String, bytes: usize) {
+    let value = vec![7; bytes].into();
+    let request = pb::PutRequest { key: key.into(), value, prev_kv: true, ..Default::default() };
+    client.call::<pb::PutResponse>("/etcdserverpb.KV/Put", &request).await.expect("a put");
+}
+
+/// Returns the size of a successful response of the JSON gateway for one key, given in base64.
+async fn json_get(server: &Server, key: &str) -> usize {
+    let mut socket = TcpStream::connect(server.client_addresses()[0]).await.expect("the server listens");
+    let body = format!(r#"{{"key":"{key}"}}"#);
+    let request = format!("POST /v3/kv/range HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(request.as_bytes()).await.expect("the server reads the request");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("text");
+    assert!(response.starts_with("HTTP/1.0 200") && response.trim_end().ends_with('}'));
+    response.len()
+}
+
+/// Regression: an update of 40 kB waited until all paused readers were cut off.
+#[tokio::test(flavor = "multi_thread")]
+async fn others_are_served_without_cutting_off_a_paused_reader() {
+    let dir = tempfile::tempdir().unwrap();
+    // Large responses get 9 MiB.
+    let server = Server::start(Config { answer_bytes_max: 12 * MIB, ..config(dir.path()) }).await.unwrap();
+    let (paused, other) = (Client::connect(&server).await, Client::connect(&server).await);
+    let list = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
+    // The list takes more than half of the memory for large responses, and then all of it.
+    for keys in [0..5, 5..10] {
+        for key in keys.clone() {
+            put(&other, key.to_string(), MIB).await;
+        }
+        let (response, mut send) = paused.open(common::post(RANGE)).await;
+        send.send_data(common::frame(&list.encode_to_vec()), true).unwrap();
+        let response = response.await.unwrap();
+        for _ in 0..2 {
+            put(&other, "obj".into(), 40_000).await;
+        }
+        assert!(json_get(&server, "b2Jq").await > 40_000);
+        if keys.start == 0 {
+            let get = pb::RangeRequest { key: "0".into(), ..Default::default() };
+            other.call::<pb::RangeResponse>(RANGE, &get).await.unwrap();
+            assert!(json_get(&server, "MA==").await > MIB);
+        }
+        let (status, body) = common::finish(response).await;
+        assert_eq!((status.code, body.len() / MIB), (Some(0), keys.end));
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchers_that_share_large_events_get_them_whole_and_in_order() {
+    const SIZES: [usize; 5] = [10, 70_000, MIB, 10, 200_000];
+    let dir = tempfile::tempdir().unwrap();
+    let server = common::start(dir.path()).await;
+    let (writer, mut watchers) = (Client::connect(&server).await, Vec::new());
+    // One more watcher starts before each put. Each reads the earlier events from the history.
+    for (watch_id, bytes) in (1..).zip(SIZES) {
+        let create =
+            pb::WatchCreateRequest { key: "k".into(), start_revision: 1, watch_id, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let client = Client::connect(&server).await;
+        let stream = client.stream("/etcdserverpb.Watch/Watch", &pb::WatchRequest { request_union }).await;
+        watchers.push((watch_id, client, stream));
+        put(&writer, "k".into(), bytes).await;
+    }
+    for (watch_id, _client, mut stream) in watchers {
+        let mut values = Vec::new();
+        while values.len() < SIZES.len() {
+            let response: pb::WatchResponse = stream.next().await.unwrap();
+            assert_eq!(response.watch_id, watch_id);
+            values.extend(response.events.into_iter().map(|event| event.kv.unwrap().value));
+        }
+        assert!(values == SIZES.map(|bytes| vec![7; bytes]));
+    }
+    server.shutdown().await.unwrap();
+}

@@ -7,6 +7,7 @@
 //! An outbox is a buffer of framed responses. The hub appends to it, and the connection takes all of it at
 //! once, so that many responses are sent together. When an outbox is full, the hub keeps only a position in
 //! the history instead of events. So a client that does not read uses at most the memory of its outbox.
+//! Large events are not copied into the buffer: all outboxes share one copy.
 //!
 //! The inbox is also bounded. If the hub cannot keep up, commits are dropped and all watchers catch up from
 //! the history, many of them with one scan. And no further requests are read from a stream while too many of
@@ -14,10 +15,11 @@
 
 mod inbox;
 mod outbox;
+mod shared_events;
 mod thread;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use host::Host;
@@ -28,6 +30,7 @@ use watch::{Hub, Stats};
 use self::inbox::{HubHandle, IDLE_COMMITS, Message, WatchedRanges};
 pub(crate) use self::outbox::Stream;
 use self::outbox::StreamOutbox;
+use self::shared_events::SharedEvents;
 use self::thread::Thread;
 use crate::clock::Clock;
 
@@ -45,11 +48,13 @@ pub(crate) struct HubSource<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct Watches {
     hub_handle: Arc<HubHandle>,
+    /// Only the hub's thread takes this lock.
+    shared_events: Arc<Mutex<SharedEvents>>,
 }
 
 impl Watches {
     pub(crate) fn new(host: Host) -> Self {
-        Self { hub_handle: Arc::new(HubHandle::new(host)) }
+        Self { hub_handle: Arc::new(HubHandle::new(host)), shared_events: Arc::default() }
     }
 
     /// Passes a commit to the hub. Readers must already see it.
@@ -72,7 +77,7 @@ impl Watches {
     /// Opens a stream. Dropping it closes it.
     pub(crate) fn open(&self) -> Stream {
         let id = self.hub_handle.next_stream.fetch_add(1, Ordering::Relaxed);
-        let outbox = Arc::new(StreamOutbox::new(self.hub_handle.host));
+        let outbox = Arc::new(StreamOutbox::new(self.hub_handle.host, Arc::clone(&self.shared_events)));
         self.hub_handle.streams.fetch_add(1, Ordering::Relaxed);
         self.hub_handle.send(Message::Open(id, Arc::clone(&outbox)));
         Stream::new(id, Arc::clone(&self.hub_handle), outbox)

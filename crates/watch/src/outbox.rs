@@ -8,6 +8,9 @@ pub trait Outbox: Send + Sync {
     /// Appends one encoded `WatchResponse`, which is the concatenation of the given slices. It cannot fail:
     /// the hub checks [`has_room`](Self::has_room) before it pushes events, and every control message
     /// responds to one request (a server bounds these by not reading requests while there is no room).
+    ///
+    /// In a response with events, the first two slices are the header and the watch id. The others are equal for
+    /// all watchers that get the same events.
     fn push(&self, response: &[&[u8]]);
 
     /// Appends a response if there is [room](Self::has_room), and returns whether there was. Most events are

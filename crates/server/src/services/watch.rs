@@ -128,7 +128,10 @@ impl Frames for WatchCall {
         if let Err(failure) = self.take_requests(cx) {
             return Poll::Ready(Some(Err(failure)));
         }
-        match self.stream.poll_take(cx) {
+        // The JSON gateway converts whole messages.
+        let taken =
+            if self.messages.is_grpc() { self.stream.poll_piece(cx) } else { self.stream.poll_take(cx) };
+        match taken {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Some(frames)) => Poll::Ready(Some(Ok(frames))),
             Poll::Ready(None) => Poll::Ready(Some(Err(match self.stream.too_large() {

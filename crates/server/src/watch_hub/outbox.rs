@@ -1,5 +1,6 @@
 //! Outboxes with responses for clients, and the streams that send them.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -10,7 +11,9 @@ use host::Host;
 use watch::Outbox;
 
 use super::inbox::{HubHandle, Message, StreamRequest};
-use crate::grpc::{SEND_BYTES, push_frame};
+use super::shared_events::SharedEvents;
+use crate::grpc::pieces::PIECE_BYTES;
+use crate::grpc::{SEND_BYTES, frame, push_frame};
 
 /// An outbox accepts events until it has this many bytes. Requests are read while the queued requests and
 /// responses together are smaller than this.
@@ -18,17 +21,43 @@ const OUTBOX_BYTES: usize = 1024 * 1024;
 /// From this size on the connection is woken at once instead of after the hub's turn. Otherwise the outbox
 /// could fill up meanwhile.
 const WAKE_BYTES: usize = OUTBOX_BYTES / 4;
+/// Outboxes share the events of a response of this size or more.
+const SHARED_BYTES: usize = 64 * 1024;
 
 /// The responses for one client that are not sent yet.
 #[derive(Debug)]
 pub(super) struct StreamOutbox {
     /// Held only briefly to add, take or check responses.
     buffer: Mutex<OutboxBuffer>,
+    shared_events: Arc<Mutex<SharedEvents>>,
+    /// [`SHARED_BYTES`], or less in a simulation.
+    shared_bytes: usize,
+}
+
+/// Bytes of an outbox that precede its open buffer.
+#[derive(Debug)]
+enum OutboxPart {
+    Own(Bytes),
+    /// Shared events, and how many of their bytes were taken.
+    Shared(Arc<Vec<u8>>, usize),
+}
+
+/// Lets [`Bytes`] own shared events.
+struct EventBytes(Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for EventBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 #[derive(Debug, Default)]
 struct OutboxBuffer {
     bytes_max: usize,
+    /// The responses up to the last shared events, and their size.
+    parts: VecDeque<OutboxPart>,
+    parts_bytes: usize,
+    /// The responses after those.
     frames: BytesMut,
     /// The size of the requests that the hub has not processed yet.
     requests: usize,
@@ -43,14 +72,57 @@ struct OutboxBuffer {
 }
 
 impl OutboxBuffer {
+    fn len(&self) -> usize {
+        self.parts_bytes + self.frames.len()
+    }
+
+    /// Appends a response that consists of `own` and `events`.
+    fn push_shared(&mut self, own: &[&[u8]], events: Arc<Vec<u8>>) {
+        let own = own.concat();
+        self.frames.extend_from_slice(&frame::prefix(own.len() + events.len()));
+        self.frames.extend_from_slice(&own);
+        self.parts_bytes += self.frames.len() + events.len();
+        self.parts.extend([OutboxPart::Own(self.frames.split().freeze()), OutboxPart::Shared(events, 0)]);
+    }
+
+    /// Takes the next bytes, which may end within a response.
+    fn take_piece(&mut self) -> Bytes {
+        let piece = match self.parts.pop_front() {
+            None => return self.frames.split().freeze(),
+            Some(OutboxPart::Own(bytes)) => bytes,
+            Some(OutboxPart::Shared(events, taken)) => {
+                // A connection counts what it takes against its limit. It must not be closed for memory that it shares.
+                let is_shared = Arc::strong_count(&events) > 1;
+                let end = if is_shared { events.len().min(taken + PIECE_BYTES) } else { events.len() };
+                if end < events.len() {
+                    self.parts.push_front(OutboxPart::Shared(Arc::clone(&events), end));
+                }
+                Bytes::from_owner(EventBytes(events)).slice(taken..end)
+            }
+        };
+        self.parts_bytes -= piece.len();
+        piece
+    }
+
+    fn take_all(&mut self) -> Bytes {
+        if self.parts.is_empty() {
+            return self.take_piece();
+        }
+        let mut all = BytesMut::with_capacity(self.len());
+        while self.len() > 0 {
+            all.extend_from_slice(&self.take_piece());
+        }
+        all.freeze()
+    }
+
     fn has_room_for_events(&mut self) -> bool {
-        let has_room = self.frames.len() < self.bytes_max;
+        let has_room = self.len() < self.bytes_max;
         self.starved |= !has_room;
         has_room
     }
 
     fn has_room_for_requests(&self) -> bool {
-        self.frames.len() + self.requests < self.bytes_max
+        self.len() + self.requests < self.bytes_max
     }
 }
 
@@ -63,23 +135,32 @@ fn wake(mut buffer: MutexGuard<'_, OutboxBuffer>) {
     }
 }
 
-fn append(mut buffer: MutexGuard<'_, OutboxBuffer>, response: &[&[u8]]) {
-    let bytes = response.iter().map(|part| part.len()).sum();
-    if bytes > SEND_BYTES {
-        buffer.too_large = Some(bytes);
-    }
-    if buffer.too_large.is_none() {
-        push_frame(&mut buffer.frames, response);
-    }
-    if buffer.frames.len() >= WAKE_BYTES {
-        wake(buffer);
-    }
-}
-
 impl StreamOutbox {
-    pub(super) fn new(host: Host) -> Self {
+    pub(super) fn new(host: Host, shared_events: Arc<Mutex<SharedEvents>>) -> Self {
         let bytes_max = host.limit("outbox bytes", OUTBOX_BYTES);
-        Self { buffer: Mutex::new(OutboxBuffer { bytes_max, ..OutboxBuffer::default() }) }
+        let buffer = Mutex::new(OutboxBuffer { bytes_max, ..OutboxBuffer::default() });
+        Self { buffer, shared_events, shared_bytes: host.limit("shared event bytes", SHARED_BYTES) }
+    }
+
+    fn append<'a>(&'a self, mut buffer: MutexGuard<'a, OutboxBuffer>, response: &[&[u8]]) {
+        let bytes = response.iter().map(|part| part.len()).sum();
+        if bytes > SEND_BYTES {
+            buffer.too_large = Some(bytes);
+        }
+        match response {
+            _ if buffer.too_large.is_some() => {}
+            [header, id, events @ ..] if bytes - header.len() - id.len() >= self.shared_bytes => {
+                // The connection must not wait for the lock meanwhile. Only this thread appends, so the order stays.
+                drop(buffer);
+                let events = self.shared_events.lock().unwrap_or_else(PoisonError::into_inner).get(events);
+                buffer = self.buffer();
+                buffer.push_shared(&[header, id], events);
+            }
+            _ => push_frame(&mut buffer.frames, response),
+        }
+        if buffer.len() >= WAKE_BYTES {
+            wake(buffer);
+        }
     }
 
     fn buffer(&self) -> MutexGuard<'_, OutboxBuffer> {
@@ -105,14 +186,14 @@ impl StreamOutbox {
 
 impl Outbox for StreamOutbox {
     fn push(&self, response: &[&[u8]]) {
-        append(self.buffer(), response);
+        self.append(self.buffer(), response);
     }
 
     fn offer(&self, response: &[&[u8]]) -> bool {
         let mut buffer = self.buffer();
         let has_room = buffer.has_room_for_events();
         if has_room {
-            append(buffer, response);
+            self.append(buffer, response);
         }
         has_room
     }
@@ -178,16 +259,25 @@ impl Stream {
 
     /// All queued responses. `None` when the hub has stopped, or after a response that is too large.
     pub(crate) fn poll_take(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
+        self.poll_with(cx, OutboxBuffer::take_all)
+    }
+
+    /// Like [`poll_take`](Self::poll_take), but shared events come in pieces and are not copied.
+    pub(crate) fn poll_piece(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
+        self.poll_with(cx, OutboxBuffer::take_piece)
+    }
+
+    fn poll_with(&self, cx: &Context<'_>, take: fn(&mut OutboxBuffer) -> Bytes) -> Poll<Option<Bytes>> {
         let mut buffer = self.outbox.buffer();
-        if buffer.frames.is_empty() {
+        if buffer.len() == 0 {
             if buffer.ended || buffer.too_large.is_some() {
                 return Poll::Ready(None);
             }
             buffer.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let frames = buffer.frames.split().freeze();
-        let starved = std::mem::take(&mut buffer.starved);
+        let frames = take(&mut buffer);
+        let starved = buffer.len() < buffer.bytes_max && std::mem::take(&mut buffer.starved);
         drop(buffer);
         if starved {
             self.hub_handle.send(Message::Room);
@@ -207,6 +297,38 @@ impl Drop for Stream {
 mod tests {
     use super::super::Watches;
     use super::*;
+
+    /// Regression: each paused watcher held its own copy of a large event.
+    #[test]
+    fn outboxes_share_large_events_and_send_the_same_bytes_as_without_sharing() {
+        let (watches, cx) = (Watches::new(Host::REAL), Context::from_waker(Waker::noop()));
+        for size in [SHARED_BYTES - 1, SHARED_BYTES, 2 * PIECE_BYTES, 3 * OUTBOX_BYTES] {
+            let events: Vec<u8> = (0..=250).cycle().take(size).collect();
+            let streams = [0, 1, 2].map(|id| {
+                let (stream, mut expected) = (watches.open(), BytesMut::new());
+                for response in
+                    [&[&b"before"[..]][..], &[b"header", &[id], &events[..9], &events[9..]], &[b"after"]]
+                {
+                    stream.outbox.push(response);
+                    push_frame(&mut expected, response);
+                }
+                (stream, expected)
+            });
+            if size >= SHARED_BYTES {
+                assert_eq!(Arc::strong_count(&watches.shared_events.lock().unwrap().get(&[&events])), 3 + 1);
+            }
+            let [(whole, expected), in_pieces @ ..] = streams;
+            assert_eq!(whole.outbox.has_room(), size < OUTBOX_BYTES);
+            assert!(whole.poll_take(&cx) == Poll::Ready(Some(expected.freeze())));
+            for (stream, expected) in in_pieces {
+                let mut received = Vec::new();
+                while let Poll::Ready(Some(piece)) = stream.poll_piece(&cx) {
+                    received.extend_from_slice(&piece);
+                }
+                assert!(received == expected && stream.outbox.has_room(), "{size}");
+            }
+        }
+    }
 
     #[test]
     fn a_too_large_response_ends_its_stream_after_the_previous_responses() {

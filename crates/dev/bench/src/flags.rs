@@ -69,6 +69,8 @@ pub(crate) enum LoadName {
     Keys,
     /// One answer of 110 MB, at the current and at an older revision.
     List,
+    /// A get, a page, a put and a renewal beside a client with 48 large lists, sorts or puts in flight.
+    Fairness,
     /// The memory of a new member, and after 500,000 puts and a million reads of one key.
     Memory,
     /// 1000 watchers on one prefix over 10 streams.

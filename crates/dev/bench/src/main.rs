@@ -95,10 +95,10 @@ fn real_etcd() -> Result<PathBuf> {
 /// Runs the selected groups in this order, each with its number of rounds.
 async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> Result<()> {
     use LoadName::{
-        Auth, Cluster, Expiry, Failover, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy, Put, Serial,
-        Snapshot, Txn,
+        Auth, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy, Put,
+        Serial, Snapshot, Txn,
     };
-    let groups: [(&[LoadName], usize); 11] = [
+    let groups: [(&[LoadName], usize); 12] = [
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
@@ -109,6 +109,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
         (&[Proxy], flags.rounds),
         (&[Snapshot], 1),
         (&[List], 1),
+        (&[Fairness], flags.rounds),
         (&[Memory], 1),
     ];
     for (group, (loads, rounds)) in groups.into_iter().enumerate() {
@@ -136,6 +137,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
                     7 => load::proxy::all(&mut bench).await,
                     8 => load::snapshot::all(&mut bench).await,
                     9 => load::list::all(&mut bench).await,
+                    10 => load::fairness::all(&mut bench).await,
                     _ => load::memory::all(&mut bench).await,
                 };
                 outcome.with_context(|| format!("measure {}", products[product].name))?;

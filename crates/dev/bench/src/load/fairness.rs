@@ -1,0 +1,195 @@
+//! How long a modest client waits beside a greedy one, and what the greedy client loses.
+//!
+//! The greedy client has one connection with many large calls in flight. It has a thread of its own, so that its
+//! data does not delay the measurements of the modest client. It uses the crate `h2`, because
+//! [`Connection`] sends only small messages.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use h2::client::SendRequest;
+use tokio::net::TcpStream;
+
+use super::Bench;
+use crate::closed_loop::{Numbered, Outcome, Shape, Until, call, run};
+use crate::messages::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, PUT, RANGE, frame, framed};
+use crate::results::{Figure, Meter, Unit};
+use crate::server::now;
+use crate::stats::Histogram;
+use crate::wire::Connection;
+
+/// The keys together have 20 MB.
+const KEYS: u64 = 20_000;
+const VALUE_BYTES: usize = 1000;
+const GREEDY_IN_FLIGHT: usize = 48;
+/// The receive window of the greedy client.
+const WINDOW_BYTES: u32 = 1 << 30;
+/// The modest client waits this long after each response.
+const PAUSE: Duration = Duration::from_millis(100);
+const LEASE: i64 = 7;
+
+/// A call that a client repeats.
+#[derive(Clone)]
+struct RepeatedCall {
+    name: &'static str,
+    path: &'static str,
+    /// The framed request.
+    message: Bytes,
+}
+
+impl RepeatedCall {
+    fn new(name: &'static str, path: &'static str, request: &impl prost::Message) -> Self {
+        Self { name, path, message: framed(request).into() }
+    }
+}
+
+/// The times of a client's calls. An overloaded server may refuse calls or let them time out, which does not end the
+/// load.
+#[derive(Default)]
+struct CallTimes {
+    latencies: Histogram,
+    /// Describes the first failure.
+    note: Option<String>,
+}
+
+impl CallTimes {
+    fn note(&mut self, failure: &anyhow::Error) {
+        self.note.get_or_insert_with(|| format!("calls failed, the first with: {failure}"));
+    }
+}
+
+/// Runs each greedy load alone, and then beside the modest client.
+pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+    fill(bench).await?;
+    let list = pb::RangeRequest { count_only: false, ..messages::count(messages::PREFIX) };
+    let sort = pb::RangeRequest {
+        limit: 10,
+        sort_target: pb::range_request::SortTarget::Value.into(),
+        sort_order: pb::range_request::SortOrder::Descend.into(),
+        ..list.clone()
+    };
+    let greedy = [
+        RepeatedCall::new("lists of 20 MB", RANGE, &list),
+        RepeatedCall::new("sorts of 20 MB", RANGE, &sort),
+        RepeatedCall::new(
+            "puts of 1 MiB",
+            PUT,
+            &messages::put("/large".into(), messages::value_of(1, 1 << 20)),
+        ),
+    ];
+    let modest = [
+        RepeatedCall::new("get", RANGE, &messages::get(messages::key(0, KEYS), false)),
+        RepeatedCall::new("page", RANGE, &pb::RangeRequest { limit: 500, ..list }),
+        RepeatedCall::new("put", PUT, &messages::put("/small".into(), messages::value(0))),
+        RepeatedCall::new("renewal", LEASE_KEEP_ALIVE, &pb::LeaseKeepAliveRequest { id: LEASE }),
+    ];
+    for greedy in &greedy {
+        measure(bench, greedy, &[]).await?;
+        measure(bench, greedy, &modest).await?;
+    }
+    Ok(())
+}
+
+async fn fill(bench: &Bench<'_>) -> Result<()> {
+    let load = Numbered::new(0, |number, out: &mut Vec<u8>| {
+        frame(&messages::put(messages::key(number, KEYS), messages::value_of(number, VALUE_BYTES)), out);
+    });
+    let shape = Shape { path: PUT, in_flight: 100, until: Until::Requests(KEYS) };
+    run(&bench.server.targets(), shape, &load.into()).await?;
+    let mut connection = Connection::open(bench.server.address()).await?;
+    call(&mut connection, LEASE_GRANT, &framed(&pb::LeaseGrantRequest { id: LEASE, ttl: 3600 })).await?;
+    bench.server.settle().await
+}
+
+/// Adds the rate of the greedy client, and the longest wait of each modest call.
+async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
+    let (address, window, repeated) = (bench.server.address(), bench.flags.window(), greedy.clone());
+    let (meter, is_over) = (Meter::start(bench.server)?, Cell::new(false));
+    let flooding = async {
+        let flooded = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(flood(address, &repeated, window))
+        });
+        let outcome = flooded.await;
+        is_over.set(true);
+        outcome?
+    };
+    let probing = try_join_all(modest.iter().map(|modest| probe(address, modest, &is_over)));
+    let ((times, elapsed), waits) = tokio::try_join!(flooding, probing).context(greedy.name)?;
+    let company = if modest.is_empty() { "alone" } else { "beside a modest client" };
+    let outcome = Outcome { latencies: times.latencies, elapsed };
+    let figure = Figure { note: times.note, ..meter.outcome(bench.server, &outcome)? };
+    bench.add(&format!("greedy {}, {company}", greedy.name), Unit::PerSecond, figure);
+    for (modest, CallTimes { latencies, note }) in modest.iter().zip(waits) {
+        let (p50, max) = (Some(latencies.quantile(0.5)), latencies.max());
+        let figure = Figure { value: max.as_secs_f64(), p50, max: Some(max), note, ..Figure::default() };
+        bench.add(&format!("longest {} beside greedy {}", modest.name, greedy.name), Unit::Seconds, figure);
+    }
+    bench.server.settle().await
+}
+
+/// Repeats a call of the modest client until the greedy client has its last response. A failed call counts with the
+/// time until its failure.
+async fn probe(address: SocketAddr, modest: &RepeatedCall, is_over: &Cell<bool>) -> Result<CallTimes> {
+    let (mut connection, mut times) = (Connection::open(address).await?, CallTimes::default());
+    while !is_over.get() {
+        let begun = now();
+        if let Err(failure) = call(&mut connection, modest.path, &modest.message).await {
+            times.note(&failure);
+        }
+        times.latencies.record(begun.elapsed());
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(times)
+}
+
+/// Starts calls for the time of `window`, and waits for all responses: a server may finish all calls together. Returns
+/// the times of the successful calls, and the time until the last response.
+async fn flood(
+    address: SocketAddr,
+    greedy: &RepeatedCall,
+    window: Duration,
+) -> Result<(CallTimes, Duration)> {
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    let (client, connection) = builder.handshake(socket).await?;
+    tokio::spawn(connection);
+    let (begun, times) = (now(), RefCell::new(CallTimes::default()));
+    let repeat = async || {
+        while begun.elapsed() < window {
+            let sent = now();
+            match large_call(client.clone(), address, greedy).await {
+                Ok(()) => times.borrow_mut().latencies.record(sent.elapsed()),
+                Err(failure) => times.borrow_mut().note(&failure),
+            }
+        }
+    };
+    join_all((0..GREEDY_IN_FLIGHT).map(|_| repeat())).await;
+    Ok((times.into_inner(), begun.elapsed()))
+}
+
+async fn large_call(client: SendRequest<Bytes>, address: SocketAddr, greedy: &RepeatedCall) -> Result<()> {
+    let request = http::Request::post(format!("http://{address}{}", greedy.path))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(())?;
+    let (response, mut send) = client.ready().await?.send_request(request, false)?;
+    send.send_data(greedy.message.clone(), true)?;
+    let (head, mut body) = response.await?.into_parts();
+    while let Some(data) = body.data().await {
+        body.flow_control().release_capacity(data?.len())?;
+    }
+    let status = body.trailers().await?.unwrap_or(head.headers);
+    ensure!(
+        status.get("grpc-status").is_some_and(|code| code == "0"),
+        "the server refused a request: {status:?}"
+    );
+    Ok(())
+}

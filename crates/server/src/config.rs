@@ -188,6 +188,9 @@ pub struct Config {
     pub enable_grpc_gateway: bool,
     /// Whether to serve the v2 API.
     pub enable_v2: bool,
+    /// Whether the leader bounds the history of v2 keys, if the v2 API is served without
+    /// [`auto_compaction`](Self::auto_compaction). Any flag of automatic compaction turns this off.
+    pub compact_v2_history: bool,
     /// Whether other processes may listen on the same ports (`SO_REUSEPORT`).
     pub socket_reuse_port: bool,
     /// Whether to serve gRPC reflection, which describes the API.
@@ -281,6 +284,7 @@ impl Default for Config {
             host_whitelist: vec!["*".to_owned()],
             enable_grpc_gateway: true,
             enable_v2: false,
+            compact_v2_history: true,
             socket_reuse_port: false,
             enable_grpc_reflection: false,
             warning_apply_duration: Duration::from_millis(100),

@@ -5,3 +5,4 @@ pub(crate) mod flush;
 pub(crate) mod leases;
 pub(crate) mod rewrite;
 pub(crate) mod space;
+pub(crate) mod v2_compaction;

@@ -75,7 +75,8 @@ pub fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 
-fn commit() -> &'static str {
+/// The commit from which the program was built.
+pub(crate) fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or("unknown")
 }
 
@@ -397,6 +398,9 @@ fn derive(config: &mut Config, given: &Given, notices: &mut StartupNotices) -> R
             notices.push(StartupNotice::Renamed { flag: (*name).to_owned(), now });
         }
     }
+    // An operator who has configured compaction, also with a retention of 0, gets no other compaction.
+    config.compact_v2_history =
+        !given.contains("auto-compaction-mode") && !given.contains("auto-compaction-retention");
     if config.max_request_bytes > REQUEST_BYTES_RECOMMENDED {
         notices.push(StartupNotice::LargeRequests(config.max_request_bytes));
     }
@@ -636,6 +640,22 @@ mod tests {
         assert!(notices(&["--feature-gates=LeaseCheckpoint=false"], &[]).contains(&gate("LeaseCheckpoint")));
         let said = notices(&[], &[("ETCD_FEATURE_GATES", "PriorityRequest=true,LeaseCheckpoint=true")]);
         assert!(said.contains(&gate("PriorityRequest")) && !said.contains(&gate("LeaseCheckpoint")));
+    }
+
+    #[test]
+    fn any_setting_of_compaction_replaces_the_compaction_of_the_v2_api() {
+        assert!(run(&["--enable-v2"], &[]).unwrap().compact_v2_history);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.yml");
+        std::fs::write(&path, "enable-v2: true\nauto-compaction-retention: \"0\"\n").unwrap();
+        for (args, environment) in [
+            (&["--enable-v2", "--auto-compaction-retention=0"][..], &[][..]),
+            (&["--enable-v2", "--auto-compaction-mode=revision"], &[]),
+            (&["--enable-v2"], &[("ETCD_AUTO_COMPACTION_RETENTION", "0")]),
+            (&["--config-file", path.to_str().unwrap()], &[]),
+        ] {
+            assert!(!run(args, environment).unwrap().compact_v2_history, "{args:?} {environment:?}");
+        }
     }
 
     #[test]

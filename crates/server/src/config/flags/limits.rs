@@ -32,7 +32,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "enable-grpc-gateway", Kind::Switch, "true", [enable_grpc_gateway: boolean],
         "Serve the API also as JSON over HTTP, under /v3/.";
     "enable-v2", Kind::Switch, "false", [enable_v2: boolean],
-        "Serve the v2 API of etcd before 3.6 under /v2/. All members need the same value.";
+        "Serve the v2 API of etcd before 3.6 under /v2/. All members need the same value. Unless an \
+         --auto-compaction flag is given, the history is compacted to about the last 10000 v2 changes.";
     "enable-grpc-reflection", Kind::Switch, "false", [enable_grpc_reflection: boolean],
         "Serve gRPC server reflection, which describes the API to tools such as grpcurl (only in etcd-rs).";
     "cors", Kind::Urls, "*", [cors: origins],

@@ -24,6 +24,31 @@ impl Refusal {
         let texts = [status::USER_EMPTY, status::AUTH_FAILED].map(status::Status::text);
         matches!(self.code, Code::PermissionDenied | Code::Unauthenticated) || texts.contains(&&*self.text)
     }
+
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.text == status::COMPACTED.text()
+    }
+
+    /// The limit that the call exceeds, if that is the reason.
+    pub(crate) fn limit(&self) -> Option<Number> {
+        let is = |status: status::Status| self.text == status.text();
+        match self.code {
+            _ if is(status::REQUEST_TOO_LARGE) => Some(Number::TooLarge),
+            _ if is(status::TOO_MANY_OPS) => Some(Number::TooDeep),
+            _ if is(status::REQUEST_TOO_MANY_REQUESTS) => Some(Number::TooManyRequests),
+            Code::ResourceExhausted if self.text.starts_with("grpc: ") => Some(Number::TooLarge),
+            Code::ResourceExhausted => Some(Number::QuotaExceeded),
+            _ => None,
+        }
+    }
+
+    /// Whether a refused write has certainly changed nothing. After a timeout it may still be committed, and as
+    /// in etcd, the write that fills the store takes effect although it is refused.
+    pub(crate) fn is_definite(&self) -> bool {
+        let codes = [Code::InvalidArgument, Code::NotFound, Code::FailedPrecondition];
+        let is_limit = self.limit().is_some() && self.text != status::NO_SPACE.text();
+        is_limit || self.is_unauthorized() || codes.contains(&self.code)
+    }
 }
 
 /// The number of an error, as clients know it.
@@ -47,6 +72,11 @@ pub(crate) enum Number {
     RefreshTtlRequired = 212,
     RaftInternal = 300,
     HistoryCleared = 401,
+    // etcd has no numbers for limits.
+    TooLarge = 600,
+    TooDeep = 601,
+    QuotaExceeded = 602,
+    TooManyRequests = 603,
 }
 
 impl Number {
@@ -69,6 +99,24 @@ impl Number {
             Self::RefreshTtlRequired => "A TTL must be provided on refresh",
             Self::RaftInternal => "Raft Internal Error",
             Self::HistoryCleared => "The event in requested index is outdated and cleared",
+            Self::TooLarge => "The request is too large",
+            Self::TooDeep => "The path has too many levels",
+            Self::QuotaExceeded => "A quota is exceeded",
+            Self::TooManyRequests => "Too many requests",
+        }
+    }
+
+    /// No limit has a status from 500 on, because Go's client would hide the cause and try the next member.
+    pub(crate) fn status(self) -> StatusCode {
+        match self {
+            Self::KeyNotFound => StatusCode::NOT_FOUND,
+            Self::NotAFile | Self::DirectoryNotEmpty | Self::QuotaExceeded => StatusCode::FORBIDDEN,
+            Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::CompareFailed | Self::KeyExists => StatusCode::PRECONDITION_FAILED,
+            Self::RaftInternal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::BAD_REQUEST,
         }
     }
 }
@@ -89,17 +137,6 @@ impl Error {
 
     pub(crate) fn unauthorized() -> Self {
         Self::new(Number::Unauthorized, "Insufficient credentials", 0)
-    }
-
-    pub(crate) fn status(&self) -> StatusCode {
-        match self.number {
-            Number::KeyNotFound => StatusCode::NOT_FOUND,
-            Number::NotAFile | Number::DirectoryNotEmpty => StatusCode::FORBIDDEN,
-            Number::Unauthorized => StatusCode::UNAUTHORIZED,
-            Number::CompareFailed | Number::KeyExists => StatusCode::PRECONDITION_FAILED,
-            Number::RaftInternal => StatusCode::INTERNAL_SERVER_ERROR,
-            _ => StatusCode::BAD_REQUEST,
-        }
     }
 
     pub(crate) fn json(&self) -> String {
@@ -123,6 +160,12 @@ impl From<Refusal> for Error {
         if refusal.is_unauthorized() {
             return Self::unauthorized();
         }
-        Self::new(Number::RaftInternal, refusal.text, 0)
+        let number = refusal.limit().unwrap_or(Number::RaftInternal);
+        if number == Number::TooDeep {
+            let cause = "the request creates more directories than --max-txn-ops allows; create the upper \
+                         directories first";
+            return Self::new(number, cause, 0);
+        }
+        Self::new(number, refusal.text, 0)
     }
 }

@@ -7,41 +7,26 @@
 use std::collections::BTreeMap;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
-use api::mvccpb::event::EventType;
-use futures_util::StreamExt as _;
+use tokio::sync::mpsc;
 
 use crate::error::Refusal;
 use crate::member::Member;
-use crate::node::{Action, Change, Stored, now};
+use crate::node::{Action, Change, Stored};
 use crate::path::{NodePath, Place, keys, place};
-use crate::stats::Counters;
-use crate::view::{Consistency, View, revision};
-use crate::watch::occurrences;
+use crate::view::{Consistency, RANGE, View, page};
 use crate::write::{commit, delete, put, unchanged};
 
-/// The number of keys that are read at once.
-const PAGE: i64 = 1000;
-
-/// Deletes directories whose lease has ended, until the member refuses a call or ends the watch. Several
-/// members may do this at the same time.
-pub(crate) async fn expire_directories<M: Member>(member: &M, counters: &Counters) -> Result<(), Refusal> {
-    let (key, range_end) = keys();
-    let from = revision(member).await? + 1;
-    let mut responses = member.watch(key, range_end, from).await?;
+/// Deletes the directories whose lease has ended, and then those that it receives, until the member refuses a
+/// call. Several members may do this at the same time.
+pub(crate) async fn expire_directories<M: Member>(
+    member: &M,
+    mut expired: mpsc::UnboundedReceiver<NodePath>,
+) -> Result<(), Refusal> {
     for directory in leaseless(member).await? {
         expire(member, &directory).await?;
     }
-    while let Some(response) = responses.next().await.filter(|response| !response.canceled) {
-        for event in &response.events {
-            let Some(kv) = event.kv.as_ref().filter(|_| event.r#type() == EventType::Delete) else {
-                continue;
-            };
-            if let Some(Place::Lease(directory)) = place(&kv.key) {
-                expire(member, &directory).await?;
-            }
-        }
-        let expired = occurrences(&response.events, now()).into_iter();
-        counters.expired(expired.filter(|occurrence| occurrence.event.action == Action::Expire).count());
+    while let Some(directory) = expired.recv().await {
+        expire(member, &directory).await?;
     }
     Ok(())
 }
@@ -51,14 +36,8 @@ async fn leaseless<M: Member>(member: &M) -> Result<Vec<NodePath>, Refusal> {
     let mut leases = BTreeMap::new();
     let (mut key, range_end) = keys();
     loop {
-        let page = RangeRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            limit: PAGE,
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let answer: RangeResponse = member.call("/etcdserverpb.KV/Range", page).await?;
+        let range = RangeRequest { serializable: true, ..page(member, (key, range_end.clone()), 0) };
+        let answer: RangeResponse = member.call(RANGE, range).await?;
         for kv in &answer.kvs {
             match place(&kv.key) {
                 Some(Place::Directory(path)) if Stored::new(path.clone(), true, kv).lease != 0 => {

@@ -4,6 +4,9 @@ use http::{HeaderMap, Method, header};
 
 use crate::error::{Error, Number};
 
+/// The number of parameters of a request. Each takes memory, also if it has only one character.
+const PARAMETERS_MAX: usize = 1000;
+
 /// Decoded parameters. As in Go, those of the body come before those of the query, and the first of several
 /// with the same name counts.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -39,6 +42,9 @@ impl Form {
     fn add(&mut self, text: &[u8]) -> Result<(), String> {
         let mut result = Ok(());
         for pair in text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
+            if self.0.len() == PARAMETERS_MAX {
+                return result.and(Err(format!("the request has more than {PARAMETERS_MAX} parameters")));
+            }
             if pair.contains(&b';') {
                 result = result.and(Err("invalid semicolon separator in query".to_owned()));
                 continue;

@@ -7,9 +7,9 @@ use http::{Method, Request};
 
 use crate::Replay;
 use crate::node::Stored;
+use crate::occurrence::occurrences;
 use crate::path::{NodePath, Place, place};
 use crate::routes::parse;
-use crate::watch::occurrences;
 
 /// Parses a request: a line with the method, a line with the path and the query, then the body.
 pub fn request(bytes: &[u8]) {
@@ -38,9 +38,11 @@ pub fn stored(bytes: &[u8]) {
     if let Some(Place::File(path)) = place(&kv.key) {
         assert!(Stored::new(path, false, &kv).view(0).value.is_some());
     }
-    let change = Event { kv: Some(kv.clone()), prev_kv: Some(kv), ..Event::default() };
-    for occurrence in occurrences(&[change], 0) {
-        assert!(occurrence.event.line().ends_with(b"\n"));
+    let change = Event { kv: Some(kv.clone()), ..Event::default() };
+    for occurrence in occurrences(&[change]) {
+        let node = Stored::new(occurrence.path.clone(), occurrence.effects.directory.is_some(), &kv);
+        let line = occurrence.event(occurrence.effects, Some(&node), Some(node.clone()), 0).line();
+        assert!(line.ends_with(b"\n"));
     }
 }
 

@@ -9,20 +9,25 @@
 //! PUT /v2/keys/a/b?value=c  ──►  KeyRequest ──► View ──► Plan ──► KV/Txn: if unchanged, put __etcd_v2/a/b
 //! ```
 //!
-//! The layer speaks to a [`Member`] in gRPC messages, and holds nothing but counters.
+//! The layer speaks to a [`Member`] in gRPC messages, and holds only counters and the paths of the last
+//! changes.
 
 mod accounts;
 mod auth;
 mod error;
 mod expire;
+mod follow;
 mod form;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod listing;
 mod member;
 mod members;
 mod memory;
 mod node;
+mod occurrence;
 mod path;
+mod recent_changes;
 mod replay;
 mod request;
 mod routes;

@@ -3,14 +3,22 @@
 use std::future::Future;
 use std::time::Duration;
 
-use api::etcdserverpb::WatchResponse;
+use api::etcdserverpb::{RangeRequest, WatchResponse};
+use api::mvccpb::Event;
+use api::status::COMPACTED;
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use prost::Message;
 
 use crate::error::Refusal;
+use crate::path::keys;
 
 /// Reads and writes keys and leases through gRPC messages.
+///
+/// A member that limits its memory has one value of this type for each request, with one reservation. The
+/// layer asks for memory before it creates a large response, and the member counts the reservation until the
+/// response is sent. By default there is no limit.
 pub trait Keyspace: Sync {
     /// Makes a unary gRPC call, for example `/etcdserverpb.KV/Txn`.
     fn call<Q: Message + 'static, R: Message + Default>(
@@ -21,18 +29,51 @@ pub trait Keyspace: Sync {
 
     /// Revokes a lease without keys, in the background. If that fails, the lease ends with its time.
     fn revoke(&self, lease: i64);
+
+    /// Estimates the size of the keys and values that a range returns.
+    fn weigh(&self, _range: &RangeRequest) -> usize {
+        0
+    }
+
+    /// Whether the request may use this much memory without a larger reservation.
+    fn has_memory(&self, _bytes: usize) -> bool {
+        true
+    }
+
+    /// Releases the reservation of the request, and then waits for one of this size. The layer holds no data
+    /// meanwhile. Calls must not wait for memory while the request has a reservation, or requests could wait
+    /// for each other for ever.
+    fn reserve_memory(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
 /// A member, as one client sees it: each call has the permissions of that client.
 pub trait Member: Keyspace + Clone + Send + 'static {
-    /// Watches all keys of this layer from a revision on, with the previous pairs. The client needs the
-    /// permission to read only the keys from `key` to before `range_end`; the layer passes on nothing else.
+    /// Watches the keys from `key` to before `range_end`, from a revision on. The layer watches all its
+    /// [keys](keys()) with all permissions, and needs no previous pairs.
     fn watch(
         &self,
         key: Bytes,
         range_end: Bytes,
         from: i64,
     ) -> impl Future<Output = Result<BoxStream<'static, WatchResponse>, Refusal>> + Send;
+
+    /// Reads a part of the history from a revision on. Returns the changes of the layer's [keys](keys()) in
+    /// whole revisions, and the revision at which the next part begins. By default this waits for a change.
+    fn history(&self, from: i64) -> impl Future<Output = Result<(Vec<Event>, i64), Refusal>> + Send {
+        async move {
+            let (key, range_end) = keys();
+            let mut responses = self.watch(key, range_end, from).await?;
+            while let Some(response) = responses.next().await.filter(|response| !response.canceled) {
+                if let Some(last) = response.events.last().and_then(|event| event.kv.as_ref()) {
+                    let next = last.mod_revision + 1;
+                    return Ok((response.events, next));
+                }
+            }
+            Err(Refusal { code: COMPACTED.code(), text: COMPACTED.text().to_owned() })
+        }
+    }
 
     /// The same member with all permissions, which the layer uses to find out what a client may do.
     #[must_use]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::accounts;
-use crate::error::Refusal;
+use crate::error::{Number, Refusal};
 use crate::member::{Member, Peer};
 use crate::node::{now, timestamp};
 use crate::service::{Body, allowed, json, text};
@@ -247,7 +247,7 @@ pub(crate) fn refuse(refusal: &Refusal) -> Response<Body> {
     let is_invalid = refusal.code == Code::InvalidArgument;
     let status = if is_invalid { StatusCode::BAD_REQUEST } else { StatusCode::INTERNAL_SERVER_ERROR };
     // etcd says only "Internal Server Error".
-    message(status, &refusal.text)
+    message(refusal.limit().map_or(status, Number::status), &refusal.text)
 }
 
 #[cfg(test)]

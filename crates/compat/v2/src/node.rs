@@ -101,6 +101,11 @@ impl Stored {
         }
     }
 
+    /// The memory for this node in a response.
+    pub(crate) fn response_memory(&self) -> usize {
+        response_memory(&self.path, &self.record.value)
+    }
+
     pub(crate) fn view(&self, now: i64) -> Node {
         let expiration = Some(self.record.expiration).filter(|time| *time != 0);
         Node {
@@ -109,14 +114,25 @@ impl Stored {
             dir: self.dir,
             expiration: expiration.map(timestamp),
             ttl: expiration.map_or(0, |time| seconds_left(time, now)),
-            nodes: Vec::new(),
             modified_index: self.modified,
             created_index: self.created,
         }
     }
 }
 
-/// A node as clients see it.
+/// The memory for a path and a value while they become a response: as they are read, as text, and as JSON.
+pub(crate) fn response_memory(path: &NodePath, value: &[u8]) -> usize {
+    // A control character becomes `\u0000`, and an invalid byte becomes a character of three bytes.
+    let width = |byte: &u8| match byte {
+        0..0x20 => 6,
+        b'"' | b'\\' => 2,
+        0x20..0x80 => 1,
+        0x80.. => 3,
+    };
+    path.as_str().as_bytes().iter().chain(value).map(|byte| 2 + width(byte)).sum()
+}
+
+/// A node as clients see it, without its [children](crate::listing).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Node {
@@ -130,8 +146,6 @@ pub(crate) struct Node {
     pub(crate) expiration: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) ttl: i64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) nodes: Vec<Self>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) modified_index: i64,
     #[serde(skip_serializing_if = "is_default")]
@@ -147,9 +161,6 @@ pub(crate) struct Event {
     pub(crate) node: Option<Node>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prev_node: Option<Node>,
-    /// Whether only the time to live was renewed, which clients are not told.
-    #[serde(skip)]
-    pub(crate) refresh: bool,
 }
 
 impl Event {
@@ -157,6 +168,8 @@ impl Event {
     pub(crate) fn line(&self) -> Bytes {
         let mut line = serde_json::to_vec(self).expect("texts and numbers can be written");
         line.push(b'\n');
+        // The memory of an unread response is counted by its length.
+        line.shrink_to_fit();
         line.into()
     }
 }
@@ -222,8 +235,7 @@ mod tests {
             ..KeyValue::default()
         };
         let node = Stored::new(NodePath::new("/a"), false, &kv).view(0);
-        let event =
-            Event { action: Action::CompareAndSwap, node: Some(node), prev_node: None, refresh: false };
+        let event = Event { action: Action::CompareAndSwap, node: Some(node), prev_node: None };
         let line = r#"{"action":"compareAndSwap","node":{"key":"/a","value":"","modifiedIndex":7,"createdIndex":5}}"#;
         assert_eq!(event.line(), format!("{line}\n"));
     }

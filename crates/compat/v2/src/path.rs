@@ -39,15 +39,15 @@ pub(crate) enum Place {
 impl NodePath {
     /// Normalizes a path as it stands in a URL, after decoding.
     pub(crate) fn new(text: &str) -> Self {
-        let mut path = Self::default();
+        let mut path = String::new();
         for element in text.split('/') {
             match element {
                 "" | "." => {}
-                ".." => path = path.parent().unwrap_or_default(),
-                name => path = path.child(name),
+                ".." => path.truncate(path.rfind('/').unwrap_or(0)),
+                name => path.extend(["/", name]),
             }
         }
-        path
+        Self(path)
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -74,6 +74,16 @@ impl NodePath {
     /// The path of a node relative to this directory, with a slash at its start.
     pub(crate) fn relative<'a>(&self, below: &'a Self) -> Option<&'a str> {
         below.0.strip_prefix(&self.0).filter(|rest| rest.starts_with('/'))
+    }
+
+    /// Whether a node is below this directory, and neither hidden nor in a hidden directory below it.
+    pub(crate) fn shows(&self, below: &Self) -> bool {
+        self.relative(below).is_some_and(|rest| !rest.contains("/_"))
+    }
+
+    /// The number of names in the path.
+    pub(crate) fn levels(&self) -> usize {
+        self.0.matches('/').count()
     }
 
     /// The key of the file with this path.
@@ -134,6 +144,14 @@ pub(crate) fn place(key: &[u8]) -> Option<Place> {
         _ => return None,
     };
     path.starts_with('/').then_some(place)
+}
+
+/// The directory whose lease has this key.
+pub(crate) fn leased_directory(key: &[u8]) -> Option<NodePath> {
+    match key.ends_with(LEASE.as_bytes()).then(|| place(key))?? {
+        Place::Lease(directory) => Some(directory),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

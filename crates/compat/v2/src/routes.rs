@@ -13,6 +13,7 @@ use crate::form::{Form, decode};
 use crate::member::Member;
 use crate::node::{Action, Event};
 use crate::path::NodePath;
+use crate::recent_changes::Interest;
 use crate::request::{KeyRequest, Operation};
 use crate::service::{Body, Service, allowed, json, respond, set};
 use crate::stats::Counters;
@@ -21,6 +22,8 @@ use crate::watch::watch;
 use crate::write::write;
 
 const METHODS: [Method; 5] = [Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
+/// The depth of a path. The reads for a missing node grow with the square of its depth.
+const LEVELS_MAX: usize = 256;
 
 pub(crate) async fn serve<M: Member>(
     service: &Service,
@@ -34,11 +37,13 @@ pub(crate) async fn serve<M: Member>(
         Ok(request) => answer(service, member, request).await,
         Err(error) => Err(error),
     };
-    answered.unwrap_or_else(|error| {
-        let mut failed = json(error.status(), format!("{}\n", error.json()));
-        set(&mut failed, "x-etcd-index", error.index);
-        failed
-    })
+    answered.unwrap_or_else(|error| failed(&error).map(Body::Full))
+}
+
+pub(crate) fn failed(error: &Error) -> Response<Bytes> {
+    let mut failed = respond(error.number.status(), "application/json", format!("{}\n", error.json()).into());
+    set(&mut failed, "x-etcd-index", error.index);
+    failed
 }
 
 /// Decodes a request, and checks that its client may make it.
@@ -66,7 +71,14 @@ pub(crate) fn parse(request: &Request<Bytes>) -> Result<KeyRequest, Error> {
     let invalid = |cause| Error::new(Number::InvalidForm, cause, 0);
     let path = String::from_utf8(decode(path.as_bytes(), false).map_err(invalid)?);
     let path = path.map_err(|_| invalid("the path is not valid UTF-8".to_owned()))?;
-    KeyRequest::new(request.method(), NodePath::new(&path), &form)
+    let path = NodePath::new(&path);
+    // A POST creates a node below the path.
+    let levels = path.levels() + usize::from(request.method() == Method::POST);
+    if levels > LEVELS_MAX {
+        let cause = format!("the path has {levels} levels, and the limit is {LEVELS_MAX}");
+        return Err(Error::new(Number::TooDeep, cause, 0));
+    }
+    KeyRequest::new(request.method(), path, &form)
 }
 
 async fn answer<M: Member>(
@@ -77,7 +89,8 @@ async fn answer<M: Member>(
     let counters = &service.counters;
     let (index, mut response) = match request.operation {
         Operation::Watch { from, stream } => {
-            let (index, events) = watch(member, &request.path, request.recursive, from).await?;
+            let interest = Interest { path: request.path, recursive: request.recursive };
+            let (index, events) = watch(member, Arc::clone(&service.recent_changes), interest, from).await?;
             let watching = Watching::new(Arc::clone(counters));
             let events = events.map(move |line| watching.pass(line));
             let events = if stream { events.boxed() } else { events.take(1).boxed() };
@@ -86,8 +99,8 @@ async fn answer<M: Member>(
         Operation::Get | Operation::QuorumGet => {
             let found = get_node(member, &request).await;
             counters.count(&request.operation, found.is_ok());
-            let (index, event) = found?;
-            (index, json(StatusCode::OK, event.line()))
+            let (index, line) = found?;
+            (index, json(StatusCode::OK, line))
         }
         _ => {
             let written = write(member, &request).await;

@@ -1,21 +1,24 @@
 //! The routes below `/v2/`.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
-use crate::error::Refusal;
-use crate::expire::expire_directories;
+use crate::error::{Error, Number, Refusal};
+use crate::follow::follow_changes;
 use crate::member::Member;
+use crate::recent_changes::RecentChanges;
 use crate::stats::Counters;
 use crate::{auth, members, routes};
 
 /// The v2 API of a member. All its requests must be made through the same service, which counts them.
 #[derive(Debug, Default)]
 pub struct Service {
-    pub(crate) counters: std::sync::Arc<Counters>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) recent_changes: Arc<RecentChanges>,
 }
 
 /// The body of a response.
@@ -60,22 +63,29 @@ impl Service {
         response
     }
 
-    /// Deletes directories whose time to live has ended. Each member that serves this API must run this, with
-    /// all permissions, and start it again when it returns.
+    /// The response to a request that the member has refused before it was complete, for example for its size.
+    #[must_use]
+    pub fn refuse(refusal: Refusal) -> Response<Bytes> {
+        let number = refusal.limit().unwrap_or(Number::InvalidForm);
+        routes::failed(&Error::new(number, refusal.text, 0))
+    }
+
+    /// Deletes directories whose time to live has ended, and passes all changes to the waiting clients. Each
+    /// member that serves this API must run this, with all permissions, and start it again when it returns.
     ///
     /// # Errors
     /// The member refused a call, for example because there is no leader.
     pub async fn expire_directories<M: Member>(&self, member: &M) -> Result<(), Refusal> {
-        expire_directories(member, &self.counters).await
+        follow_changes(self, member).await
     }
 }
 
-pub(crate) fn set(response: &mut Response<Body>, name: &'static str, value: impl ToString) {
+pub(crate) fn set<B>(response: &mut Response<B>, name: &'static str, value: impl ToString) {
     let value = HeaderValue::try_from(value.to_string()).expect("a number is a valid header");
     response.headers_mut().insert(name, value);
 }
 
-pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
+pub(crate) fn respond<B>(status: StatusCode, content_type: &'static str, body: B) -> Response<B> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));

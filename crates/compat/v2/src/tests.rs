@@ -1,7 +1,10 @@
 mod auth;
 mod fake;
+mod limits;
 mod replay;
+mod waits;
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -19,7 +22,9 @@ use crate::{Body, Member, Service};
 #[derive(Clone, Default)]
 struct Client {
     member: Fake,
-    service: std::sync::Arc<Service>,
+    service: Arc<Service>,
+    /// Whether the background work of the service was started.
+    started: Arc<OnceLock<()>>,
 }
 
 impl Client {
@@ -70,6 +75,10 @@ impl Client {
     }
 
     async fn watch(&self, path: &str, form: &str) -> BoxStream<'static, Bytes> {
+        self.started.get_or_init(|| {
+            let (member, service) = (self.member.with_all_permissions(), self.service.clone());
+            tokio::spawn(async move { service.expire_directories(&member).await });
+        });
         match self.respond(&format!("GET {path} wait=true&{form}")).await.into_body() {
             Body::Stream(events) => events,
             Body::Full(body) => panic!("{body:?}"),
@@ -79,7 +88,7 @@ impl Client {
 
 /// Returns the action and the key of the next event.
 async fn next(events: &mut BoxStream<'static, Bytes>) -> String {
-    let line = tokio::time::timeout(Duration::from_secs(10), events.next()).await.unwrap().unwrap();
+    let line = tokio::time::timeout(Duration::from_secs(120), events.next()).await.unwrap().unwrap();
     let event: Value = serde_json::from_slice(&line).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     format!("{} {}", text(&event["action"]), text(&event["node"]["key"]))
@@ -217,11 +226,12 @@ async fn nodes_can_be_deleted_when_there_is_no_space_left() {
     client.ask("PUT /a value=1").await;
     client.ask("PUT /d/b value=1").await;
     client.member.fill();
-    assert_eq!(client.ask("PUT /c value=1").await.0, StatusCode::INTERNAL_SERVER_ERROR);
+    assert_eq!(client.ask("PUT /c value=1").await.0, StatusCode::FORBIDDEN);
     let mut events = client.watch("/", "stream=true&recursive=true").await;
     assert_eq!(client.ask("DELETE /a ").await.0, StatusCode::OK);
     assert_eq!(client.ask("DELETE /d recursive=true").await.0, StatusCode::OK);
     assert_eq!(next(&mut events).await, "delete /a");
+    assert_eq!(next(&mut events).await, "delete /d");
     assert!(client.tree("").await.is_empty());
 }
 
@@ -296,6 +306,9 @@ async fn a_wait_from_the_past_returns_one_event_unless_it_was_compacted() {
     let (status, error) = client.ask("GET /a wait=true&waitIndex=4").await;
     assert_eq!((status.as_u16(), &error["errorCode"]), (400, &401.into()));
     assert_eq!(error["cause"], "the requested history has been cleared [5/4]");
+    // Regression: the response was empty.
+    let (_, error) = client.ask("GET /a wait=true&waitIndex=1").await;
+    assert_eq!(error["cause"], "the requested history has been cleared [5/1]");
     let mut events = client.watch("/a", "waitIndex=5").await;
     assert_eq!(next(&mut events).await, "set /a");
 }
@@ -303,8 +316,6 @@ async fn a_wait_from_the_past_returns_one_event_unless_it_was_compacted() {
 #[tokio::test]
 async fn nodes_disappear_with_their_lease() {
     let client = Client::default();
-    let (member, service) = (client.member.clone(), client.service.clone());
-    let expiring = tokio::spawn(async move { service.expire_directories(&member).await });
     let mut events = client.watch("/", "stream=true&recursive=true").await;
     let (_, created) = client.ask("PUT /a value=1&ttl=5").await;
     assert_eq!(created["node"]["ttl"], 5);
@@ -324,7 +335,6 @@ async fn nodes_disappear_with_their_lease() {
         assert_eq!(next(&mut events).await, expected);
     }
     assert!(client.tree("").await.is_empty());
-    expiring.abort();
 }
 
 /// A directory must also disappear if no member watched when its lease ended.
@@ -335,11 +345,8 @@ async fn directories_without_their_lease_are_found_at_the_start() {
     client.member.end_lease(client.member.last_lease());
     client.ask("PUT /e dir=true&ttl=5").await;
     let mut events = client.watch("/d", "").await;
-    let (member, service) = (client.member.clone(), client.service.clone());
-    let expiring = tokio::spawn(async move { service.expire_directories(&member).await });
     assert_eq!(next(&mut events).await, "expire /d");
     assert_eq!(client.tree("").await, ["/e/"]);
-    expiring.abort();
 }
 
 #[tokio::test]

@@ -4,20 +4,21 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
 use api::mvccpb::KeyValue;
-use api::status::COMPACTED;
 use bytes::Bytes;
 
 use crate::error::{Error, Number, Refusal};
+use crate::listing::Listing;
 use crate::member::Keyspace;
 use crate::node::{Action, Event, Node, Stored, now};
 use crate::path::{NodePath, Place, Range, place};
 use crate::request::{KeyRequest, Operation};
 
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+
 /// The number of keys that are read at once.
-const PAGE: i64 = 1000;
-/// Directories below this depth are not listed. A client of this API cannot create them, because a
-/// transaction has fewer operations.
-const DEPTH_MAX: usize = 100;
+const PAGE_KEYS: i64 = 1000;
+/// The size of the keys and values that are read at once, unless one value is larger.
+const PAGE_BYTES: usize = 256 * 1024;
 
 /// Whether a read waits until the member knows all that was acknowledged before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,34 +50,46 @@ impl View {
         path: Option<&NodePath>,
         consistency: Consistency,
     ) -> Result<Self, Refusal> {
+        loop {
+            match Self::read_once(member, directory, path, consistency).await {
+                // A compaction has overtaken the read. The next one gets a newer state.
+                Err(refusal) if refusal.is_compacted() => {}
+                view => return view,
+            }
+        }
+    }
+
+    async fn read_once<M: Keyspace>(
+        member: &M,
+        directory: &NodePath,
+        path: Option<&NodePath>,
+        consistency: Consistency,
+    ) -> Result<Self, Refusal> {
+        let any = |range| RangeRequest { limit: 1, keys_only: true, ..range };
+        let probe = |directory: &NodePath| (!directory.is_root()).then(|| any(get(directory.directory())));
+        let is_found = |answer: Option<&RangeResponse>| answer.is_some_and(|answer| !answer.kvs.is_empty());
         let mut ranges = Vec::new();
         if let Some(path) = path {
-            let [low, high] = path.children();
-            let any = |range: Range| RangeRequest { limit: 1, keys_only: true, ..request(range) };
+            let [low, high] = path.children().map(request);
             ranges.extend([get(path.file()), get(path.directory()), any(low), any(high)]);
         }
-        let own = ranges.len();
-        // The directories that do not exist, from the lowest, and the one above them.
-        let (mut absent, mut above) = (Vec::new(), directory.clone());
-        let (revision, answers) = loop {
-            let last = (!above.is_root()).then(|| get(above.directory()));
-            let asked = ranges.iter().cloned().chain(last).collect();
-            let (revision, answers) = read(member, asked, consistency).await?;
-            if above.is_root() || answers.last().is_some_and(|last| !last.kvs.is_empty()) {
-                break (revision, answers);
-            }
-            ranges.extend([get(above.file()), get(above.directory())]);
-            let parent = above.parent().unwrap_or_default();
-            absent.push(std::mem::replace(&mut above, parent));
-        };
+        ranges.extend(probe(directory));
+        let (revision, answers) = read(member, ranges, consistency).await?;
         let mut view = Self { revision, node: None, is_occupied: false, missing: vec![], file_above: None };
-        for (path, found) in absent.into_iter().zip(answers[own..].chunks(2)).rev() {
-            match found {
-                [file, _] if !file.kvs.is_empty() => view.file_above = view.file_above.or(Some(path)),
-                [_, dir] if dir.kvs.is_empty() => view.missing.push(path),
-                _ => {}
+        // One transaction for each level, because a transaction has a limited number of operations.
+        let (mut above, mut exists) = (directory.clone(), is_found(answers.last()));
+        while let Some(parent) = above.parent().filter(|_| !exists) {
+            let ranges = [any(get(above.file()))].into_iter().chain(probe(&parent));
+            let ranges = ranges.map(|range| RangeRequest { revision, ..range }).collect();
+            let (_, found) = read(member, ranges, Consistency::Local).await?;
+            if is_found(found.first()) {
+                view.file_above = Some(above);
+            } else {
+                view.missing.push(above);
             }
+            (above, exists) = (parent, is_found(found.get(1)));
         }
+        view.missing.reverse();
         if let (Some(path), [file, dir, low, high, ..]) = (path, &answers[..]) {
             let stored =
                 |answer: &RangeResponse, dir| answer.kvs.first().map(|kv| Stored::new(path.clone(), dir, kv));
@@ -98,12 +111,21 @@ impl View {
     }
 }
 
-fn request((key, range_end): Range) -> RangeRequest {
+pub(crate) fn request((key, range_end): Range) -> RangeRequest {
     RangeRequest { key, range_end, ..RangeRequest::default() }
 }
 
-fn get(key: Bytes) -> RangeRequest {
+pub(crate) fn get(key: Bytes) -> RangeRequest {
     request((key, Bytes::new()))
+}
+
+/// The request for the first keys of a range at a revision; 0 for the current one.
+pub(crate) fn page(member: &impl Keyspace, range: Range, revision: i64) -> RangeRequest {
+    let mut page = RangeRequest { limit: PAGE_KEYS, revision, ..request(range) };
+    while page.limit > 1 && member.weigh(&page) > PAGE_BYTES {
+        page.limit /= 2;
+    }
+    page
 }
 
 /// Reads several ranges at one revision, which is returned, too.
@@ -130,20 +152,31 @@ pub(crate) async fn revision<M: Keyspace>(member: &M) -> Result<i64, Refusal> {
     Ok(read(member, Vec::new(), Consistency::Local).await?.0)
 }
 
-/// Serves a read. Returns the revision of the state with the event.
-pub(crate) async fn get_node<M: Keyspace>(member: &M, request: &KeyRequest) -> Result<(i64, Event), Error> {
+/// The result of an attempt to read a node.
+enum Lookup {
+    /// The response.
+    Found(Bytes),
+    Missing,
+    /// The attempt must be repeated with this much memory.
+    NeedsMemory(usize),
+}
+
+/// Serves a read. Returns the revision of the state with the response.
+pub(crate) async fn get_node<M: Keyspace>(member: &M, request: &KeyRequest) -> Result<(i64, Bytes), Error> {
     let is_quorum = request.operation == Operation::QuorumGet;
     let consistency = if is_quorum { Consistency::Linearizable } else { Consistency::Local };
     loop {
-        let (revision, found) = match find(member, request, consistency).await {
+        let revision = match find(member, request, consistency).await {
+            Ok((revision, Lookup::Found(line))) => return Ok((revision, line)),
+            Ok((revision, Lookup::Missing)) => revision,
+            Ok((_, Lookup::NeedsMemory(bytes))) => {
+                member.reserve_memory(bytes).await;
+                continue;
+            }
             // A compaction has overtaken the read. The next one gets a newer state.
-            Err(refusal) if refusal.text == COMPACTED.text() => continue,
-            found => found?,
+            Err(refusal) if refusal.is_compacted() => continue,
+            Err(refusal) => return Err(refusal.into()),
         };
-        if let Some(node) = found {
-            let event = Event { action: Action::Get, node: Some(node), prev_node: None, refresh: false };
-            return Ok((revision, event));
-        }
         let missing = |path: &NodePath| Error::new(Number::KeyNotFound, path.as_str(), revision);
         let Some(directory) = request.path.parent() else { return Err(missing(&request.path)) };
         match View::read(member, &directory, Some(&request.path), consistency).await {
@@ -161,37 +194,63 @@ async fn find<M: Keyspace>(
     member: &M,
     wanted: &KeyRequest,
     consistency: Consistency,
-) -> Result<(i64, Option<Node>), Refusal> {
+) -> Result<(i64, Lookup), Refusal> {
     let (path, now) = (&wanted.path, now());
-    let page = |start| RangeRequest { limit: PAGE, ..request((start, path.end())) };
-    let ranges = vec![page(path.directory()), get(path.file())];
+    let first = page(member, path.subtree(), 0);
     let mut refused = None;
-    let (revision, answers) = match read(member, ranges, consistency).await {
+    let (revision, answers) = match read(member, vec![first.clone(), get(path.file())], consistency).await {
         // The permission for a directory does not include a file of that name.
         Err(refusal) if refusal.is_unauthorized() => {
             refused = Some(refusal);
-            read(member, vec![page(path.directory())], consistency).await?
+            read(member, vec![first], consistency).await?
         }
         answers => answers?,
     };
-    if let Some(file) = answers.get(1).and_then(|answer| answer.kvs.first()) {
-        return Ok((revision, Some(Stored::new(path.clone(), false, file).view(now))));
+    if let Some(kv) = answers.get(1).and_then(|answer| answer.kvs.first()) {
+        let file = Stored::new(path.clone(), false, kv);
+        let bytes = file.response_memory();
+        if !member.has_memory(bytes) {
+            return Ok((revision, Lookup::NeedsMemory(bytes)));
+        }
+        let event = Event { action: Action::Get, node: Some(file.view(now)), prev_node: None };
+        return Ok((revision, Lookup::Found(event.line())));
     }
     let mut answer = answers.into_iter().next().unwrap_or_default();
-    let mut node = match answer.kvs.first().filter(|first| first.key == path.directory()) {
+    let directory = match answer.kvs.first().filter(|first| first.key == path.directory()) {
         Some(first) => Stored::new(path.clone(), true, first).view(now),
         None if path.is_root() => Node { dir: true, ..Node::default() },
-        None => return refused.map_or(Ok((revision, None)), Err),
+        None => return refused.map_or(Ok((revision, Lookup::Missing)), Err),
     };
-    let mut below = Vec::new();
+    let mut listing = Listing::new(path.clone(), &directory);
     loop {
-        below.extend(answer.kvs.iter().filter_map(|kv| child(path, kv, wanted.recursive)));
-        let Some(last) = answer.kvs.last().filter(|_| answer.more) else { break };
-        let next = RangeRequest { revision, serializable: true, ..page(after(path, last, wanted.recursive)) };
-        answer = member.call("/etcdserverpb.KV/Range", next).await?;
+        for stored in answer.kvs.iter().filter_map(|kv| child(path, kv, wanted.recursive)) {
+            let node = stored.view(now);
+            listing.push(stored.path, &node);
+        }
+        let next = answer.kvs.last().filter(|_| answer.more).map(|last| after(path, last, wanted.recursive));
+        let used = listing.memory();
+        if !member.has_memory(used) {
+            let end = next.unwrap_or_else(|| path.end());
+            return Ok((revision, Lookup::NeedsMemory(estimate(member, wanted, end, used))));
+        }
+        let Some(next) = next else { return Ok((revision, Lookup::Found(listing.line()))) };
+        let rest = (next, path.end());
+        drop(answer);
+        // A call may be answered without waiting, and the thread has other clients.
+        tokio::task::yield_now().await;
+        answer =
+            member.call(RANGE, RangeRequest { serializable: true, ..page(member, rest, revision) }).await?;
     }
-    node.nodes = children(path, &mut below.into_iter().peekable(), now);
-    Ok((revision, Some(node)))
+}
+
+/// The memory for the next attempt to list a directory, after its keys before `end` have taken `used` bytes. It at
+/// least doubles, so there are few attempts.
+fn estimate(member: &impl Keyspace, wanted: &KeyRequest, end: Bytes, used: usize) -> usize {
+    let all = member.weigh(&request(wanted.path.subtree()));
+    let ratio = all / member.weigh(&request((wanted.path.directory(), end))).max(1);
+    // Most of the remaining keys may be in subdirectories.
+    let factor_max = if wanted.recursive { usize::MAX } else { 256 };
+    used.saturating_mul((ratio + ratio / 8 + 1).clamp(2, factor_max))
 }
 
 /// The node that a key below `directory` holds, if it is to be listed.
@@ -201,8 +260,7 @@ fn child(directory: &NodePath, kv: &KeyValue, recursive: bool) -> Option<Stored>
         Place::Directory(path) => (path, true),
         Place::Event(_) | Place::Lease(_) => return None,
     };
-    let levels = directory.relative(&path)?.matches('/').count();
-    let is_listed = if recursive { levels <= DEPTH_MAX } else { levels == 1 };
+    let is_listed = directory.shows(&path) && (recursive || path.levels() == directory.levels() + 1);
     is_listed.then(|| Stored::new(path, dir, kv))
 }
 
@@ -219,24 +277,4 @@ fn after(directory: &NodePath, last: &KeyValue, recursive: bool) -> Bytes {
         Some(name) if !recursive => directory.child(name).end(),
         _ => [&last.key[..], b"\0"].concat().into(),
     }
-}
-
-/// Takes the nodes below `directory` from a list in the order of keys, in which the content of a directory
-/// follows it. Hidden nodes are left out.
-fn children(
-    directory: &NodePath,
-    below: &mut std::iter::Peekable<impl Iterator<Item = Stored>>,
-    now: i64,
-) -> Vec<Node> {
-    let mut nodes = Vec::new();
-    while let Some(stored) = below.next_if(|stored| directory.relative(&stored.path).is_some()) {
-        let mut node = stored.view(now);
-        node.nodes = children(&stored.path, below, now);
-        let is_child = stored.path.parent().is_some_and(|parent| parent == *directory);
-        if is_child && !stored.path.name().starts_with('_') {
-            nodes.push(node);
-        }
-    }
-    nodes.sort_by(|one, other| one.key.cmp(&other.key));
-    nodes
 }

@@ -1,60 +1,75 @@
-//! Watches: translates the changed keys of a revision into events of v2 nodes, and selects those that a
-//! client waits for.
+//! Waits: finds the changes that concern a client, and reads their values.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse, WatchResponse};
-use api::mvccpb::event::EventType;
-use api::mvccpb::{Event as KeyEvent, KeyValue};
-use api::status::COMPACTED;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::ready;
-use futures_util::stream::{BoxStream, iter};
-use prost::Message as _;
+use futures_util::stream::{BoxStream, unfold};
 
-use crate::error::{Error, Number};
+use crate::error::{Error, Number, Refusal};
 use crate::member::Member;
-use crate::node::{Action, Change, Event, Stored, now};
-use crate::path::{NodePath, Place, place};
-use crate::view::revision;
-use crate::write::removed;
+use crate::node::{Stored, now};
+use crate::occurrence::{Cursor, Effect, Effects, Occurrence, occurrences};
+use crate::path::{NodePath, Range, keys};
+use crate::recent_changes::{Interest, NextChange, RecentChanges};
+use crate::view::{RANGE, get, request, revision};
 
-/// Starts to watch a node, and what is below it with `recursive`. Returns the revision of the current state
-/// with the events as lines.
+/// The number of changes that a waiter keeps from one read of the history.
+const FOUND_MAX: usize = 64;
+/// A response up to this size is kept with its change for other waiters.
+const SHARED_LINE_BYTES: usize = 8 * 1024;
+
+/// Starts to wait for changes from an index on; 0 for the next. Returns the revision of the current state with
+/// the events as lines. The lines end if the history that they need is compacted.
 pub(crate) async fn watch<M: Member>(
     member: &M,
-    path: &NodePath,
-    recursive: bool,
+    recent_changes: Arc<RecentChanges>,
+    interest: Interest,
     from: u64,
 ) -> Result<(i64, BoxStream<'static, Bytes>), Error> {
-    let current = revision(member).await?;
-    let from = if from == 0 { current + 1 } else { i64::try_from(from).unwrap_or(i64::MAX) };
-    let (key, range_end) = if recursive { path.subtree() } else { (path.file(), Bytes::new()) };
-    if (2..=current).contains(&from) {
+    let path = &interest.path;
+    // A file and a directory with the same path have different keys, and a permission may include only one.
+    let directory = if interest.recursive { path.subtree() } else { (path.directory(), Bytes::new()) };
+    let sees_directory = may_read(member, directory).await?;
+    let sees_file = may_read(member, (path.file(), Bytes::new())).await?;
+    if !sees_directory && (interest.recursive || !sees_file) {
+        return Err(Error::unauthorized());
+    }
+    let member = member.with_all_permissions();
+    let current = revision(&member).await?;
+    // Revision 1 is the empty store.
+    let first = if from == 0 { current + 1 } else { i64::try_from(from).unwrap_or(i64::MAX).max(2) };
+    if first <= current {
         // Deletions at the revision of a compaction may be missing, so the one before must still be there.
-        let (key, range_end) = (key.clone(), range_end.clone());
-        let probe = RangeRequest {
-            key: key.clone(),
-            revision: from - 1,
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        match member.call::<_, RangeResponse>("/etcdserverpb.KV/Range", probe).await {
-            Err(refusal) if refusal.text == COMPACTED.text() => {
-                let oldest = oldest(member.watch(key, range_end, from - 1).await?).await;
+        match exists(&member, path.file(), first - 1).await {
+            Err(refusal) if refusal.is_compacted() => {
+                let (key, range_end) = keys();
+                let oldest = oldest(member.watch(key, range_end, first - 1).await?).await;
                 let cause = format!("the requested history has been cleared [{oldest}/{from}]");
                 return Err(Error::new(Number::HistoryCleared, cause, current));
             }
-            probed => drop(probed?),
+            probed => _ = probed?,
         }
     }
-    let responses = member.watch(key, range_end, from).await?;
-    let path = path.clone();
-    let events = responses
-        .take_while(|response| ready(!response.canceled))
-        .flat_map(|response| iter(occurrences(&response.events, now())))
-        .filter(move |occurrence| ready(occurrence.concerns(&path, recursive)))
-        .map(|occurrence| occurrence.event.line());
-    Ok((current, events.boxed()))
+    let (cursor, found) = (Cursor::at(first), VecDeque::new());
+    let waiter = Waiter { member, recent_changes, interest, sees_file, sees_directory, cursor, found };
+    let lines = unfold(waiter, async |mut waiter| Some((waiter.next_line().await.ok()?, waiter)));
+    Ok((current, lines.boxed()))
+}
+
+async fn may_read<M: Member>(member: &M, range: Range) -> Result<bool, Refusal> {
+    let probe = RangeRequest { count_only: true, serializable: true, ..request(range) };
+    match member.call::<_, RangeResponse>(RANGE, probe).await {
+        Err(refusal) if refusal.is_unauthorized() => Ok(false),
+        probed => probed.map(|_| true),
+    }
+}
+
+async fn exists<M: Member>(member: &M, key: Bytes, revision: i64) -> Result<bool, Refusal> {
+    let probe = RangeRequest { revision, keys_only: true, serializable: true, ..get(key) };
+    Ok(!member.call::<_, RangeResponse>(RANGE, probe).await?.kvs.is_empty())
 }
 
 /// The first revision whose changes are complete, from a watch that is cancelled because it asked for older
@@ -68,93 +83,118 @@ async fn oldest(mut responses: BoxStream<'static, WatchResponse>) -> i64 {
     0
 }
 
-/// A change of a node.
-#[derive(Debug)]
-pub(crate) struct Occurrence {
-    pub(crate) event: Event,
-    path: NodePath,
-    /// The nodes below it that were deleted with it.
-    gone: Vec<NodePath>,
+/// A client that waits. As with a watch of the v3 API, its permissions are those at the start.
+struct Waiter<M> {
+    /// Has all permissions.
+    member: M,
+    recent_changes: Arc<RecentChanges>,
+    interest: Interest,
+    /// Whether the client may read the file with the awaited path.
+    sees_file: bool,
+    /// Whether the client may read the directory with the awaited path.
+    sees_directory: bool,
+    /// The place after the last change that was examined.
+    cursor: Cursor,
+    /// Changes from the history that are not sent yet.
+    found: VecDeque<Arc<Occurrence>>,
 }
 
-impl Occurrence {
-    /// Whether a watcher of `path` is told.
-    fn concerns(&self, path: &NodePath, recursive: bool) -> bool {
-        if self.event.refresh {
-            return false;
-        }
-        let is_visible_below = || path.relative(&self.path).is_some_and(|below| !below.contains("/_"));
-        self.path == *path || (recursive && is_visible_below()) || self.gone.contains(path)
-    }
-}
-
-/// Returns what happened in these revisions.
-pub(crate) fn occurrences(events: &[KeyEvent], now: i64) -> Vec<Occurrence> {
-    let revision = |event: &KeyEvent| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-    let revisions = events.chunk_by(|one, next| revision(one) == revision(next));
-    revisions.flat_map(|events| in_revision(events, revision(&events[0]), now)).collect()
-}
-
-/// A key of a node before and after a change.
-struct Changed<'a> {
-    path: NodePath,
-    dir: bool,
-    /// `None` if the key was deleted.
-    after: Option<&'a KeyValue>,
-    before: Option<&'a KeyValue>,
-}
-
-fn in_revision(events: &[KeyEvent], revision: i64, now: i64) -> Vec<Occurrence> {
-    let (mut change, mut nodes) = (None, Vec::new());
-    for event in events {
-        let Some(kv) = &event.kv else { continue };
-        let after = (event.r#type() == EventType::Put).then_some(kv);
-        let before = event.prev_kv.as_ref();
-        match place(&kv.key) {
-            Some(Place::File(path)) => nodes.push(Changed { path, dir: false, after, before }),
-            Some(Place::Directory(path)) => nodes.push(Changed { path, dir: true, after, before }),
-            Some(Place::Event(directory)) => {
-                let decoded = after.and_then(|kv| Change::decode(kv.value.clone()).ok());
-                change = decoded.map(|decoded| (directory, decoded)).or(change);
+impl<M: Member> Waiter<M> {
+    async fn next_line(&mut self) -> Result<Bytes, Refusal> {
+        loop {
+            // The boxes keep an idle waiter small.
+            if let Some(occurrence) = self.found.pop_front() {
+                match Box::pin(self.line(&occurrence)).await? {
+                    Some(line) => return Ok(line),
+                    None => continue,
+                }
             }
-            Some(Place::Lease(_)) | None => {}
+            match self.recent_changes.next(&self.interest, self.cursor).await {
+                NextChange::Found(occurrence) => {
+                    self.cursor = occurrence.cursor.next();
+                    self.found.push_back(occurrence);
+                }
+                NextChange::InHistory(from) => Box::pin(self.read_history(from)).await?,
+            }
         }
     }
-    let Some((directory, change)) = change else {
-        // A lease has ended, or a client of the v3 API has changed the keys.
-        return nodes.into_iter().map(|node| by_others(node, revision, now)).collect();
-    };
-    let path = directory.child(&change.name);
-    let (own, below): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.path == path);
-    let event = Event { refresh: change.refresh, ..event(change.action(), &path, &own, revision, now) };
-    let gone = below.into_iter().filter(|node| node.after.is_none()).map(|node| node.path).collect();
-    vec![Occurrence { event, path, gone }]
-}
 
-fn by_others(node: Changed<'_>, revision: i64, now: i64) -> Occurrence {
-    let had_lease = node.before.is_some_and(|before| before.lease != 0);
-    let action = match node.after {
-        Some(_) => Action::Set,
-        None if had_lease => Action::Expire,
-        None => Action::Delete,
-    };
-    let event = event(action, &node.path, std::slice::from_ref(&node), revision, now);
-    Occurrence { event, path: node.path, gone: Vec::new() }
-}
+    async fn read_history(&mut self, from: Cursor) -> Result<(), Refusal> {
+        let (events, next) = self.member.history(from.revision).await?;
+        let wanted =
+            occurrences(&events).filter(|found| found.cursor >= from && self.interest.includes(found));
+        self.found = wanted.take(FOUND_MAX).map(Arc::new).collect();
+        self.cursor = match self.found.get(FOUND_MAX - 1) {
+            Some(last) => last.cursor.next(),
+            None => Cursor::at(next).max(from),
+        };
+        Ok(())
+    }
 
-/// The event for a change of the keys of one node: its file, its directory, or both if one replaces the
-/// other.
-fn event(action: Action, path: &NodePath, keys: &[Changed<'_>], revision: i64, now: i64) -> Event {
-    let stored = |kv: &KeyValue, dir| Stored::new(path.clone(), dir, kv);
-    let before = keys.iter().find_map(|key| Some(stored(key.before?, key.dir)));
-    let after = keys.iter().find_map(|key| Some(stored(key.after?, key.dir)));
-    let node = after.map_or_else(
-        || {
-            let (dir, created) = before.as_ref().map_or((false, 0), |node| (node.dir, node.created));
-            removed(path, action, dir, revision, created)
-        },
-        |node| Stored { modified: revision, ..node }.view(now),
-    );
-    let prev_node = before.map(|node| node.view(now));
-    Event { action, node: Some(node), prev_node, refresh: false }
+    /// The response for a change; `None` if the client is not told.
+    async fn line(&self, occurrence: &Occurrence) -> Result<Option<Bytes>, Refusal> {
+        let (path, revision) = (&occurrence.path, occurrence.cursor.revision);
+        let mut visible = occurrence.effects;
+        if *path == self.interest.path {
+            visible.file = visible.file.filter(|_| self.sees_file);
+            visible.directory = visible.directory.filter(|_| self.sees_directory);
+        }
+        let is_above = path.relative(&self.interest.path).is_some();
+        if visible == Effects::default() || (is_above && !self.existed(revision - 1).await?) {
+            return Ok(None);
+        }
+        let shared = Some(&occurrence.line).filter(|_| visible == occurrence.effects);
+        if let Some(line) = shared.and_then(|shared| shared.get()) {
+            return Ok(Some(line.clone()));
+        }
+        let line = loop {
+            let before = match self.read(path, visible, Effect::Created, revision - 1).await {
+                // As in the v3 API, an event lacks the previous value if that is compacted.
+                Err(refusal) if refusal.is_compacted() => None,
+                before => before?,
+            };
+            let after = self.read(path, visible, Effect::Deleted, revision).await?;
+            let bytes = before.iter().chain(&after).map(Stored::response_memory).sum();
+            if self.member.has_memory(bytes) {
+                break occurrence.event(visible, before.as_ref(), after, now()).line();
+            }
+            drop((before, after));
+            self.member.reserve_memory(bytes).await;
+        };
+        if let Some(shared) = shared.filter(|_| line.len() <= SHARED_LINE_BYTES) {
+            shared.get_or_init(|| line.clone());
+        }
+        Ok(Some(line))
+    }
+
+    /// Reads a node at a revision, from the changed key whose effect is not `absent`.
+    async fn read(
+        &self,
+        path: &NodePath,
+        effects: Effects,
+        absent: Effect,
+        revision: i64,
+    ) -> Result<Option<Stored>, Refusal> {
+        let (key, dir) = match effects {
+            Effects { file: Some(effect), .. } if effect != absent => (path.file(), false),
+            Effects { directory: Some(effect), .. } if effect != absent => (path.directory(), true),
+            _ => return Ok(None),
+        };
+        let range = RangeRequest { revision, serializable: true, ..get(key) };
+        let answer: RangeResponse = self.member.call(RANGE, range).await?;
+        Ok(answer.kvs.first().map(|kv| Stored::new(path.clone(), dir, kv)))
+    }
+
+    /// Whether the awaited node existed at a revision. If the revision is compacted, it may have.
+    async fn existed(&self, revision: i64) -> Result<bool, Refusal> {
+        let path = &self.interest.path;
+        for (key, is_visible) in [(path.file(), self.sees_file), (path.directory(), self.sees_directory)] {
+            match exists(&self.member, key, revision).await {
+                Ok(true) if is_visible => return Ok(true),
+                Err(refusal) if refusal.is_compacted() => return Ok(true),
+                probed => _ = probed?,
+            }
+        }
+        Ok(false)
+    }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::error::{Error, Number, Refusal};
 use crate::member::Keyspace;
-use crate::node::{Action, Change, Event, Node, Record, Stored, now, time_in};
+use crate::node::{Action, Change, Event, Node, Record, Stored, now, response_memory, time_in};
 use crate::path::{NodePath, Range};
 use crate::request::{Condition, KeyRequest, Operation};
 use crate::view::{Consistency, View};
@@ -27,7 +27,7 @@ pub(crate) async fn write_until(
     request: &KeyRequest,
     expiration: i64,
 ) -> Result<(i64, Event), Error> {
-    let mut lease = 0;
+    let mut lease = UnusedLease { member, id: 0 };
     // The revision at which the last transaction was decided and found something else.
     let mut failed = None;
     // The local state may be old. That does no harm if the transaction finds it unchanged, but a refusal must
@@ -35,6 +35,14 @@ pub(crate) async fn write_until(
     let mut consistency = Consistency::Local;
     loop {
         let view = read(member, request, consistency).await?;
+        // The response has the old and the new value. Its memory is reserved now, since a write cannot be repeated.
+        let old = view.node.as_ref().map_or(0, Stored::response_memory);
+        let bytes = old + if request.refresh { old } else { response_memory(&request.path, &request.value) };
+        if !member.has_memory(bytes) {
+            drop(view);
+            member.reserve_memory(bytes).await;
+            continue;
+        }
         let plan = match Plan::new(request, &view, expiration) {
             // Nothing has changed since, so a key is in the way that the view does not have: a child with the
             // next name in order, or one that a client of the v3 API has put.
@@ -49,20 +57,30 @@ pub(crate) async fn write_until(
                 consistency = Consistency::Linearizable;
                 continue;
             }
-            Err(error) => {
-                if lease != 0 {
-                    member.revoke(lease);
-                }
-                return Err(error);
-            }
+            Err(error) => return Err(error),
         };
-        if let Some(ttl) = request.ttl.filter(|_| plan.record.is_some() && lease == 0) {
+        if let Some(ttl) = request.ttl.filter(|_| plan.record.is_some() && lease.id == 0) {
             let grant = LeaseGrantRequest { id: 0, ttl: i64::try_from(ttl.max(1)).unwrap_or(i64::MAX) };
             let granted: LeaseGrantResponse = member.call("/etcdserverpb.Lease/LeaseGrant", grant).await?;
-            lease = granted.id;
+            lease.id = granted.id;
         }
-        // If this fails, the lease must stay, because the transaction may have been committed.
-        let answer = commit(member, plan.transaction(&view, lease)).await?;
+        // Revoking the lease would delete the node. So the lease stays unless the transaction has certainly
+        // changed nothing: it also stays if the client leaves now, or if the call times out.
+        let id = std::mem::take(&mut lease.id);
+        let answer = commit(member, plan.transaction(&view, id)).await;
+        let is_unused = match &answer {
+            Ok(answer) => !answer.succeeded,
+            // The call is over, so the current state shows whether it took effect.
+            Err(refusal) if id != 0 && refusal.text == NO_SPACE.text() => {
+                let after = View::read(member, &plan.directory, Some(&plan.path), Consistency::Linearizable);
+                after.await.is_ok_and(|view| view.node.is_none_or(|node| node.lease != id))
+            }
+            Err(refusal) => refusal.is_definite(),
+        };
+        if is_unused {
+            lease.id = id;
+        }
+        let answer = answer?;
         if answer.succeeded {
             if let Some(old) = view.node.as_ref().filter(|node| node.lease != 0) {
                 member.revoke(old.lease);
@@ -75,7 +93,21 @@ pub(crate) async fn write_until(
     }
 }
 
-/// Runs a transaction that ends with the record of the change. A deletion must also succeed when there is no
+/// A lease without keys, which is revoked when its request fails or its client leaves. The id is 0 for none.
+struct UnusedLease<'a, M: Keyspace> {
+    member: &'a M,
+    id: i64,
+}
+
+impl<M: Keyspace> Drop for UnusedLease<'_, M> {
+    fn drop(&mut self) {
+        if self.id != 0 {
+            self.member.revoke(self.id);
+        }
+    }
+}
+
+/// Runs a transaction that ends with the record of the change. A deletion must also succeed when a quota has no
 /// space left for that. Watchers then see it like one by a client of the v3 API.
 pub(crate) async fn commit(member: &impl Keyspace, txn: TxnRequest) -> Result<TxnResponse, Refusal> {
     const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -87,7 +119,9 @@ pub(crate) async fn commit(member: &impl Keyspace, txn: TxnRequest) -> Result<Tx
         _ => None,
     };
     match (member.call(TXN, txn).await, smaller) {
-        (Err(refusal), Some(smaller)) if refusal.text == NO_SPACE.text() => member.call(TXN, smaller).await,
+        (Err(refusal), Some(smaller)) if refusal.limit() == Some(Number::QuotaExceeded) => {
+            member.call(TXN, smaller).await
+        }
         (answer, _) => answer,
     }
 }
@@ -266,7 +300,7 @@ impl Plan {
             None => removed(&self.path, self.action, self.dir, revision, created),
         };
         let prev_node = before.map(|node| node.view(now));
-        Event { action: self.action, node: Some(node), prev_node, refresh: self.refresh }
+        Event { action: self.action, node: Some(node), prev_node }
     }
 }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
-use http::{Request, Response, StatusCode};
+use http::header::CONTENT_LENGTH;
+use http::{Request, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
 
-use super::text;
-use crate::grpc::{Body, Failure, Partial, PartialMemory, SMALL_BYTES};
+use crate::admission::{Partial, SMALL_BYTES};
+use crate::grpc::{Body, Failure, pieces};
 use crate::services::{GrpcServer, V2Client};
 
 /// In a form, a byte may take three characters.
@@ -23,28 +24,36 @@ pub(super) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let received = match read(body, ENCODED * server.limits.receive_bytes, &server.partial_memory).await {
+    let (admission, connection) = (&server.admission, ::serve::Origin::of(&head.extensions).connection);
+    // The body counts until the request is answered, because the request may wait for memory.
+    let mut partial = Partial::new(admission, connection);
+    let received = match read(body, ENCODED * server.limits.receive_bytes, &mut partial).await {
         Ok(body) => V2Client::identify(server, &head).await.map(|client| (client, body)),
         Err(failure) => Err(failure),
     };
     let (client, body) = match received {
         Ok(received) => received,
-        Err(failure) => return text(StatusCode::BAD_REQUEST, failure.text.into_owned()),
+        Err(failure) => return V2Client::refuse(failure).map(Body::Full),
     };
-    let response = service.serve(&client, Request::from_parts(head, body)).await;
-    response.map(|body| match body {
+    let (mut head, body) = service.serve(&client, Request::from_parts(head, body)).await.into_parts();
+    let body = match body {
         v2::Body::Full(bytes) if bytes.len() < SMALL_BYTES => Body::Full(bytes),
-        v2::Body::Full(bytes) => Body::Plain(Box::new(server.budget.leave(bytes))),
+        v2::Body::Full(bytes) => {
+            // The length shows a slow client that its response was cut off.
+            head.headers.insert(CONTENT_LENGTH, bytes.len().into());
+            Body::Plain(Box::new(pieces::leave(admission, connection, client.hold(bytes))))
+        }
         v2::Body::Stream(lines) => Body::Plain(client.stream(lines)),
-    })
+    };
+    Response::from_parts(head, body)
 }
 
 /// Reads a whole body.
-async fn read(mut body: Incoming, limit: usize, memory: &PartialMemory) -> Result<Bytes, Failure> {
-    let (mut received, mut partial) = (BytesMut::new(), Partial::new(memory));
+async fn read(mut body: Incoming, limit: usize, partial: &mut Partial<'_>) -> Result<Bytes, Failure> {
+    let mut received = BytesMut::new();
     loop {
         let next = std::future::poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
-            Poll::Pending => partial.poll_late(cx).map(Err),
+            Poll::Pending => partial.poll_late::<Failure>(cx).map(Err),
             Poll::Ready(frame) => Poll::Ready(Ok(frame)),
         });
         let data = match next.await? {

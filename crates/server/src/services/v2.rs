@@ -1,39 +1,59 @@
 //! Serves the v2 API with the member's own services.
 //!
 //! The layer makes ordinary gRPC calls, with the permissions of the user of the HTTP request. So they are
-//! checked, counted and logged like those of other clients.
+//! checked, counted and logged like those of other clients, and take the turns of the request's connection.
+//!
+//! A request has at most one share of the memory for responses, which goes on to its response. Its calls reserve
+//! nothing while it has that share, and their responses are copied. So no request waits for memory while it holds
+//! any.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse, WatchCreateRequest, WatchResponse};
+use ::serve::Origin;
+use api::etcdserverpb::{
+    LeaseRevokeRequest, LeaseRevokeResponse, RangeRequest, WatchCreateRequest, WatchResponse,
+};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use api::status;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request};
+use mvcc::ChangeKind;
 use prost::Message;
 use v2::{Activity, Keyspace, Member, Peer, Position, Refusal};
 
 use super::caller::Caller;
 use super::loopback::LoopbackClient;
 use super::{GrpcResponse, GrpcServer};
+use crate::admission::{Prepaid, SMALL_BYTES, Share};
+use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
-use crate::grpc::{Failure, Frames, Messages, frame};
+use crate::grpc::{Failure, Frames, Messages, frame, pieces};
 use crate::net::CommonName;
 
 /// The user that may do everything while authentication is enabled.
 const ROOT: &str = "root";
 /// How long to wait before expired directories are looked for again, after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The pauses before a revocation is repeated that an overloaded member has refused.
+const REVOKE_BACKOFF: [Duration; 3] =
+    [Duration::from_millis(50), Duration::from_millis(250), Duration::from_secs(1)];
+/// A waiter reads the history in parts of at most this many revisions and bytes.
+const HISTORY_PART: (usize, usize) = (256, 256 * 1024);
 
-/// A client of the v2 API.
+/// A request of the v2 API, with its user.
 #[derive(Clone)]
 pub(crate) struct V2Client {
     server: Arc<GrpcServer>,
     /// What a gRPC call of the same user would begin with.
     head: Arc<Parts>,
+    /// The memory for the next response.
+    share: Arc<Mutex<Share>>,
 }
 
 impl V2Client {
@@ -46,37 +66,89 @@ impl V2Client {
             request.headers.get(AUTHORIZATION).filter(|_| server.member.users.enabled())
         {
             match v2::basic_credentials(credentials) {
-                Some((name, password)) => user = verify(server, &name, &password).await?,
+                Some((name, password)) => {
+                    user = verify(server, &name, &password).await?;
+                    if user.is_none() {
+                        count_failed_login(server, request, &name);
+                    }
+                }
                 None => (user, token) = (None, Some(credentials.clone())),
             }
         }
-        Ok(Self::new(server, user, token))
+        Ok(Self::new(server, Origin::of(&request.extensions), user, token))
     }
 
     /// The member itself, which may do everything.
-    pub(crate) fn root(server: &Arc<GrpcServer>) -> Self {
-        Self::new(server, Some(CommonName(ROOT.into())), None)
+    fn root(server: &Arc<GrpcServer>, origin: Origin) -> Self {
+        Self::new(server, origin, Some(CommonName(ROOT.into())), None)
     }
 
-    fn new(server: &Arc<GrpcServer>, user: Option<CommonName>, token: Option<HeaderValue>) -> Self {
+    fn new(
+        server: &Arc<GrpcServer>,
+        origin: Origin,
+        user: Option<CommonName>,
+        token: Option<HeaderValue>,
+    ) -> Self {
         let (mut head, ()) = Request::new(()).into_parts();
+        head.extensions.insert(origin);
         if let Some(user) = user {
             head.extensions.insert(user);
         }
         head.headers = HeaderMap::from_iter(token.map(|token| (AUTHORIZATION, token)));
-        Self { server: Arc::clone(server), head: Arc::new(head) }
+        Self { server: Arc::clone(server), head: Arc::new(head), share: Arc::default() }
     }
 
-    /// Streams lines to the client until the member stops.
-    pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
-        self.server.until_stopped(Box::new(ResponseLines(lines)), "v2", false, None)
+    fn origin(&self) -> Origin {
+        Origin::of(&self.head.extensions)
+    }
+
+    fn share(&self) -> MutexGuard<'_, Share> {
+        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts a response until it is dropped, with the share of the request if that suffices.
+    pub(crate) fn hold(&self, response: Bytes) -> Bytes {
+        let share = std::mem::take(&mut *self.share());
+        if response.len() < SMALL_BYTES {
+            response
+        } else if share.allows(response.len()) {
+            share.hold(response)
+        } else {
+            // The layer reserves nothing for lists of users, roles and members.
+            self.server.admission.charge(self.origin().connection, response)
+        }
+    }
+
+    /// Streams lines to the client until the member stops. A task reads the lines, so that a paused client leaves no
+    /// call half done.
+    pub(crate) fn stream(&self, mut lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
+        let this = self.clone();
+        let frames = FutureFrames::new(|client| async move {
+            while let Some(line) = lines.next().await {
+                let line = this.hold(line);
+                if line.len() < SMALL_BYTES {
+                    client.send(Ok(line)).await.map_err(|_| Failure::canceled())?;
+                } else {
+                    let (admission, connection) = (&this.server.admission, this.origin().connection);
+                    Box::pin(pieces::send(admission, connection, line, &client)).await?;
+                }
+            }
+            Ok(())
+        });
+        self.server.until_stopped(Box::new(frames), "v2", false, None)
+    }
+
+    /// The response to a request that failed before the layer got it.
+    pub(crate) fn refuse(failure: Failure) -> http::Response<Bytes> {
+        v2::Service::refuse(refusal(failure))
     }
 }
 
-/// Deletes directories of the v2 API whose time to live has ended, until the member stops.
+/// Deletes directories of the v2 API whose time to live has ended, and wakes waiters, until the member stops.
 pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
     let Some(service) = &server.v2 else { return };
-    let (mut stopping, member) = (server.stopping.clone(), V2Client::root(&server));
+    let (mut stopping, member) =
+        (server.stopping.clone(), V2Client::root(&server, Origin::of(&http::Extensions::new())));
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
@@ -98,6 +170,24 @@ async fn verify(server: &GrpcServer, name: &str, password: &str) -> Result<Optio
     Ok(server.member.authenticator.verify(name, stored, password).await?.then(|| CommonName(name.into())))
 }
 
+fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
+    server.member.refusals.failed_login(name, Caller::of(head, &server.member.clock).address);
+}
+
+/// Reads a part of the history. Returns the changes of v2 keys, and the revision of the next part.
+fn read_history(reader: &mvcc::Reader, from: i64) -> Result<(Vec<Event>, i64), Failure> {
+    let current = reader.revision();
+    let part = reader.changes(from, HISTORY_PART.0, HISTORY_PART.1)?;
+    let next = part.last().map_or(current, |request| request.main) + 1;
+    let changes = part.into_iter().flat_map(|request| request.changes);
+    let events = changes.filter(|change| change.key.starts_with(v2::PREFIX.as_bytes())).map(|change| {
+        let kind = if change.kind == ChangeKind::Put { EventType::Put } else { EventType::Delete };
+        let kv = KeyValue::decode(change.kv).map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(Event { r#type: kind.into(), kv: Some(kv), prev_kv: None })
+    });
+    Ok((events.collect::<Result<_, Failure>>()?, next))
+}
+
 impl Keyspace for V2Client {
     async fn call<Q: Message + 'static, R: Message + Default>(
         &self,
@@ -107,26 +197,55 @@ impl Keyspace for V2Client {
         let mut request = Messages::made(
             Box::new(One(Some(frame::message(&request)))),
             self.server.limits.receive_bytes,
-            &self.server.partial_memory,
+            &self.server.admission,
+            self.origin().connection,
         );
+        let prepaid = (self.share().bytes() > 0).then(|| {
+            let mut head = Box::new(Parts::clone(&self.head));
+            head.extensions.insert(Prepaid);
+            head
+        });
         // The box keeps the futures of the layer small.
-        let call = Box::pin(self.server.call(method, &self.head, &mut request));
+        let call = Box::pin(self.server.call(method, prepaid.as_deref().unwrap_or(&self.head), &mut request));
         match call.await.map_err(refusal)? {
-            GrpcResponse::One(frame) => R::decode(frame.slice(PREFIX_BYTES..))
+            // Decoding from a slice copies the fields, so they do not keep the frame and its share.
+            GrpcResponse::One(frame) => R::decode(&frame[PREFIX_BYTES..])
                 .map_err(|error| refusal(Failure::internal(error.to_string()))),
             GrpcResponse::Many(_) => Err(refusal(Failure::internal("the method is not unary"))),
         }
     }
 
     fn revoke(&self, lease: i64) {
-        let member = self.clone();
-        tokio::spawn(async move {
-            let request = LeaseRevokeRequest { id: lease };
-            let revoked = member.call::<_, LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", request);
-            if let Err(refusal) = revoked.await {
-                tracing::debug!(lease, %refusal, "cannot revoke a lease without keys; it ends with its time");
+        // The layer also calls this when a request is dropped, which may happen after the runtime has ended.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let member = Self { share: Arc::default(), ..self.clone() };
+        runtime.spawn(async move {
+            let (request, mut pauses) = (LeaseRevokeRequest { id: lease }, REVOKE_BACKOFF.into_iter());
+            while let Err(refusal) =
+                member.call::<_, LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", request).await
+            {
+                let is_overloaded = refusal.text == status::REQUEST_TOO_MANY_REQUESTS.text();
+                let Some(pause) = pauses.next().filter(|_| is_overloaded) else {
+                    tracing::debug!(lease, %refusal, "cannot revoke a lease without keys; it ends with its time");
+                    return;
+                };
+                tokio::time::sleep(pause).await;
             }
         });
+    }
+
+    fn weigh(&self, range: &RangeRequest) -> usize {
+        usize::try_from(self.server.member.reader.weigh(&::state::range_options(range))).unwrap_or(usize::MAX)
+    }
+
+    fn has_memory(&self, bytes: usize) -> bool {
+        self.share().allows(bytes)
+    }
+
+    async fn reserve_memory(&self, bytes: usize) {
+        *self.share() = Share::default();
+        let share = self.server.admission.reserve(self.origin().connection, bytes).await;
+        *self.share() = share;
     }
 }
 
@@ -138,18 +257,24 @@ impl Member for V2Client {
         from: i64,
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
         let caller = Caller::of(&self.head, &self.server.member.clock);
-        let permitted = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
-        super::watch::may_watch(&self.server, &caller, &permitted).await.map_err(refusal)?;
-        let (key, range_end) = v2::keys();
-        let request = WatchCreateRequest { key, range_end, start_revision: from, prev_kv: true, ..permitted };
+        let request = WatchCreateRequest { key, range_end, start_revision: from, ..Default::default() };
+        super::watch::may_watch(&self.server, &caller, &request).await.map_err(refusal)?;
         let events = LoopbackClient::new(&self.server, &caller).watch_permitted(request);
         // An error means that the member is stopping.
         let responses = unfold(events, async |mut events| Some((events.response().await.ok()?, events)));
         Ok(responses.boxed())
     }
 
+    async fn history(&self, from: i64) -> Result<(Vec<Event>, i64), Refusal> {
+        let reader = self.server.member.reader.clone();
+        let reading =
+            self.server.admission.compute(self.origin().connection, move || read_history(&reader, from));
+        let read = reading.await.unwrap_or_else(|stopped| Err(stopped.into()));
+        read.inspect_err(|failure| self.server.member.damage.report(failure)).map_err(refusal)
+    }
+
     fn with_all_permissions(&self) -> Self {
-        Self::root(&self.server)
+        Self { share: Arc::clone(&self.share), ..Self::root(&self.server, self.origin()) }
     }
 
     fn certificate_user(&self) -> Option<String> {
@@ -161,12 +286,13 @@ impl Member for V2Client {
     }
 
     async fn verify(&self, user: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
-        self.server
-            .member
-            .authenticator
-            .verify(user, hash.map(str::as_bytes), password)
-            .await
-            .map_err(refusal)
+        let member = &self.server.member;
+        let is_right = member.authenticator.verify(user, hash.map(str::as_bytes), password).await;
+        // A password that is wrong for the v3 API, too, is counted already.
+        if matches!(is_right, Ok(false)) && (!member.users.enabled() || self.certificate_user().is_some()) {
+            count_failed_login(&self.server, &self.head, user);
+        }
+        is_right.map_err(refusal)
     }
 
     fn position(&self) -> Position {
@@ -200,14 +326,5 @@ struct One(Option<Bytes>);
 impl Frames for One {
     fn poll_frames(&mut self, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         Poll::Ready(self.0.take().map(Ok))
-    }
-}
-
-/// The lines of a plain HTTP response.
-struct ResponseLines(BoxStream<'static, Bytes>);
-
-impl Frames for ResponseLines {
-    fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
-        self.0.poll_next_unpin(cx).map(|line| line.map(Ok))
     }
 }

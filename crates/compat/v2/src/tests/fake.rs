@@ -1,14 +1,16 @@
-//! A member in memory, with one client that may do everything.
+//! A member in memory, with one client.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchResponse,
+    LeaseGrantRequest, LeaseGrantResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
+    WatchResponse,
 };
 use api::mvccpb::Event;
-use api::status::{COMPACTED, NO_SPACE, Status};
+use api::mvccpb::event::EventType;
+use api::status::{COMPACTED, NO_SPACE, PERMISSION_DENIED, Status};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, unfold};
@@ -26,6 +28,8 @@ type Rival = Box<dyn FnMut(&Fake) + Send>;
 pub(super) struct Fake {
     state: Arc<Mutex<State>>,
     pub(super) rival: Arc<Mutex<Option<Rival>>>,
+    /// The client may not read the range that begins with this key.
+    pub(super) forbidden: Option<&'static str>,
 }
 
 struct State {
@@ -33,6 +37,11 @@ struct State {
     compacted: i64,
     /// Whether there is no space left for new values.
     is_full: bool,
+    /// The refusal of the next write, and whether the write takes effect.
+    refusal: Option<(Refusal, bool)>,
+    /// The reservation of the client; `None` if memory is not limited.
+    reserved: Option<usize>,
+    calls: usize,
     /// The changes of each revision.
     history: BTreeMap<i64, Vec<Event>>,
     leases: i64,
@@ -46,6 +55,9 @@ impl Default for State {
             memory: Memory { revision: 1, ..Memory::default() },
             compacted: 0,
             is_full: false,
+            refusal: None,
+            reserved: None,
+            calls: 0,
             history: BTreeMap::new(),
             leases: 0,
             revoked: Vec::new(),
@@ -79,6 +91,20 @@ impl Fake {
         self.state().is_full = true;
     }
 
+    pub(super) fn refuse_next_write(&self, refusal: Refusal, takes_effect: bool) {
+        self.state().refusal = Some((refusal, takes_effect));
+    }
+
+    /// Limits the memory, and returns the last reservation.
+    pub(super) fn release_memory(&self) -> usize {
+        self.state().reserved.replace(0).unwrap_or(0)
+    }
+
+    /// The number of calls and watches so far.
+    pub(super) fn calls(&self) -> usize {
+        self.state().calls
+    }
+
     pub(super) fn compact(&self, revision: i64) {
         self.state().compacted = revision;
     }
@@ -98,6 +124,17 @@ impl Fake {
 }
 
 impl State {
+    /// Reads a range. Only a single key is read at its revision.
+    fn range(&self, request: &RangeRequest) -> RangeResponse {
+        if request.revision == 0 || !request.range_end.is_empty() {
+            return self.memory.range(request);
+        }
+        let mut earlier = self.history.range(..=request.revision).rev().flat_map(|(_, events)| events);
+        let last = earlier.find(|event| event.kv.as_ref().unwrap().key == request.key);
+        let kv = last.filter(|event| event.r#type() == EventType::Put).and_then(|event| event.kv.clone());
+        RangeResponse { kvs: kv.into_iter().collect(), ..RangeResponse::default() }
+    }
+
     fn txn(&mut self, request: TxnRequest) -> TxnResponse {
         let (answer, events) = self.memory.txn(request);
         if !events.is_empty() {
@@ -108,7 +145,7 @@ impl State {
     }
 }
 
-fn refusal(status: Status) -> Refusal {
+pub(super) fn refusal(status: Status) -> Refusal {
     Refusal { code: status.code(), text: status.text().to_owned() }
 }
 
@@ -119,6 +156,7 @@ impl Keyspace for Fake {
         request: Q,
     ) -> Result<R, Refusal> {
         let request = request.encode_to_vec();
+        self.state().calls += 1;
         let answer = match method {
             "/etcdserverpb.KV/Txn" => {
                 let request = TxnRequest::decode(&*request).unwrap();
@@ -126,6 +164,13 @@ impl Keyspace for Fake {
                 if request.success.iter().any(writes) {
                     let rival = self.rival.lock().unwrap().take();
                     rival.into_iter().for_each(|mut rival| rival(self));
+                    let mut state = self.state();
+                    if let Some((refusal, takes_effect)) = state.refusal.take() {
+                        if takes_effect {
+                            state.txn(request);
+                        }
+                        return Err(refusal);
+                    }
                 }
                 let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
                 if self.state().is_full && request.success.iter().any(is_put) {
@@ -138,7 +183,10 @@ impl Keyspace for Fake {
                 if request.revision != 0 && request.revision < state.compacted {
                     return Err(refusal(COMPACTED));
                 }
-                state.memory.range(&request).encode_to_vec()
+                if self.forbidden.is_some_and(|key| request.key == key) {
+                    return Err(refusal(PERMISSION_DENIED));
+                }
+                state.range(&request).encode_to_vec()
             }
             "/etcdserverpb.Lease/LeaseGrant" => {
                 let ttl = LeaseGrantRequest::decode(&*request).unwrap().ttl;
@@ -155,6 +203,18 @@ impl Keyspace for Fake {
         self.end_lease(lease);
         self.state().revoked.push(lease);
     }
+
+    fn weigh(&self, range: &RangeRequest) -> usize {
+        self.state().memory.range(range).encoded_len()
+    }
+
+    fn has_memory(&self, bytes: usize) -> bool {
+        self.state().reserved.is_none_or(|reserved| bytes <= reserved)
+    }
+
+    async fn reserve_memory(&self, bytes: usize) {
+        self.state().reserved = Some(bytes);
+    }
 }
 
 impl Member for Fake {
@@ -164,6 +224,7 @@ impl Member for Fake {
         _: Bytes,
         from: i64,
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
+        self.state().calls += 1;
         let (fake, changed) = (self.clone(), self.state().changed.subscribe());
         let events = unfold((fake, changed, from), async |(fake, mut changed, next)| {
             let compacted = fake.state().compacted;
@@ -180,7 +241,7 @@ impl Member for Fake {
     }
 
     fn with_all_permissions(&self) -> Self {
-        self.clone()
+        Self { forbidden: None, ..self.clone() }
     }
 
     fn certificate_user(&self) -> Option<String> {

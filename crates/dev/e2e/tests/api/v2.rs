@@ -5,6 +5,7 @@
 //! additional one.
 
 mod clients;
+mod limits;
 
 use std::time::Duration;
 
@@ -426,6 +427,7 @@ fn the_api_is_off_by_default() {
 fn permissions_for_keys_apply_to_the_v2_api() {
     run_alone(async {
         let server = Server::start(Target::Binary).await;
+        server.ask("PUT", "/open", "value=SECRET").await;
         server.ask("PUT", "/open", "dir=true").await;
         server.ask("PUT", "/closed/a", "value=1").await;
         let admin = Session::anonymous(&server.member);
@@ -460,6 +462,12 @@ fn permissions_for_keys_apply_to_the_v2_api() {
             let url = format!("/v2/keys{path}");
             let response = Http::send(&server.member, method, &url, &[user, FORM], "value=2").await;
             assert_eq!(response.status, status, "{method} {path} by {user}");
+        }
+        // Regression: a recursive wait showed the file that had the path of the permitted directory.
+        for (user, sees_file) in [(root, true), (&alice, false)] {
+            let wait = "/v2/keys/open?wait=true&recursive=true&waitIndex=1";
+            let event = Http::send(&server.member, "GET", wait, &[user], "").await.body().await;
+            assert!(event.contains(r#""key":"/open""#) && event.contains("SECRET") == sees_file, "{event}");
         }
         // Once the v2 API has users of its own, a request needs the permission of both.
         let json = "Content-Type: application/json";

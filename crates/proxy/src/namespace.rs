@@ -1,8 +1,8 @@
 //! `--namespace`: puts a prefix before all keys that clients name, and removes it from those they are sent.
 
 use api::etcdrs::v1::{
-    ListQuotasResponse, RemoveQuotaRequest, SetQuotaRequest, TopRequest, TopResponse, UsageRequest,
-    UsageResponse,
+    ListLimitsResponse, ListQuotasResponse, LoadResponse, RemoveQuotaRequest, SetLimitsRequest,
+    SetQuotaRequest, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use crate::codec::decode;
+use crate::messages::decode;
 
 /// The methods whose requests or responses have keys of clients.
 #[cfg(any(test, feature = "fuzzing"))]
@@ -43,6 +43,10 @@ pub(crate) const METHODS: &[&str] = &[
     "/etcdrs.v1.Store/SetQuota",
     "/etcdrs.v1.Store/RemoveQuota",
     "/etcdrs.v1.Store/ListQuotas",
+    "/etcdrs.v1.Store/Space",
+    "/etcdrs.v1.Store/Load",
+    "/etcdrs.v1.Store/SetLimits",
+    "/etcdrs.v1.Store/ListLimits",
 ];
 
 /// The prefix of all keys; empty for none.
@@ -86,15 +90,23 @@ impl Namespace {
             "/v3electionpb.Election/Resign" => {
                 self.map(request, |all, message: &mut ResignRequest| all.leader(message.leader.as_mut()))
             }
-            "/etcdrs.v1.Store/Usage" => self.map(request, |all, message: &mut UsageRequest| {
-                all.put_before(&mut message.prefix);
-                all.add(&mut message.from);
-            }),
-            "/etcdrs.v1.Store/Top" => {
+            "/etcdrs.v1.Store/Usage" | "/etcdrs.v1.Store/Space" => {
+                self.map(request, |all, message: &mut UsageRequest| {
+                    all.put_before(&mut message.prefix);
+                    all.add(&mut message.from);
+                })
+            }
+            "/etcdrs.v1.Store/Top" | "/etcdrs.v1.Store/Load" => {
                 self.map(request, |all, message: &mut TopRequest| all.put_before(&mut message.prefix))
             }
             "/etcdrs.v1.Store/SetQuota" => self.map(request, |all, message: &mut SetQuotaRequest| {
                 message.quota.iter_mut().for_each(|quota| all.put_before(&mut quota.prefix));
+            }),
+            "/etcdrs.v1.Store/SetLimits" => self.map(request, |all, message: &mut SetLimitsRequest| {
+                // A missing quota stands for all keys, which are those of the namespace.
+                all.put_before(
+                    &mut message.limits.get_or_insert_default().quota.get_or_insert_default().prefix,
+                );
             }),
             "/etcdrs.v1.Store/RemoveQuota" => {
                 self.map(request, |all, message: &mut RemoveQuotaRequest| all.put_before(&mut message.prefix))
@@ -152,6 +164,22 @@ impl Namespace {
             }),
             "/etcdrs.v1.Store/Top" => self.map(response, |all, message: &mut TopResponse| {
                 message.entries.iter_mut().for_each(|heat| all.remove(&mut heat.prefix));
+            }),
+            "/etcdrs.v1.Store/Space" => self.map(response, |all, message: &mut SpaceResponse| {
+                let spaces = message.total.iter_mut().chain(&mut message.children);
+                spaces.for_each(|space| all.remove(&mut space.prefix));
+                all.remove(&mut message.next);
+            }),
+            "/etcdrs.v1.Store/Load" => self.map(response, |all, message: &mut LoadResponse| {
+                let heats = message.entries.iter_mut().flat_map(|entry| &mut entry.heat);
+                heats.for_each(|heat| all.remove(&mut heat.prefix));
+            }),
+            "/etcdrs.v1.Store/ListLimits" => self.map(response, |all, message: &mut ListLimitsResponse| {
+                message
+                    .limits
+                    .retain(|limits| limits.quota.iter().any(|quota| quota.prefix.starts_with(&all.0)));
+                let quotas = message.limits.iter_mut().flat_map(|limits| &mut limits.quota);
+                quotas.for_each(|quota| all.remove(&mut quota.prefix));
             }),
             "/etcdrs.v1.Store/ListQuotas" => self.map(response, |all, message: &mut ListQuotasResponse| {
                 message.quotas.retain(|quota| quota.prefix.starts_with(&all.0));
@@ -326,6 +354,41 @@ mod tests {
         let seen =
             namespace.response("/etcdrs.v1.Store/ListQuotas", response.encode_to_vec().into()).unwrap();
         assert_eq!(decode::<ListQuotasResponse>(seen).unwrap().quotas, [quota("b")]);
+    }
+
+    #[test]
+    fn history_load_and_limits_are_those_of_the_namespace() {
+        use api::etcdrs::v1::{Heat, KeyLoad, Limits, Space};
+
+        let namespace = Namespace::new("a/");
+        let path = |method: &str| format!("/etcdrs.v1.Store/{method}");
+        for method in ["Space", "Load", "SetLimits"] {
+            let sent = namespace.request(&path(method), Bytes::new()).unwrap();
+            assert!(sent.ends_with(b"a/"), "{method}: {sent:?}");
+        }
+        let responses = |prefix: &'static str, foreign: &[&'static str]| {
+            let space = Space { prefix: prefix.into(), ..Space::default() };
+            let (total, children) = (Some(space.clone()), vec![space]);
+            let space = SpaceResponse { total, children, next: prefix.into(), ..SpaceResponse::default() };
+            let heat = Some(Heat { prefix: prefix.into(), ..Heat::default() });
+            let load =
+                LoadResponse { entries: vec![KeyLoad { heat, refused: 1.0 }], ..LoadResponse::default() };
+            let limits = foreign.iter().chain([&prefix]).map(|&prefix| Limits {
+                quota: Some(Quota { prefix: prefix.into(), ..Quota::default() }),
+                ..Limits::default()
+            });
+            let limits = ListLimitsResponse { header: None, limits: limits.collect() };
+            [
+                ("Space", space.encode_to_vec()),
+                ("Load", load.encode_to_vec()),
+                ("ListLimits", limits.encode_to_vec()),
+            ]
+        };
+        for ((method, response), (_, expected)) in
+            responses("a/b", &["", "c"]).into_iter().zip(responses("b", &[]))
+        {
+            assert_eq!(namespace.response(&path(method), response.into()).unwrap(), expected, "{method}");
+        }
     }
 
     #[test]

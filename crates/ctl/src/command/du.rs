@@ -1,4 +1,4 @@
-//! `du`: how many keys and bytes each prefix has.
+//! `du`: how many keys and bytes each prefix has, and how much history.
 //!
 //! The server tells the size of each prefix at the last level, and this adds them up. They arrive in order, so
 //! only the prefixes of the current one are open; the others are complete. Of those the largest are kept,
@@ -6,14 +6,17 @@
 
 use std::cmp::Reverse;
 
-use api::etcdrs::v1::{Usage, UsageRequest};
+use api::etcdrs::v1::{Space, Usage, UsageRequest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use client::{Client, Code, Error};
 use mvcc::end_of_level;
+use serde_json::{Value, json};
 
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
-use crate::go::quote;
+use crate::go;
 use crate::output::out;
 use crate::printer::{Format, si};
 
@@ -31,6 +34,9 @@ pub(super) const SEPARATOR: &str = "/";
 /// How many prefixes and keys are shown below each prefix.
 const SHOWN_MAX: usize = 100;
 
+/// A smaller history is not worth the advice to compact it.
+const ADVISED_BYTES_MIN: i64 = 64_000;
+
 pub(super) static COMMAND: Command = Command {
     name: "du",
     usage: "[options] [prefix]",
@@ -38,9 +44,12 @@ pub(super) static COMMAND: Command = Command {
     long: "Shows how much space the keys below each prefix use, largest first: the size\n\
            of their keys and values, their number, and the prefix.\n\
            \n\
-           Only current values count. Old revisions use space until a compaction.",
+           If there is history, a column before the prefix shows its size: the values\n\
+           that were replaced or deleted since the last compaction. To count it, the\n\
+           member visits every revision; with --current the response is immediate.",
     flags: &[
         Flag::bool("all", "show keys, too").short('a'),
+        Flag::bool("current", "count only current values, not the history"),
         Flag::uint("depth", "2", "how many levels of prefixes to show"),
         Flag::string("separator", SEPARATOR, "the text that ends a level"),
     ],
@@ -50,17 +59,42 @@ pub(super) static COMMAND: Command = Command {
 async fn run(invocation: Invocation) -> Outcome {
     let request = UsageRequest { limit: PAGE, ..request(&invocation, "du")? };
     let with_keys = invocation.parsed.on("all");
+    let mut with_history = !invocation.parsed.on("current");
     let (session, _) = invocation.session()?;
-    if session.format() != Format::Simple {
-        return Err(Failure::bad_feature("du supports only `--write-out=simple`"));
-    }
+    let is_json = is_json(&session, "du")?;
     let client = session.connect().await?;
     let new = || Tree::new(&request, with_keys);
-    let tree = match ask(&session, &client, &request, new()).await {
-        Err(Error::Rpc { code: Code::Unimplemented, .. }) => read(&session, &client, &request, new()).await?,
-        answer => answer?,
-    };
-    Ok(out(tree.finish().text())?)
+    let is_unknown =
+        |answer: &client::Result<Tree>| matches!(answer, Err(Error::Rpc { code: Code::Unimplemented, .. }));
+    // An older etcd-rs does not know the size of the history, and an etcd knows no size at all.
+    let mut answer = ask(&session, &client, &request, with_history, new()).await;
+    if with_history && is_unknown(&answer) {
+        with_history = false;
+        answer = ask(&session, &client, &request, with_history, new()).await;
+    }
+    if is_unknown(&answer) {
+        answer = read(&session, &client, &request, new()).await;
+    }
+    let root = answer?.finish();
+    if is_json {
+        let mut json = root.json(with_history);
+        if with_history {
+            json["compaction_advised"] = root.size.needs_compaction().into();
+        }
+        return Ok(out(format!("{json}\n"))?);
+    }
+    Ok(out(root.text() + &root.advice())?)
+}
+
+/// Whether the output format is JSON. The only other supported format is the simple one.
+pub(super) fn is_json(session: &Session, command: &str) -> Outcome<bool> {
+    match session.format() {
+        Format::Simple => Ok(false),
+        Format::Json => Ok(true),
+        _ => Err(Failure::bad_feature(format!(
+            "{command} supports only `--write-out=simple` and `--write-out=json`"
+        ))),
+    }
 }
 
 /// The prefix, separator and depth of a command line.
@@ -89,6 +123,7 @@ async fn ask(
     session: &Session,
     client: &Client,
     request: &UsageRequest,
+    with_history: bool,
     mut tree: Tree,
 ) -> client::Result<Tree> {
     let mut request = request.clone();
@@ -96,13 +131,26 @@ async fn ask(
         request.separator.clear();
     }
     loop {
-        let page = session.within(client.usage(request.clone())).await?;
-        page.total.iter().filter(|_| request.depth == 0).for_each(|total| tree.add(total));
-        page.children.iter().for_each(|child| tree.add(child));
-        if page.next.is_empty() {
+        let (total, children, next) = if with_history {
+            let page = session.within(client.space(request.clone())).await?;
+            (page.total, page.children, page.next)
+        } else {
+            let page = session.within(client.usage(request.clone())).await?;
+            let space = |Usage { prefix, keys, bytes, is_key }| Space {
+                prefix,
+                is_key,
+                keys,
+                bytes,
+                history_bytes: 0,
+            };
+            (page.total.map(space), page.children.into_iter().map(space).collect(), page.next)
+        };
+        total.iter().filter(|_| request.depth == 0).for_each(|total| tree.add(total));
+        children.iter().for_each(|child| tree.add(child));
+        if next.is_empty() {
             return Ok(tree);
         }
-        request.from = page.next;
+        request.from = next;
     }
 }
 
@@ -117,22 +165,51 @@ async fn read(
     while let Some(page) = session.within(pages.next()).await? {
         for kv in page.kvs {
             let bytes = i64::try_from(kv.key.len() + kv.value.len()).unwrap_or(i64::MAX);
-            tree.add(&Usage { prefix: kv.key, keys: 1, bytes, is_key: true });
+            tree.add(&Space { prefix: kv.key, keys: 1, bytes, is_key: true, history_bytes: 0 });
         }
     }
     Ok(tree)
+}
+
+/// The size of some keys and of their history.
+#[derive(Clone, Copy, Debug, Default)]
+struct PrefixSize {
+    keys: i64,
+    bytes: i64,
+    history_bytes: i64,
+}
+
+impl PrefixSize {
+    fn add(&mut self, more: Self) {
+        self.keys += more.keys;
+        self.bytes += more.bytes;
+        self.history_bytes += more.history_bytes;
+    }
+
+    /// Whether a compaction would free at least a quarter of the space.
+    fn needs_compaction(self) -> bool {
+        self.history_bytes >= ADVISED_BYTES_MIN.max(self.bytes / 3)
+    }
+
+    fn json(self, with_history: bool) -> Value {
+        let mut json = json!({"keys": self.keys, "bytes": self.bytes});
+        if with_history {
+            json["history_bytes"] = self.history_bytes.into();
+        }
+        json
+    }
 }
 
 /// A key, or the keys below a prefix.
 #[derive(Debug, Default)]
 struct UsageNode {
     prefix: Vec<u8>,
-    keys: i64,
-    bytes: i64,
+    is_key: bool,
+    size: PrefixSize,
     /// The largest prefixes below this one; sorted once they are complete.
     children: Vec<Self>,
-    /// The number of further prefixes, and their keys and bytes.
-    others: (usize, i64, i64),
+    /// The number of further prefixes, and their size.
+    others: (usize, PrefixSize),
 }
 
 struct Tree {
@@ -155,7 +232,8 @@ impl Tree {
     }
 
     /// Adds the next key or prefix in order.
-    fn add(&mut self, Usage { prefix, keys, bytes, is_key }: &Usage) {
+    fn add(&mut self, Space { prefix, is_key, keys, bytes, history_bytes }: &Space) {
+        let size = PrefixSize { keys: *keys, bytes: *bytes, history_bytes: *history_bytes };
         while self.open.len() > 1 && self.open.last().is_some_and(|last| !prefix.starts_with(&last.prefix)) {
             self.close();
         }
@@ -165,16 +243,10 @@ impl Tree {
             self.open.push(UsageNode { prefix: prefix[..end].to_vec(), ..UsageNode::default() });
         }
         for node in &mut self.open {
-            node.keys += keys;
-            node.bytes += bytes;
+            node.size.add(size);
         }
         if self.with_keys && *is_key && self.open.len() <= self.depth {
-            self.open.push(UsageNode {
-                prefix: prefix.to_vec(),
-                keys: *keys,
-                bytes: *bytes,
-                ..UsageNode::default()
-            });
+            self.open.push(UsageNode { prefix: prefix.to_vec(), is_key: true, size, ..UsageNode::default() });
             self.close();
         }
     }
@@ -203,56 +275,79 @@ impl Tree {
 
 impl UsageNode {
     fn keep_largest(&mut self, count: usize) {
-        self.children.sort_by_cached_key(|child| (Reverse(child.bytes), child.prefix.clone()));
+        let rank =
+            |child: &Self| (Reverse(child.size.bytes + child.size.history_bytes), child.prefix.clone());
+        self.children.sort_by_cached_key(rank);
         for child in self.children.drain(count.min(self.children.len())..) {
-            let (prefixes, keys, bytes) = self.others;
-            self.others = (prefixes + 1, keys + child.keys, bytes + child.bytes);
+            self.others.0 += 1;
+            self.others.1.add(child.size);
         }
     }
 
+    /// The table. It has titles and a column for the history only if there is history.
     fn text(&self) -> String {
-        let mut rows = Vec::new();
+        let has_history = self.size.history_bytes > 0;
+        let mut rows: Vec<Row> = Vec::new();
+        if has_history {
+            rows.push(["SIZE", "KEYS", "HISTORY", "PREFIX"].map(str::to_owned));
+        }
         self.rows(0, &mut rows);
-        let width = |cells: fn(&Row) -> &String| rows.iter().map(|row| cells(row).len()).max().unwrap_or(0);
-        let (sizes, keys) = (width(|row| &row.size), width(|row| &row.keys));
-        let line = |row: &Row| {
-            let indent = "  ".repeat(row.level);
-            format!("{:>sizes$}  {:>keys$}  {indent}{}\n", row.size, row.keys, row.name)
+        let [sizes, counts, histories] =
+            [0, 1, 2].map(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0));
+        let line = |[size, keys, history, name]: &Row| {
+            let history = if has_history { format!("{history:>histories$}  ") } else { String::new() };
+            format!("{size:>sizes$}  {keys:>counts$}  {history}{name}\n")
         };
         rows.iter().map(line).collect()
     }
 
     fn rows(&self, level: usize, rows: &mut Vec<Row>) {
-        rows.push(Row::new(level, printable(&self.prefix), self.keys, self.bytes));
+        rows.push(row(level, &printable(&self.prefix), self.size));
         self.children.iter().for_each(|child| child.rows(level + 1, rows));
-        let (prefixes, keys, bytes) = self.others;
+        let (prefixes, size) = self.others;
         if prefixes > 0 {
-            let name = format!("({prefixes} smaller ones)");
-            rows.push(Row::new(level + 1, name, keys, bytes));
+            rows.push(row(level + 1, &format!("({prefixes} smaller ones)"), size));
         }
     }
-}
 
-struct Row {
-    level: usize,
-    size: String,
-    keys: String,
-    name: String,
-}
-
-impl Row {
-    fn new(level: usize, name: String, keys: i64, bytes: i64) -> Self {
-        Self { level, size: si(bytes.unsigned_abs()), keys: keys.to_string(), name }
+    /// The lines below the table; empty unless a compaction is the cure.
+    fn advice(&self) -> String {
+        if !self.size.needs_compaction() {
+            return String::new();
+        }
+        let PrefixSize { bytes, history_bytes, .. } = self.size;
+        format!(
+            "\nHistory takes {} of {}. A compaction frees it: etcd-rs-ctl compaction now\n\
+             To keep it small, start the members with --auto-compaction-retention.\n",
+            si(history_bytes.unsigned_abs()),
+            si((bytes + history_bytes).unsigned_abs()),
+        )
     }
+
+    fn json(&self, with_history: bool) -> Value {
+        let mut json = self.size.json(with_history);
+        json["prefix"] = BASE64.encode(&self.prefix).into();
+        json["is_key"] = self.is_key.into();
+        json["children"] = self.children.iter().map(|child| child.json(with_history)).collect();
+        let (prefixes, size) = self.others;
+        if prefixes > 0 {
+            json["others"] = size.json(with_history);
+            json["others"]["count"] = prefixes.into();
+        }
+        json
+    }
+}
+
+/// The size, the number of keys, the size of the history, and the indented name.
+type Row = [String; 4];
+
+fn row(level: usize, name: &str, PrefixSize { keys, bytes, history_bytes }: PrefixSize) -> Row {
+    [si(bytes.unsigned_abs()), keys.to_string(), si(history_bytes.unsigned_abs()), "  ".repeat(level) + name]
 }
 
 /// The name of a prefix or key; in quotes if it has characters that a terminal would not show.
 pub(super) fn printable(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok("") => "(all keys)".to_owned(),
-        Ok(text) if !text.contains(char::is_control) => text.to_owned(),
-        _ => quote(name),
-    }
+    if name.is_empty() { "(all keys)".to_owned() } else { go::printable(name) }
 }
 
 #[cfg(test)]
@@ -264,7 +359,7 @@ mod tests {
         let mut tree = Tree::new(&request, with_keys);
         for key in keys {
             let bytes = i64::try_from(key.len()).unwrap() + 5;
-            tree.add(&Usage { prefix: key.into(), keys: 1, bytes, is_key: true });
+            tree.add(&Space { prefix: key.into(), keys: 1, bytes, is_key: true, history_bytes: 0 });
         }
         tree.finish()
     }
@@ -292,16 +387,23 @@ mod tests {
     }
 
     #[test]
+    fn compaction_is_advised_if_it_frees_a_quarter_and_more_than_a_trifle() {
+        let advised = |bytes, history_bytes| PrefixSize { keys: 1, bytes, history_bytes }.needs_compaction();
+        assert!(advised(0, 64_000) && advised(3_000_000, 1_000_000));
+        assert!(!advised(0, 63_999) && !advised(3_000_000, 999_999));
+    }
+
+    #[test]
     fn only_the_largest_prefixes_are_kept() {
         let keys = (0..5000).flat_map(|number| {
             let count = if number == 4000 { 2 } else { 1 };
             (0..count).map(move |key| format!("{number:04}/{key}"))
         });
         let root = usage(1, false, keys);
-        assert_eq!((root.keys, root.children.len()), (5001, SHOWN_MAX));
+        assert_eq!((root.size.keys, root.children.len()), (5001, SHOWN_MAX));
         assert_eq!(root.children[0].prefix, b"4000/");
         assert_eq!(root.others.0, 4900);
-        let shown: i64 = root.children.iter().map(|child| child.bytes).sum();
-        assert_eq!(shown + root.others.2, root.bytes);
+        let shown: i64 = root.children.iter().map(|child| child.size.bytes).sum();
+        assert_eq!(shown + root.others.1.bytes, root.size.bytes);
     }
 }

@@ -1,10 +1,12 @@
 //! `quota set`, `quota list` and `quota remove`: limits for the keys with a prefix.
 
-use api::etcdrs::v1::Quota;
+use api::etcdrs::v1::{Limits, ListLimitsResponse, ListQuotasResponse, Quota};
+use client::{Code, Error};
 
 use super::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
+use crate::go::printable;
 use crate::printer::Answer;
 
 pub(super) static COMMAND: Command = Command::new(
@@ -26,39 +28,58 @@ static SET: Command = Command {
            writes elsewhere are not. A prefix that ends with / does not include others\n\
            that begin with the same letters.\n\
            \n\
+           With --history, puts are refused while the values that were replaced or\n\
+           deleted since the last compaction have at least that size.\n\
+           \n\
            Example: etcd-rs-ctl quota set /registry/events/ 512MiB --keys=100000",
-    flags: &[Flag::uint("keys", "0", "maximum number of keys (0: no limit)")],
+    flags: &[
+        Flag::string("history", "", "maximum size of the history (default: no limit)"),
+        Flag::uint("keys", "0", "maximum number of keys (0: no limit)"),
+    ],
     action: run!(set),
 };
 
-static LIST: Command = Command::new("list", "", "Lists all quotas and what is used of them", run!(list));
+static LIST: Command = Command::new("list", "", "Lists the quotas and what is used of them", run!(list));
 
 static REMOVE: Command = Command::new("remove", "<prefix>", "Removes the quota of a prefix", run!(remove));
 
 async fn set(invocation: Invocation) -> Outcome {
-    let quota = parse(&invocation)?;
+    let limits = parse(&invocation)?;
     let name = name(&invocation);
     let (session, client) = invocation.connect().await?;
-    let response = session.within(client.set_quota(quota)).await?;
+    // Older members know only the call without a limit of history.
+    let response = if limits.history_bytes == 0 {
+        session.within(client.set_quota(limits.quota.unwrap_or_default())).await?
+    } else {
+        session.within(client.set_limits(limits)).await.map_err(|error| match error {
+            Error::Rpc { code: Code::Unimplemented, .. } => {
+                Failure::error("the server does not support --history; it is an etcd, or an older etcd-rs")
+            }
+            error => error.into(),
+        })?
+    };
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Quota of {name} set")))
 }
 
 /// What to call the prefix in the first argument.
 fn name(invocation: &Invocation) -> String {
-    Some(invocation.text(0)).filter(|prefix| !prefix.is_empty()).unwrap_or_else(|| "all keys".to_owned())
+    let prefix = invocation.args().first().filter(|prefix| !prefix.is_empty());
+    prefix.map_or_else(|| "all keys".to_owned(), |prefix| printable(prefix))
 }
 
-fn parse(invocation: &Invocation) -> Outcome<Quota> {
+fn parse(invocation: &Invocation) -> Outcome<Limits> {
     let Some((prefix, size)) = invocation.args().split_first() else {
         return Err(Failure::bad_args("quota set command needs a prefix and a size"));
     };
     let keys = invocation.parsed.uint("keys");
-    if size.is_empty() && keys == 0 {
-        return Err(Failure::bad_args("quota set command needs a size, --keys or both"));
+    let history_bytes = invocation.parsed.get("history").map(bytes).transpose()?.unwrap_or(0);
+    if size.is_empty() && keys == 0 && history_bytes == 0 {
+        return Err(Failure::bad_args("quota set command needs a size, --keys or --history"));
     }
     let bytes = if size.is_empty() { 0 } else { bytes(&String::from_utf8_lossy(&size.join(&b' ')))? };
     let keys = i64::try_from(keys).map_err(|_| Failure::bad_args("--keys is too large"))?;
-    Ok(Quota { prefix: prefix.clone().into(), bytes, keys, ..Quota::default() })
+    let quota = Quota { prefix: prefix.clone().into(), bytes, keys, ..Quota::default() };
+    Ok(Limits { quota: Some(quota), history_bytes, ..Limits::default() })
 }
 
 /// Reads a size such as `512MiB`, `1.5 GB` or `1048576`.
@@ -74,7 +95,15 @@ async fn list(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("quota list command accepts no arguments"));
     }
     let (session, client) = invocation.connect().await?;
-    let response = session.within(client.quotas()).await?;
+    let response = match session.within(client.limits()).await {
+        // An older etcd-rs has no limits of history.
+        Err(Error::Rpc { code: Code::Unimplemented, .. }) => {
+            let ListQuotasResponse { header, quotas } = session.within(client.quotas()).await?;
+            let limits = quotas.into_iter().map(|quota| Limits { quota: Some(quota), ..Limits::default() });
+            ListLimitsResponse { header, limits: limits.collect() }
+        }
+        response => response?,
+    };
     session.print(&Answer::Quotas(&response))
 }
 

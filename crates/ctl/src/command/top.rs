@@ -1,23 +1,28 @@
-//! `top`: which keys and prefixes are read, written and watched most.
+//! `top`: which keys and prefixes are read, written and watched most, and by which clients.
 
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{Heat, TopRequest, UsageRequest};
-use client::{Code, Error};
+use api::etcdrs::v1::{ClientLoad, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse, UsageRequest};
+use client::{Client, Code, Error};
 
-use super::du::{SEPARATOR, number, printable, request};
-use super::{Command, Invocation};
+use super::du::{SEPARATOR, is_json, number, printable, request};
+use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
+use crate::go;
 use crate::output::out;
-use crate::printer::{Format, si};
+use crate::printer::{json_message, si};
 
 /// The time between two updates on a terminal.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The number of rows by default, which fit into a small terminal.
 const ROWS: i64 = 20;
+/// The maximum number of clients in the table, which leave room for the keys.
+const CLIENTS_MAX: usize = 5;
+/// The columns that both tables begin with.
+const TITLES: &str = " READS/S  WRITES/S  REFUSED/S   BYTES/S";
 /// Clears a terminal.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
@@ -25,11 +30,13 @@ pub(super) static COMMAND: Command = Command {
     name: "top",
     usage: "[options] [prefix]",
     short: "Shows which keys and prefixes are used most",
-    long: "Shows which keys and prefixes are used most. On a terminal the table is\n\
-           updated until Ctrl+C; otherwise it is printed once.\n\
+    long: "Shows which keys and prefixes are used most, and the five busiest clients of\n\
+           this member by user and address. On a terminal the tables are updated until\n\
+           Ctrl+C; otherwise, and as JSON, they are printed once.\n\
            \n\
            READS/S     ranges read from this member per second\n\
            WRITES/S    keys put and deleted per second, through any member\n\
+           REFUSED/S   writes that this member refused for lack of space or permission\n\
            BYTES/S     size of what was read and written, per second\n\
            WATCHERS    watchers on this member, of these keys only\n\
            KEY/PREFIX  the key, or the prefix, which includes the keys below it\n\
@@ -57,24 +64,38 @@ async fn run(invocation: Invocation) -> Outcome {
     let order = order(invocation.parsed.get("sort").unwrap_or_default())?.into();
     let request = TopRequest { limit, prefix, separator, depth, order };
     let (session, _) = invocation.session()?;
-    if session.format() != Format::Simple {
-        return Err(Failure::bad_feature("top supports only `--write-out=simple`"));
-    }
+    let is_json = is_json(&session, "top")?;
     let first = session.globals.endpoints().await?.into_iter().take(1).collect();
     let client = session.globals.connect_to(first).await?;
     loop {
-        let response = session.within(client.top(request.clone())).await.map_err(|error| match error {
+        let response = load(&session, &client, &request).await.map_err(|error| match error {
             Error::Rpc { code: Code::Unimplemented, .. } => {
                 Failure::error("the server does not support top; it is an etcd, or an older etcd-rs")
             }
             error => error.into(),
         })?;
-        let table = table(&response.entries);
+        if is_json {
+            return Ok(out(json_message("etcdrs.v1.LoadResponse", &response) + "\n")?);
+        }
+        let table = table(&response.entries) + &clients(&response.clients);
         if !stdout().is_terminal() {
             return Ok(out(table)?);
         }
         out(format!("{CLEAR}{table}"))?;
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// An older etcd-rs knows neither refusals nor clients.
+async fn load(session: &Session, client: &Client, request: &TopRequest) -> client::Result<LoadResponse> {
+    match session.within(client.load(request.clone())).await {
+        Err(Error::Rpc { code: Code::Unimplemented, .. }) => {
+            let TopResponse { header, entries } = session.within(client.top(request.clone())).await?;
+            let entries =
+                entries.into_iter().map(|heat| KeyLoad { heat: Some(heat), refused: 0.0 }).collect();
+            Ok(LoadResponse { header, entries, clients: Vec::new() })
+        }
+        answer => answer,
     }
 }
 
@@ -94,17 +115,41 @@ fn order(name: &str) -> Outcome<Order> {
     })
 }
 
-fn table(entries: &[Heat]) -> String {
-    let row = |reads: &str, writes: &str, bytes: &str, watchers: &str, name: &str| {
-        format!("{reads:>8}  {writes:>8}  {bytes:>8}  {watchers:>8}  {name}\n")
-    };
-    let mut table = row("READS/S", "WRITES/S", "BYTES/S", "WATCHERS", "KEY/PREFIX");
-    for Heat { prefix, reads, writes, bytes, watchers, .. } in entries {
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is not negative")]
-        let bytes = si(bytes.round() as u64);
-        table += &row(&rate(*reads), &rate(*writes), &bytes, &watchers.to_string(), &printable(prefix));
+fn table(entries: &[KeyLoad]) -> String {
+    let mut table = format!("{TITLES}  WATCHERS  KEY/PREFIX\n");
+    for KeyLoad { heat, refused } in entries {
+        let Some(Heat { prefix, reads, writes, bytes, watchers, .. }) = heat else { continue };
+        table +=
+            &format!("{}  {watchers:>8}  {}\n", rates(*reads, *writes, *refused, *bytes), printable(prefix));
     }
     table
+}
+
+/// The table of the clients after an empty line; nothing if there are none.
+fn clients(clients: &[ClientLoad]) -> String {
+    let clients = &clients[..clients.len().min(CLIENTS_MAX)];
+    if clients.is_empty() {
+        return String::new();
+    }
+    let name = |name: &str| if name.is_empty() { "-".to_owned() } else { go::printable(name.as_bytes()) };
+    let width = clients.iter().map(|client| name(&client.address).len()).fold("ADDRESS".len(), usize::max);
+    let mut table = format!("\n{TITLES}  {:width$}  USER\n", "ADDRESS");
+    for ClientLoad { user, address, reads, writes, refused, bytes } in clients {
+        table += &format!(
+            "{}  {:width$}  {}\n",
+            rates(*reads, *writes, *refused, *bytes),
+            name(address),
+            name(user)
+        );
+    }
+    table
+}
+
+/// The columns of [`TITLES`].
+fn rates(reads: f64, writes: f64, refused: f64, bytes: f64) -> String {
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is not negative")]
+    let bytes = si(bytes.round() as u64);
+    format!("{:>8}  {:>8}  {:>9}  {bytes:>8}", rate(reads), rate(writes), rate(refused))
 }
 
 /// A rate with one decimal below ten.
@@ -123,10 +168,30 @@ mod tests {
             Heat { prefix: "/a/".into(), reads: 0.25, writes: 1234.5, bytes: 12_345.6, ..Heat::default() },
             Heat { prefix: "b\n".into(), is_key: true, reads: 9.96, watchers: 7, ..Heat::default() },
         ];
-        let expected = " READS/S  WRITES/S   BYTES/S  WATCHERS  KEY/PREFIX
-     0.2      1234     12 kB         0  /a/
-      10         0       0 B         7  \"b\\n\"
+        let entries = entries.map(|heat| KeyLoad { heat: Some(heat), refused: 1.5 });
+        let expected = " READS/S  WRITES/S  REFUSED/S   BYTES/S  WATCHERS  KEY/PREFIX
+     0.2      1234        1.5     12 kB         0  /a/
+      10         0        1.5       0 B         7  \"b\\n\"
 ";
         assert_eq!(table(&entries), expected);
+    }
+
+    #[test]
+    fn the_names_of_clients_are_text() {
+        let loads = [
+            ClientLoad {
+                user: "a\x1b[2J".into(),
+                address: "10.0.0.17".into(),
+                refused: 20.0,
+                ..ClientLoad::default()
+            },
+            ClientLoad { reads: 1.0, ..ClientLoad::default() },
+        ];
+        let expected = r#"
+ READS/S  WRITES/S  REFUSED/S   BYTES/S  ADDRESS    USER
+       0         0         20       0 B  10.0.0.17  "a\x1b[2J"
+     1.0         0          0       0 B  -          -
+"#;
+        assert_eq!(clients(&loads), expected);
     }
 }

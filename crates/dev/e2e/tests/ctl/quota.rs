@@ -85,7 +85,34 @@ each_target! {
         assert_eq!((&json["quotas"][1]["bytes"], &json["quotas"][1]["bytes_used"]), (&12.into(), &16.into()));
     }
 
-    /// Only root may change quotas; every user may list them.
+    /// Regression: one key that was rewritten filled the store, and no quota could stop it.
+    async fn a_quota_of_history_refuses_puts_until_a_compaction(member) {
+        let ctl = Shell::ours(&member);
+        ctl.says(&["quota", "set", "churn/", "--history=2kB"]);
+        for _ in 0..3 {
+            member.put("churn/one", &"v".repeat(1000)).await;
+        }
+        let why = refused("churn/", "size of the history in bytes: 2000; a compaction frees the history");
+        assert_eq!(ctl.run(&["put", "churn/one", "v"]).err, format!("Error: {why}\n"));
+        member.put("other", "v").await;
+        assert_eq!(ctl.says(&["quota", "list"]), "churn/: size 1.0 kB, keys 1, history 2.1 kB of 2.0 kB\n");
+        let json: serde_json::Value = serde_json::from_str(&ctl.says(&["quota", "list", "-w", "json"])).unwrap();
+        assert_eq!((&json["quotas"][0]["history_bytes"], &json["quotas"][0]["keys_used"]), (&2000.into(), &1.into()));
+        ctl.says(&["compaction", "now"]);
+        member.put("churn/one", "v").await;
+    }
+
+    /// A prefix cannot send commands to a terminal.
+    async fn prefixes_are_printed_as_text(member) {
+        let ctl = Shell::ours(&member);
+        let prefix = "a\x1b[2J\u{9b}";
+        for words in [&["set", prefix, "1"][..], &["list"], &["list", "-w", "table"], &["remove", prefix]] {
+            let said = ctl.says(&[&["quota"], words].concat());
+            assert!(said.contains(r#""a\x1b[2J\u009b""#), "{said:?}");
+        }
+    }
+
+    /// Only root may change quotas.
     async fn quotas_are_changed_by_root(member) {
         let ctl = Shell::ours(&member);
         for line in [
@@ -101,7 +128,8 @@ each_target! {
         for line in [&["quota", "set", "t", "2MB"][..], &["quota", "remove", "t"]] {
             assert_eq!(ann.run(line).err, "Error: etcdserver: permission denied\n", "{line:?}");
         }
-        assert_eq!(ann.says(&["quota", "list"]), "t: size 0 B of 1.0 MB, keys 0\n");
+        assert_eq!(root.says(&["quota", "list"]), "t: size 0 B of 1.0 MB, keys 0\n");
+        assert_eq!(ann.says(&["quota", "list"]), "");
         assert_eq!(ctl.run(&["quota", "list"]).code, Some(1));
         root.says(&["quota", "remove", "t"]);
     }
@@ -111,7 +139,7 @@ each_target! {
         let ctl = Shell::ours(&member);
         for (line, message) in [
             (&["set"][..], "quota set command needs a prefix and a size"),
-            (&["set", "t"], "quota set command needs a size, --keys or both"),
+            (&["set", "t"], "quota set command needs a size, --keys or --history"),
             (&["set", "t", "5 bananas"], "\"5 bananas\" is not a size; write for example 512MiB, 1.5GB or 1048576"),
             (&["set", "t", "0"], "\"0\" is not a size; write for example 512MiB, 1.5GB or 1048576"),
             (&["remove"], "quota remove command needs a prefix"),

@@ -2,6 +2,7 @@
 //! against an etcd, too.
 
 use e2e::{Shell, Terminal, each_target};
+use serde_json::{Value, json};
 
 use etcd_rs_e2e as e2e;
 
@@ -27,7 +28,55 @@ each_target! {
         assert_eq!(ctl.says(&["du", "-a", "/config/deep/"]), "17 B  1  /config/deep/\n17 B  1    /config/deep/key\n");
     }
 
-    /// In a pipe, `top` prints one table: the total, then a row for each busy key and prefix.
+    /// Regression: `du` showed a small store while the history of one key filled it.
+    async fn du_shows_the_history_and_advises_a_compaction(member) {
+        let ctl = Shell::ours(&member);
+        member.put("other/a", &"v".repeat(60_000)).await;
+        for _ in 0..4 {
+            member.put("churn/one", &"v".repeat(50_000)).await;
+        }
+        member.put("gone/a", &"v".repeat(1000)).await;
+        member.delete("gone/a").await;
+        let expected = "  SIZE  KEYS  HISTORY  PREFIX
+110 kB     2   151 kB  (all keys)
+ 50 kB     1   150 kB    churn/
+ 60 kB     1      0 B    other/
+   0 B     0   1.1 kB    gone/
+
+History takes 151 kB of 261 kB. A compaction frees it: etcd-rs-ctl compaction now
+To keep it small, start the members with --auto-compaction-retention.
+";
+        assert_eq!(ctl.says(&["du"]), expected);
+        let found: Value = serde_json::from_str(&ctl.says(&["du", "-w", "json"])).unwrap();
+        let churn = json!({
+            "prefix": "Y2h1cm4v", "is_key": false, "keys": 1, "bytes": 50_009, "history_bytes": 150_111, "children": [],
+        });
+        assert_eq!((&found["children"][0], &found["compaction_advised"]), (&churn, &json!(true)));
+        let current = "110 kB  2  (all keys)\n 60 kB  1    other/\n 50 kB  1    churn/\n";
+        assert_eq!(ctl.says(&["du", "--current"]), current);
+        ctl.says(&["compaction", "now"]);
+        assert_eq!(ctl.says(&["du"]), current);
+    }
+
+    /// `top` counts the writes that a quota refuses, and names their sender.
+    async fn top_shows_refused_writes_and_clients(member) {
+        let ctl = Shell::ours(&member);
+        ctl.says(&["quota", "set", "full/", "1"]);
+        // A write leaves the sample after ten seconds, so each attempt sends another.
+        let found = e2e::eventually("a refused write", async || {
+            member.kv().put(e2e::put("full/k", "v")).await.unwrap_err();
+            let found: Value = serde_json::from_str(&ctl.says(&["top", "full/", "-w", "json"])).unwrap();
+            let has_table = ctl.says(&["top"]).contains("ADDRESS");
+            (has_table && found["clients"].is_array()).then_some(found)
+        })
+        .await;
+        let (entry, client) = (&found["entries"][0], &found["clients"][0]);
+        assert!(entry["refused"].as_f64() > Some(0.0) && entry["heat"]["writes"].is_null(), "{found}");
+        assert_eq!(client["refused"], entry["refused"]);
+        assert!(client["address"].as_str().unwrap().starts_with("127."), "{found}");
+    }
+
+    /// In a pipe, `top` prints once: the total, then a row for each busy key and prefix.
     async fn top_prints_rows_in_a_pipe(member) {
         let ctl = Shell::ours(&member);
         for _ in 0..20 {
@@ -35,7 +84,7 @@ each_target! {
         }
         member.put("jobs/idle", &"v".repeat(1000)).await;
         let names = |words: &[&str]| -> Vec<String> {
-            ctl.says(words).lines().map(|row| row.split_whitespace().last().unwrap().to_owned()).collect()
+            ctl.says(words).lines().take_while(|row| !row.is_empty()).map(|row| row.split_whitespace().last().unwrap().to_owned()).collect()
         };
         assert_eq!(names(&["top", "jobs/"]), ["KEY/PREFIX", "jobs/", "jobs/busy", "jobs/idle"]);
         assert_eq!(names(&["top", "jobs/", "--sort=bytes"]), ["KEY/PREFIX", "jobs/", "jobs/idle", "jobs/busy"]);

@@ -38,12 +38,19 @@ fn quotas_are_restored_by_etcd_rs_only() {
         let member = Member::start(Target::Binary).await;
         Shell::ours(&member).says(&["quota", "set", "t", "--keys=1"]);
         member.put("t1", "v").await;
+        Shell::ours(&member).says(&["quota", "set", "h", "--history=20"]);
+        member.put("h", "v").await;
+        member.put("h", "v").await;
         let snapshot = save(Target::Binary, &member, "snapshot");
 
         let mut ours = restore(Target::Binary, &snapshot, &[]).await;
         for _ in 0..2 {
             let ctl = Shell::ours(&ours);
-            assert_eq!(ctl.says(&["quota", "list"]), "t: size 3 B, keys 1 of 1\n");
+            assert_eq!(
+                ctl.says(&["quota", "list"]),
+                "h: size 2 B, keys 1, history 28 B of 20 B\nt: size 3 B, keys 1 of 1\n"
+            );
+            assert_eq!(ctl.run(&["put", "h", "v"]).code, Some(1));
             assert_eq!(ctl.run(&["put", "t2", "v"]).code, Some(1));
             ours.stop("TERM").await;
             ours.launch().await;

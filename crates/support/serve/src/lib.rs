@@ -24,5 +24,5 @@ mod request;
 pub use files::{file_limit, raise_file_limit};
 pub use guard::HEAD_TIMEOUT;
 pub use listener::{Accepted, Listen, TcpSource, Wire};
-pub use port::{MemoryLimit, Port, Respond, metrics, metrics_during};
+pub use port::{ClientMemory, MemoryLimit, Port, Reservation, Respond, metrics, metrics_during};
 pub use request::{CommonName, ConnectionId, Encrypted, Origin, is_grpc};

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use self::calls::{Accept, Calls};
 use self::connections::Connections;
-pub use self::memory::MemoryLimit;
+pub use self::memory::{ClientMemory, MemoryLimit, Reservation};
 use self::memory::{ConnectionMemory, CountedBody};
 use self::writes::{Hold, JoinedWrites};
 use crate::guard::{Guarded, HEAD_TIMEOUT};
@@ -99,6 +99,8 @@ pub struct Port {
     connections_max: usize,
     /// Whether all calls are short.
     is_brief: bool,
+    /// Whether requests have the extension [`ClientMemory`].
+    lends_memory: bool,
 }
 
 impl Port {
@@ -113,7 +115,7 @@ impl Port {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
             .max_local_error_reset_streams(RESET_STREAMS_MAX);
-        Self { http, idle: None, is_grpc: false, connections_max, is_brief: false }
+        Self { http, idle: None, is_grpc: false, connections_max, is_brief: false, lends_memory: false }
     }
 
     /// A port for clients. `calls_max` limits the concurrent calls of a connection; `u32::MAX` selects the
@@ -131,6 +133,12 @@ impl Port {
     #[must_use]
     pub fn for_grpc(self) -> Self {
         Self { is_grpc: true, ..self }
+    }
+
+    /// Adds [`ClientMemory`] to the extensions of each request, for handlers that buffer data.
+    #[must_use]
+    pub fn lending_memory(self) -> Self {
+        Self { lends_memory: true, ..self }
     }
 
     /// A port for other members. They close no connection, so idle ones are closed here.
@@ -310,8 +318,12 @@ impl<R: Respond> ServedConnection<R> {
         let io = Guarded::new(io, port.is_grpc, move || calls.is_idle());
         let calls = Arc::clone(&memory);
         let origin = Origin::new(memory.id, remote);
+        let lent = port.lends_memory.then(|| ClientMemory(Arc::clone(&memory)));
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(origin);
+            if let Some(lent) = &lent {
+                request.extensions_mut().insert(lent.clone());
+            }
             if let Via::Tls(name) = &via {
                 if let Some(name) = name {
                     request.extensions_mut().insert(name.clone());

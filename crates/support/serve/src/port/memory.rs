@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::future::{AbortHandle, AbortRegistration};
-use http::Request;
+use http::{Extensions, Request};
 use http_body::{Body, Frame, SizeHint};
 
 use crate::request::ConnectionId;
@@ -136,9 +136,47 @@ impl ConnectionMemory {
     }
 }
 
+/// Counts what a handler buffers for a client as memory of the client's connection. Clones share the count. The
+/// default belongs to no connection and has no limit.
+#[derive(Clone, Debug)]
+pub struct ClientMemory(pub(super) Arc<ConnectionMemory>);
+
+impl ClientMemory {
+    /// Memory that counts towards a limit like a connection of its own.
+    #[must_use]
+    pub fn new(total: MemoryLimit) -> Self {
+        Self(ConnectionMemory::new(total).0)
+    }
+
+    /// The memory of the request with these extensions, or the default if its port
+    /// [lends](crate::Port::lending_memory) none.
+    #[must_use]
+    pub fn of(extensions: &Extensions) -> Self {
+        extensions.get().cloned().unwrap_or_default()
+    }
+
+    /// Counts bytes, and closes the connection if it now holds too much.
+    #[must_use]
+    pub fn reserve(&self, bytes: usize) -> Reservation {
+        Reservation::new(&self.0, bytes)
+    }
+
+    /// The number of bytes that the connection holds.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.bytes.load(Ordering::Relaxed).cast_unsigned()
+    }
+}
+
+impl Default for ClientMemory {
+    fn default() -> Self {
+        Self::new(MemoryLimit::of_steps(isize::MAX))
+    }
+}
+
 /// Counts bytes until it is dropped.
 #[derive(Debug)]
-pub(super) struct Reservation {
+pub struct Reservation {
     held: Arc<ConnectionMemory>,
     bytes: isize,
 }
@@ -148,6 +186,28 @@ impl Reservation {
         let bytes = bytes.cast_signed();
         held.add(bytes);
         Self { held: Arc::clone(held), bytes }
+    }
+
+    /// Counts more bytes, unless the connection would hold over three quarters of what is left for the others.
+    /// So the connection stays open, and has room for its responses.
+    #[must_use]
+    pub fn try_grow(&mut self, bytes: usize) -> bool {
+        let (held, bytes) = (&self.held, bytes.cast_signed());
+        let own = held.bytes.load(Ordering::Relaxed);
+        let steps = (own + bytes) / STEP_BYTES;
+        let more = steps - own / STEP_BYTES;
+        if more > 0 && steps > (held.total.max - held.total.steps.load(Ordering::Relaxed) - more) / 4 * 3 {
+            return false;
+        }
+        held.add(bytes);
+        self.bytes += bytes;
+        true
+    }
+
+    /// Returns the same bytes, which keep this reservation until their last slice is dropped.
+    #[must_use]
+    pub fn hold(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Piece { bytes, _claim: self })
     }
 }
 
@@ -200,6 +260,12 @@ pub(super) struct Piece {
     _claim: Reservation,
 }
 
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl Buf for Piece {
     fn remaining(&self) -> usize {
         self.bytes.len()
@@ -217,6 +283,19 @@ impl Buf for Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reservation_that_cannot_grow_leaves_the_connection_open() {
+        let memory = ClientMemory::new(MemoryLimit::of_steps(28));
+        let mut reservation = memory.reserve(0);
+        while reservation.try_grow(1024) {}
+        assert_eq!(memory.bytes(), 13 * STEP_BYTES.cast_unsigned() - 1024);
+        assert!(!memory.0.has_ended());
+        let slice = reservation.hold(Bytes::from_static(b"ab")).slice(1..);
+        assert!(!memory.0.is_idle());
+        drop(slice);
+        assert!(memory.0.is_idle());
+    }
 
     #[test]
     fn connections_may_hold_as_much_as_is_left_for_others() {

@@ -51,11 +51,14 @@ pub(crate) struct Pool {
 #[derive(Debug)]
 pub(crate) struct Connection {
     channel: Channel,
+    dialer: Arc<Dialer>,
+    endpoint: String,
     max_recv_bytes: usize,
     /// [`SILENCE_TIMEOUT`], or half the request timeout.
     silence_timeout: Duration,
-    /// Set from a failure until the next response. Locked only for single reads and writes.
-    down: Mutex<Option<Down>>,
+    /// Set from a failure until the next response. Locked only for single reads and writes. All connections
+    /// from [`Pool::reopened`] share it.
+    down: Arc<Mutex<Option<Down>>>,
     last_rejection: LastRejection,
 }
 
@@ -83,7 +86,7 @@ impl Pool {
         if options.endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let dialer = Dialer::new(options)?;
+        let dialer = Arc::new(Dialer::new(options)?);
         let connections = options
             .endpoints
             .iter()
@@ -95,6 +98,18 @@ impl Pool {
     /// Uses connections that may also belong to another pool.
     pub(crate) fn of(connections: Vec<Arc<Connection>>) -> Self {
         Self { connections, next: AtomicUsize::new(0) }
+    }
+
+    /// Other connections to the same endpoints. An endpoint that is down in one pool is down in both.
+    pub(crate) fn reopened(&self, options: &ConnectOptions) -> Result<Self> {
+        let reopen = |old: &Arc<Connection>| {
+            let new = Connection::open(&old.dialer, &old.endpoint, options)?;
+            Ok(Arc::new(Connection { down: Arc::clone(&old.down), ..new }))
+        };
+        Ok(Self {
+            connections: self.connections.iter().map(reopen).collect::<Result<_>>()?,
+            next: AtomicUsize::new(self.next.fetch_add(1, Ordering::Relaxed)),
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -133,22 +148,24 @@ impl Pool {
 }
 
 impl Connection {
-    fn open(dialer: &Dialer, endpoint: &str, options: &ConnectOptions) -> Result<Self> {
+    fn open(dialer: &Arc<Dialer>, endpoint: &str, options: &ConnectOptions) -> Result<Self> {
         let last_rejection = LastRejection::default();
         Ok(Self {
             channel: dialer.open(endpoint, options, &last_rejection)?,
+            dialer: Arc::clone(dialer),
+            endpoint: endpoint.to_owned(),
             max_recv_bytes: options.max_recv_bytes.unwrap_or(usize::MAX),
             silence_timeout: options
                 .request_timeout
                 .map_or(SILENCE_TIMEOUT, |limit| SILENCE_TIMEOUT.min(limit / 2)),
-            down: Mutex::new(None),
+            down: Arc::default(),
             last_rejection,
         })
     }
 
     /// Opens a connection to an endpoint that is not among those of the options.
     pub(crate) fn to(endpoint: &str, options: &ConnectOptions) -> Result<Self> {
-        Self::open(&Dialer::new(&options.clone().with_endpoints([endpoint]))?, endpoint, options)
+        Self::open(&Arc::new(Dialer::new(&options.clone().with_endpoints([endpoint]))?), endpoint, options)
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -282,6 +299,14 @@ mod tests {
         assert_eq!([turns(), turns(), turns()], [2, 2, 0]);
         pool.connections[1].mark_up();
         assert_eq!([turns(), turns()], [1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reopened_connections_skip_the_same_endpoints() {
+        let (pool, options) = (pool(), ConnectOptions::default());
+        let (first, second) = (pool.reopened(&options).unwrap(), pool.reopened(&options).unwrap());
+        first.connections[1].mark_down();
+        assert_eq!([turn(&first), turn(&second)], [0, 2]);
     }
 
     #[tokio::test(start_paused = true)]

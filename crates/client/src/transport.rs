@@ -9,6 +9,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tower::ServiceExt as _;
 
+use crate::channel::Pool;
 use crate::core::Core;
 use crate::error::never_sent;
 use crate::{Client, Error, Result};
@@ -22,7 +23,7 @@ impl Client {
     /// [`Error::Unreachable`], the endpoint has not seen the call, and another may be reachable.
     #[must_use]
     pub fn transport(&self) -> Transport {
-        Transport { core: self.core.clone() }
+        Transport { core: self.core.clone(), own: None }
     }
 }
 
@@ -30,11 +31,24 @@ impl Client {
 #[derive(Clone, Debug)]
 pub struct Transport {
     core: Arc<Core>,
+    /// `None` for the connections of the client.
+    own: Option<Arc<Pool>>,
 }
 
 impl Transport {
+    /// A transport with connections of its own, which open on first use and close with its last clone. Its
+    /// calls share neither flow control nor the limit of concurrent streams with other calls. It still skips
+    /// the endpoints that other calls have found to be down.
+    ///
+    /// # Errors
+    /// An endpoint is invalid.
+    pub fn with_own_connections(&self) -> Result<Self> {
+        let pool = self.core.pool.reopened(&self.core.options)?;
+        Ok(Self { core: self.core.clone(), own: Some(Arc::new(pool)) })
+    }
+
     async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
-        let connection = self.core.pool.pick();
+        let connection = self.own.as_deref().unwrap_or(&self.core.pool).pick();
         let waiting = connection.waiting();
         let answer = connection.channel().oneshot(request).await;
         drop(waiting);

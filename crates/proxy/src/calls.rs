@@ -7,33 +7,40 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use api::Verbatim;
-use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest};
+use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
-use futures_util::StreamExt as _;
-use futures_util::stream::BoxStream;
-use http::uri::PathAndQuery;
+use futures_util::{StreamExt as _, stream};
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use prost::Message as _;
+use serve::{ClientMemory, Origin};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::codec::CompressionEncoding;
-use tonic::codegen::Body as HttpBody;
-use tonic::{Request, Response, Status, Streaming};
-use tower::service_fn;
 
-use crate::codec::{Headed, Watching, decode};
+use crate::frames::{join, respond};
+use crate::lanes::Purpose;
 use crate::members::Members;
+use crate::messages::{COUNTED_MAX, Messages, decode, lacked_memory};
 use crate::namespace::Namespace;
-use crate::shared::Shared;
-use crate::upstream::{Identity, Upstream, broken_off};
-use crate::watch::{self, Hub};
+use crate::renewals::{KEEP_ALIVE, Renewals};
+use crate::shared::{QUESTION_BYTES_MAX, Shared};
+use crate::upstream::{self, Caller, Identity, Upstream};
+use crate::watch::{self, Hub, WATCH};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
-const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-
-/// How many renewals of one client are on their way at a time.
-const RENEWALS_MAX: usize = 64;
-
-type Messages = BoxStream<'static, Result<Bytes, Status>>;
+/// The methods that are passed on and last as long as the client wants.
+const STREAMS: [&str; 6] = [
+    "/etcdserverpb.KV/RangeStream",
+    "/etcdserverpb.Maintenance/Snapshot",
+    "/grpc.health.v1.Health/Watch",
+    "/v3electionpb.Election/Campaign",
+    "/v3electionpb.Election/Observe",
+    "/v3lockpb.Lock/Lock",
+];
+/// The largest request, as in etcd's proxy, unless `--max-send-bytes` is larger.
+const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The largest response that a member sends.
+const RESPONSE_BYTES_MAX: usize = (1 << 31) - 1;
 
 /// Answers the calls of all clients.
 pub(crate) struct Calls {
@@ -45,8 +52,8 @@ pub(crate) struct Calls {
     pub(crate) is_ordered: bool,
     /// Whether each call is logged (`--experimental-enable-grpc-logging`).
     pub(crate) is_logged: bool,
-    pub(crate) ranges: Shared<(Identity, u64, Bytes)>,
-    pub(crate) renewals: Shared<(Identity, i64)>,
+    pub(crate) ranges: Shared<(Identity, u64, Vec<u8>)>,
+    pub(crate) renewals: Arc<Renewals>,
     /// Counts calls that may have changed something. Answers from before are not used again, so that a client
     /// reads what it has written.
     pub(crate) changes: AtomicU64,
@@ -58,148 +65,161 @@ pub(crate) struct Calls {
 
 impl Calls {
     /// Answers a gRPC call.
-    pub(crate) async fn answer<B>(self: Arc<Self>, request: http::Request<B>) -> http::Response<Body>
-    where
-        B: HttpBody + Send + 'static,
-        B::Error: Into<tonic::codegen::StdError> + Send,
-    {
-        let path = request.uri().path().to_owned();
+    pub(crate) async fn answer(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
+        self.route(request).await.unwrap_or_else(Status::into_http)
+    }
+
+    async fn route(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let path = head.uri.path();
         if self.is_logged {
             tracing::info!(method = path, "gRPC call");
         }
-        match path.as_str() {
-            "/etcdserverpb.Watch/Watch" => {
-                let serve = service_fn(|request| std::future::ready(Ok(watch::serve(&self.hub, request))));
-                tonic::server::Grpc::new(Watching)
-                    .accept_compressed(CompressionEncoding::Gzip)
-                    .streaming(serve, request)
-                    .await
-            }
-            KEEP_ALIVE => {
-                let renew = service_fn(|request| std::future::ready(Ok(self.clone().keep_alive(request))));
-                grpc().streaming(renew, request).await
-            }
+        let (connection, memory) =
+            (Origin::of(&head.extensions).connection, ClientMemory::of(&head.extensions));
+        let limit = self.upstream.send_bytes_max.max(REQUEST_BYTES_MAX);
+        let mut requests = Messages::of_client(&head.headers, body, limit, memory.clone())?;
+        let caller = Caller { connection, memory, headers: head.headers };
+        match path {
+            WATCH => Ok(watch::serve(&self.hub, &caller, requests.read_ahead())),
+            KEEP_ALIVE => Ok(self.renewals.clone().serve(&caller, requests.read_ahead())),
             // The only other method that takes several requests.
-            path if path.ends_with("/ServerReflectionInfo") => {
-                let pass = service_fn(|request| self.clone().pass_stream(path, request));
-                grpc().streaming(pass, request).await
+            _ if path.ends_with("/ServerReflectionInfo") => {
+                let lane = self.upstream.lane(&caller, Purpose::Streams).await?;
+                let requests = requests.into_stream().filter_map(async |request| Some(join([request.ok()?])));
+                upstream::open(&lane, &caller, path, requests).await
             }
-            path => {
-                let call = service_fn(|request| self.clone().call(path, request));
-                grpc().server_streaming(call, request).await
+            _ => {
+                let request = requests.next().await?;
+                self.call(&caller, path, request.ok_or_else(|| Status::internal("missing request message"))?)
+                    .await
             }
         }
     }
 
-    /// Answers a call with a single request. The responses of a member are passed on as they come.
+    /// Answers a call with a single request.
     async fn call(
         self: Arc<Self>,
+        caller: &Caller,
         path: &str,
-        request: Request<Bytes>,
-    ) -> Result<Response<Messages>, Status> {
-        let (metadata, _, message) = request.into_parts();
+        request: Bytes,
+    ) -> Result<Response<Body>, Status> {
         if path == RANGE {
-            return self.range(Identity::of(&metadata), metadata, message).await.map(single);
+            return self.range(caller, request).await;
         }
         if path == "/etcdserverpb.Cluster/MemberList"
             && let Some(members) = self.members.list()
         {
             return Ok(single(members.encode_to_vec().into()));
         }
-        let message = self.namespace.request(path, message)?;
-        let answered = self.upstream.call(path_of(path)?, metadata, message).await;
+        let answered = self.forward(caller, path, request).await;
         self.changes.fetch_add(1, Ordering::Relaxed);
-        let path = path.to_owned();
-        Ok(answered?.map(|messages| {
-            // The effect of a call is sure when its response has arrived.
-            let translated = messages.map(move |message| {
+        // The effect of a call is sure when its response has arrived.
+        Ok(answered?.map(|body| {
+            Body::new(body.map_frame(move |frame| {
                 self.changes.fetch_add(1, Ordering::Relaxed);
-                self.namespace.response(&path, message.map_err(broken_off)?)
-            });
-            translated.boxed()
+                frame
+            }))
         }))
     }
 
-    /// Passes the requests of a client on as they come.
-    async fn pass_stream(
-        self: Arc<Self>,
-        path: &str,
-        request: Request<Streaming<Bytes>>,
-    ) -> Result<Response<Messages>, Status> {
-        let (metadata, _, messages) = request.into_parts();
-        let messages =
-            messages.take_while(|message| std::future::ready(message.is_ok())).filter_map(async |m| m.ok());
-        let answered = self.upstream.stream(path_of(path)?, metadata, messages).await?;
-        Ok(answered.map(|messages| messages.boxed()))
+    /// Passes a request to a member, and its responses to the client as they come. A whole response is in
+    /// memory only if the proxy must translate or measure it.
+    async fn forward(&self, caller: &Caller, path: &str, request: Bytes) -> Result<Response<Body>, Status> {
+        let translated = self.namespace.request(path, request.clone())?;
+        self.upstream.check_size(translated.len())?;
+        let message = join([translated]);
+        drop(request);
+        let message = caller.memory.reserve(message.len()).hold(message);
+        let purpose = if STREAMS.contains(&path) { Purpose::Streams } else { Purpose::Calls };
+        let lane = self.upstream.lane(caller, purpose).await?;
+        let response = upstream::call(&lane, caller, path, message).await?;
+        if self.namespace.is_empty() && self.upstream.recv_bytes_max >= RESPONSE_BYTES_MAX {
+            return Ok(response);
+        }
+        let (namespace, memory, path) = (self.namespace.clone(), caller.memory.clone(), path.to_owned());
+        let responses = self.upstream.messages(caller, response).into_stream();
+        Ok(respond(responses.map(move |response| translate(&namespace, &memory, &path, response?))))
     }
 
     /// Reads a range. Clients that may be told something older share answers for a moment.
-    async fn range(
-        &self,
-        identity: Identity,
-        metadata: tonic::metadata::MetadataMap,
-        message: Bytes,
-    ) -> Result<Bytes, Status> {
-        let is_serializable = decode::<RangeRequest>(message.clone())?.serializable;
-        let message = self.namespace.request(RANGE, message)?;
-        if !is_serializable {
-            return self.read(metadata, message).await;
+    async fn range(&self, caller: &Caller, request: Bytes) -> Result<Response<Body>, Status> {
+        let mut range: RangeRequest = decode(request.clone())?;
+        let shared = if range.serializable { self.shared_range(caller, &request).await? } else { None };
+        if !self.is_ordered {
+            drop(range);
+            return match shared {
+                Some(response) => Ok(single(response)),
+                None => self.forward(caller, RANGE, request).await,
+            };
         }
-        let key = (identity.clone(), self.changes.load(Ordering::Relaxed), message.clone());
-        let upstream = self.upstream.clone();
-        let asked = message.clone();
-        let call = async move { upstream.unary(RANGE, identity.metadata(), asked).await };
-        let (answer, is_shared) = self.ranges.get(key, call).await;
+        let response = match shared.filter(|shared| revision(shared) >= self.revision.load(Ordering::Relaxed))
+        {
+            Some(response) => response,
+            // The member may be behind: a linearizable read waits for it.
+            None => {
+                range.serializable = false;
+                self.read(caller.clone(), range.encode_to_vec().into()).await?
+            }
+        };
+        self.revision.fetch_max(revision(&response), Ordering::Relaxed);
+        Ok(single(response))
+    }
+
+    /// The response to a serializable range; `None` if the request or the response is too large to share.
+    async fn shared_range(&self, caller: &Caller, request: &Bytes) -> Result<Option<Bytes>, Status> {
+        let identity = Identity::of(&caller.headers);
+        if identity.bytes() + request.len() > QUESTION_BYTES_MAX {
+            return Ok(None);
+        }
+        let call = self.read(caller.shared(&identity), request.clone());
+        let key = (identity, self.changes.load(Ordering::Relaxed), request.to_vec());
+        let (response, is_shared) = self.ranges.get(key, call).await;
         let counter = if is_shared { &self.cache_hits } else { &self.cache_misses };
         counter.fetch_add(1, Ordering::Relaxed);
-        let answer = answer?;
-        if self.is_ordered && Headed::revision(&answer) < self.revision.load(Ordering::Relaxed) {
-            // This member is behind: a linearizable read waits for it.
-            let mut request: RangeRequest = decode(message)?;
-            request.serializable = false;
-            return self.read(metadata, request.encode_to_vec().into()).await;
+        match response {
+            Err(status) if lacked_memory(&status) => Ok(None),
+            response => response.map(Some),
         }
-        self.noted(answer)
     }
 
-    async fn read(&self, metadata: tonic::metadata::MetadataMap, message: Bytes) -> Result<Bytes, Status> {
-        let answer = self.upstream.unary(RANGE, metadata, message).await?;
-        self.noted(answer)
-    }
-
-    fn noted(&self, answer: Bytes) -> Result<Bytes, Status> {
-        if self.is_ordered {
-            self.revision.fetch_max(Headed::revision(&answer), Ordering::Relaxed);
+    /// Reads a whole response, however fast the client reads.
+    fn read(&self, caller: Caller, request: Bytes) -> impl Future<Output = Result<Bytes, Status>> + use<> {
+        let (upstream, namespace) = (self.upstream.clone(), self.namespace.clone());
+        async move {
+            let lane = upstream.lane(&caller, Purpose::Shared).await?;
+            let response = upstream.unary(&lane, &caller, RANGE, namespace.request(RANGE, request)?).await?;
+            translate(&namespace, &caller.memory, RANGE, response)
         }
-        self.namespace.response(RANGE, answer)
-    }
-
-    /// Renews leases. Clients that renew the same lease at the same time share the answer.
-    fn keep_alive(self: Arc<Self>, request: Request<Streaming<Bytes>>) -> Response<Messages> {
-        let identity = Identity::of(request.metadata());
-        let renewals = request.into_inner().map(move |message| {
-            let (calls, identity) = (self.clone(), identity.clone());
-            async move {
-                let message = message?;
-                let lease = decode::<LeaseKeepAliveRequest>(message.clone())?.id;
-                let upstream = calls.upstream.clone();
-                let metadata = identity.metadata();
-                let call = async move { upstream.unary(KEEP_ALIVE, metadata, message).await };
-                calls.renewals.get((identity, lease), call).await.0
-            }
-        });
-        Response::new(renewals.buffered(RENEWALS_MAX).boxed())
     }
 }
 
-fn grpc() -> tonic::server::Grpc<Verbatim> {
-    tonic::server::Grpc::new(Verbatim).accept_compressed(CompressionEncoding::Gzip)
+/// Translates a response, and counts the result instead of the original.
+fn translate(
+    namespace: &Namespace,
+    memory: &ClientMemory,
+    path: &str,
+    response: Bytes,
+) -> Result<Bytes, Status> {
+    if namespace.is_empty() {
+        return Ok(response);
+    }
+    let translated = namespace.response(path, response)?;
+    Ok(memory.reserve(translated.len().min(COUNTED_MAX)).hold(translated))
 }
 
-fn single(message: Bytes) -> Response<Messages> {
-    Response::new(futures_util::stream::once(std::future::ready(Ok(message))).boxed())
+fn single(response: Bytes) -> Response<Body> {
+    respond(stream::iter([Ok(response)]))
 }
 
-fn path_of(path: &str) -> Result<PathAndQuery, Status> {
-    path.parse().map_err(|_| Status::unimplemented(format!("malformed method name: {path:?}")))
+/// The header that every response of etcd begins with.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Headed {
+    #[prost(message, optional, tag = "1")]
+    header: Option<ResponseHeader>,
+}
+
+/// The revision in the header of a response; zero without one.
+fn revision(response: &Bytes) -> i64 {
+    Headed::decode(response.clone()).ok().and_then(|headed| headed.header).map_or(0, |header| header.revision)
 }

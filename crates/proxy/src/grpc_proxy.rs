@@ -7,22 +7,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, ConnectOptions, TlsOptions};
+use serve::{MemoryLimit, Port, TcpSource};
 use tls::{Acceptor, Connector, Settings, Side, Version};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::address::listened;
 use crate::calls::Calls;
 use crate::discovery;
 use crate::error::{Error, Result};
-use crate::flags::GrpcProxyOptions;
+use crate::flags::{ClientOptions, GrpcProxyOptions};
 use crate::http::Http;
+use crate::lanes::IDLE_MAX;
 use crate::members::Members;
 use crate::namespace::Namespace;
-use crate::serve::{Limits, serve};
+use crate::renewals::Renewals;
 use crate::shared::Shared;
 use crate::upstream::Upstream;
 use crate::watch::Hub;
+
+/// File descriptors for the process itself, for the port for metrics, and for the proxy's own client.
+const OWN_FILES: u64 = 64;
+/// File descriptors for each client: its own connection, and connections to the members.
+const FILES_PER_CLIENT: u64 = 2;
 
 /// A running gRPC proxy. Dropping it closes all its connections.
 pub struct GrpcProxy {
@@ -30,6 +38,8 @@ pub struct GrpcProxy {
     metrics_address: Option<SocketAddr>,
     http: Arc<Http>,
     listeners: JoinSet<()>,
+    /// The ports serve until this is dropped.
+    _running: watch::Sender<bool>,
 }
 
 impl GrpcProxy {
@@ -43,22 +53,20 @@ impl GrpcProxy {
             tracing::warn!(flag, reason, "the flag has no effect");
         }
         let acceptor = acceptor(&options)?;
-        let limits = Limits {
-            concurrent_calls: options.clients.max_concurrent_streams,
-            ping_interval: Some(options.clients.grpc_keepalive_interval).filter(|time| !time.is_zero()),
-            ping_timeout: options.clients.grpc_keepalive_timeout,
-        };
         let (listener, address) = listen(&options.clients.listen_addr).await?;
         tracing::info!(%address, "listening for gRPC proxy client requests");
         let http = Arc::new(connect(&options).await?);
-        let mut listeners = JoinSet::new();
+        let mut listeners = JoinSet::from_iter([close_idle_lanes(http.clone())]);
+        let (memory, (running, stopping)) = (MemoryLimit::default(), watch::channel(false));
         let metrics_address = match metrics_listener(&options).await? {
             Some((listener, address, is_secure)) => {
                 let (http, acceptor) = (http.clone(), acceptor.clone().filter(|_| is_secure));
-                listeners.spawn(serve(listener, acceptor, limits, move |request| {
+                let answer = move |request: ::http::Request<_>| {
                     let http = http.clone();
                     async move { http.answer_plain(request.method(), request.uri()).await }
-                }));
+                };
+                let source = TcpSource::new(listener, acceptor);
+                listeners.spawn(serve::metrics(source, memory.clone(), answer, stopping.clone()));
                 Some(address)
             }
             None => None,
@@ -68,10 +76,15 @@ impl GrpcProxy {
             listeners.spawn(follow_members(http.clone(), connect_options(&options, Vec::new()), interval));
         }
         let for_clients = http.clone();
-        listeners
-            .spawn(serve(listener, acceptor, limits, move |request| for_clients.clone().answer(request)));
+        let answer = move |request| for_clients.clone().answer(request);
+        listeners.spawn(port(&options.clients).serve(
+            TcpSource::new(listener, acceptor),
+            memory,
+            answer,
+            stopping,
+        ));
         tracing::info!(%address, "started gRPC proxy");
-        Ok(Self { address, metrics_address, http, listeners })
+        Ok(Self { address, metrics_address, http, listeners, _running: running })
     }
 
     /// The address for clients.
@@ -101,6 +114,15 @@ impl fmt::Debug for GrpcProxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GrpcProxy").field("address", &self.address).finish_non_exhaustive()
     }
+}
+
+/// The port for clients.
+fn port(options: &ClientOptions) -> Port {
+    let connections_max = (serve::file_limit().saturating_sub(OWN_FILES) / FILES_PER_CLIENT).max(1);
+    Port::clients(usize::try_from(connections_max).unwrap_or(usize::MAX), options.max_concurrent_streams)
+        .ping(options.grpc_keepalive_interval, options.grpc_keepalive_timeout)
+        .for_grpc()
+        .lending_memory()
 }
 
 async fn listen(address: &str) -> Result<(TcpListener, SocketAddr)> {
@@ -221,6 +243,7 @@ async fn connect(options: &GrpcProxyOptions) -> Result<Http> {
         .then(|| (format!("{}{}", options.namespace, options.resolver_prefix), options.resolver_ttl));
     let members = Members::new(options.advertise_client_url.clone(), place);
     members.register(&client);
+    let renewals = Arc::new(Renewals::new(upstream.clone()));
     let calls = Calls {
         hub: Arc::new(Hub::new(upstream.clone(), namespace.clone())),
         upstream,
@@ -229,7 +252,7 @@ async fn connect(options: &GrpcProxyOptions) -> Result<Http> {
         is_ordered: options.experimental.experimental_serializable_ordering,
         is_logged: options.experimental.experimental_enable_grpc_logging,
         ranges: Shared::cache(),
-        renewals: Shared::in_flight(),
+        renewals,
         changes: Default::default(),
         revision: Default::default(),
         cache_hits: Default::default(),
@@ -241,6 +264,13 @@ async fn connect(options: &GrpcProxyOptions) -> Result<Http> {
         is_secure,
         has_profiles: options.experimental.enable_pprof,
     })
+}
+
+async fn close_idle_lanes(http: Arc<Http>) {
+    loop {
+        tokio::time::sleep(IDLE_MAX / 4).await;
+        http.calls.upstream.lanes().close_idle();
+    }
 }
 
 /// Connects to the members that the cluster has now, at this interval.

@@ -43,9 +43,8 @@ pub(crate) struct Http {
 
 impl Http {
     pub(crate) async fn answer(self: Arc<Self>, request: Request<hyper::body::Incoming>) -> Response<Body> {
-        let content_type = request.headers().get(CONTENT_TYPE);
-        if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
-            return self.calls.clone().answer(request).await;
+        if serve::is_grpc(&request) {
+            return self.calls.clone().answer(request.map(Body::new)).await;
         }
         self.answer_plain(request.method(), request.uri()).await
     }

@@ -20,20 +20,23 @@
 mod accept;
 mod address;
 mod calls;
-mod codec;
 mod discovery;
 mod error;
 mod flags;
+mod frames;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod grpc_proxy;
 mod http;
+mod lanes;
 mod members;
+mod messages;
 mod namespace;
 mod program;
-mod serve;
+mod relay;
+mod renewals;
 mod shared;
 mod upstream;
 mod watch;

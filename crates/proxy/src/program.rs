@@ -107,7 +107,7 @@ impl Command {
     /// Runs the proxy until a signal stops it. Calls `ready` once it accepts connections.
     #[must_use]
     pub fn run(self, ready: impl FnOnce()) -> ExitCode {
-        raise_file_limit();
+        serve::raise_file_limit();
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
@@ -169,15 +169,6 @@ fn terminated() -> impl Future<Output = ()> {
             _ = terminate.recv() => "terminated",
         };
         tracing::info!(signal, "received signal; shutting down");
-    }
-}
-
-/// Raises the soft limit of open files to the hard limit: each connection needs a file descriptor or two.
-fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, "cannot raise the file descriptor limit");
     }
 }
 

@@ -15,6 +15,8 @@ use tonic::Status;
 const ANSWERS_MAX: usize = 2048;
 /// Larger answers are not kept, so that all take at most 64 MiB.
 const BYTES_MAX: usize = 32 * 1024;
+/// The largest question, including the token, that callers may share. All take at most 16 MiB.
+pub(crate) const QUESTION_BYTES_MAX: usize = 8 * 1024;
 /// A question that was asked longer ago is asked again.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -87,7 +89,10 @@ impl<K: Clone + Eq + Hash> Shared<K> {
         // After a long call, the entry may be that of the next one.
         if !is_shared && let Some(entry) = entries.get_mut(&key).filter(|entry| entry.since == now) {
             match &answer {
-                Ok(bytes) if self.keeps && bytes.len() <= BYTES_MAX => entry.answer = Some(bytes.clone()),
+                // A copy does not count as memory of the client that asked first.
+                Ok(bytes) if self.keeps && bytes.len() <= BYTES_MAX => {
+                    entry.answer = Some(Bytes::copy_from_slice(bytes));
+                }
                 _ => drop(entries.remove(&key)),
             }
         }

@@ -4,19 +4,29 @@ use std::error::Error as _;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use api::Verbatim;
 use bytes::Bytes;
 use client::Client;
-use http::uri::PathAndQuery;
+use futures_util::{Stream, StreamExt as _, stream};
+use http::header::{CONTENT_TYPE, TE};
+use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body::Frame;
+use http_body_util::{Full, StreamBody};
+use serve::{ClientMemory, ConnectionId};
 use tokio::time::Instant;
-use tokio_stream::Stream;
-use tonic::metadata::{AsciiMetadataValue, MetadataMap};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::ServiceExt as _;
+
+use crate::frames::{GRPC, join, respond};
+use crate::lanes::{Lane, Lanes, Purpose};
+use crate::messages::Messages;
+use crate::relay::Relay;
 
 /// The metadata that decide what a member answers.
 const KEYS: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 /// Metadata about the connection to the client, which mean nothing on another.
-const OF_CONNECTION: [&str; 4] = ["grpc-encoding", "grpc-accept-encoding", "content-length", "user-agent"];
+const OF_CONNECTION: [&str; 5] =
+    ["grpc-encoding", "grpc-accept-encoding", "content-length", "user-agent", "host"];
 
 /// How long to look for a member that can be reached.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,21 +34,28 @@ const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 /// On whose behalf a call is made. Only calls with the same identity share an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Identity([Option<AsciiMetadataValue>; KEYS.len()]);
+pub(crate) struct Identity([Option<HeaderValue>; KEYS.len()]);
 
 impl Identity {
-    pub(crate) fn of(metadata: &MetadataMap) -> Self {
-        Self(KEYS.map(|key| metadata.get(key).cloned()))
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        // A copy does not keep the other headers of the call in memory.
+        Self(
+            KEYS.map(|key| headers.get(key).and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok())),
+        )
     }
 
-    pub(crate) fn metadata(&self) -> MetadataMap {
-        let mut metadata = MetadataMap::new();
+    pub(crate) fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
         for (key, value) in KEYS.into_iter().zip(&self.0) {
             if let Some(value) = value {
-                metadata.insert(key, value.clone());
+                headers.insert(key, value.clone());
             }
         }
-        metadata
+        headers
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().flatten().map(HeaderValue::len).sum()
     }
 
     /// Whether the client wants its streams to end when the member has lost the leader.
@@ -47,91 +64,134 @@ impl Identity {
     }
 }
 
+/// The client for which the proxy calls a member.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    pub(crate) connection: ConnectionId,
+    pub(crate) memory: ClientMemory,
+    pub(crate) headers: HeaderMap,
+}
+
+impl Caller {
+    /// The same client without its deadline, for a call that other clients may share.
+    pub(crate) fn shared(&self, identity: &Identity) -> Self {
+        Self { connection: self.connection, memory: self.memory.clone(), headers: identity.headers() }
+    }
+}
+
 /// The members of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Upstream {
     /// Replaced when the members have changed.
-    client: Arc<RwLock<Client>>,
-    send_bytes_max: usize,
-    recv_bytes_max: usize,
+    lanes: Arc<RwLock<Arc<Lanes>>>,
+    pub(crate) send_bytes_max: usize,
+    pub(crate) recv_bytes_max: usize,
 }
 
 impl Upstream {
     pub(crate) fn new(client: Client, send_bytes_max: usize, recv_bytes_max: usize) -> Self {
-        Self { client: Arc::new(RwLock::new(client)), send_bytes_max, recv_bytes_max }
+        Self { lanes: Arc::new(RwLock::new(Lanes::new(client))), send_bytes_max, recv_bytes_max }
+    }
+
+    pub(crate) fn lanes(&self) -> Arc<Lanes> {
+        self.lanes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The proxy's own client of the cluster.
     pub(crate) fn client(&self) -> Client {
-        self.client.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lanes().client.clone()
     }
 
     pub(crate) fn replace(&self, client: Client) {
-        *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
+        *self.lanes.write().unwrap_or_else(PoisonError::into_inner) = Lanes::new(client);
     }
 
-    /// Sends the messages to a member, and returns its responses.
-    pub(crate) async fn stream(
-        &self,
-        path: PathAndQuery,
-        mut metadata: MetadataMap,
-        messages: impl Stream<Item = Bytes> + Send + 'static,
-    ) -> Result<Response<Streaming<Bytes>>, Status> {
-        for key in OF_CONNECTION {
-            metadata.remove(key);
-        }
-        let mut request = Request::new(messages);
-        *request.metadata_mut() = metadata;
-        let mut grpc = tonic::client::Grpc::new(self.client().transport())
-            .max_decoding_message_size(self.recv_bytes_max);
-        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        grpc.streaming(request, path, Verbatim).await
+    /// Borrows a lane for a client.
+    pub(crate) async fn lane(&self, caller: &Caller, purpose: Purpose) -> Result<Arc<Lane>, Status> {
+        self.lanes().borrow((caller.connection, purpose)).await
     }
 
-    /// Sends a single message to a member, and returns its responses.
-    pub(crate) async fn call(
-        &self,
-        path: PathAndQuery,
-        metadata: MetadataMap,
-        message: Bytes,
-    ) -> Result<Response<Streaming<Bytes>>, Status> {
-        if message.len() > self.send_bytes_max {
-            return Err(Status::resource_exhausted(format!(
-                "trying to send message larger than max ({} vs. {})",
-                message.len(),
-                self.send_bytes_max
-            )));
+    /// Refuses a request that is too large for the members.
+    pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Status> {
+        let max = self.send_bytes_max;
+        if bytes > max {
+            let text = format!("trying to send message larger than max ({bytes} vs. {max})");
+            return Err(Status::resource_exhausted(text));
         }
-        let begun = Instant::now();
-        loop {
-            let answered =
-                self.stream(path.clone(), metadata.clone(), tokio_stream::once(message.clone())).await;
-            match answered {
-                Err(status) if may_try_again(&status) && begun.elapsed() < REACH_TIMEOUT => {}
-                answered => return answered,
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        Ok(())
+    }
+
+    /// The messages of a member's response.
+    pub(crate) fn messages(&self, caller: &Caller, response: Response<Body>) -> Messages {
+        Messages::of_member(response.into_body(), self.recv_bytes_max, caller.memory.clone())
     }
 
     /// Sends a single message to a member, and returns its only response.
     pub(crate) async fn unary(
         &self,
-        path: &'static str,
-        metadata: MetadataMap,
+        lane: &Arc<Lane>,
+        caller: &Caller,
+        path: &str,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let mut responses = self.call(PathAndQuery::from_static(path), metadata, message).await?.into_inner();
-        let response = responses.message().await.map_err(broken_off)?;
+        self.check_size(message.len())?;
+        let mut responses = self.messages(caller, call(lane, caller, path, join([message])).await?);
+        let response = responses.next().await?;
         // The status follows the response.
-        responses.message().await.map_err(broken_off)?;
+        responses.next().await?;
         response.ok_or_else(|| Status::internal("the member sent no response"))
     }
 }
 
-/// The status of responses that ended too early. One with a source is not from the member: the connection broke.
-pub(crate) fn broken_off(status: Status) -> Status {
-    if status.source().is_some() { Status::unavailable(status.message()) } else { status }
+/// Sends messages with their prefixes to a member that can be reached, and returns its response.
+pub(crate) async fn call(
+    lane: &Arc<Lane>,
+    caller: &Caller,
+    path: &str,
+    messages: Bytes,
+) -> Result<Response<Body>, Status> {
+    let begun = Instant::now();
+    loop {
+        match send(lane, caller, path, Body::new(Full::new(messages.clone()))).await {
+            Err(status) if may_try_again(&status) && begun.elapsed() < REACH_TIMEOUT => {}
+            answered => return answered,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Sends messages with their prefixes to the next member as they come, and returns its response.
+pub(crate) async fn open(
+    lane: &Arc<Lane>,
+    caller: &Caller,
+    path: &str,
+    messages: impl Stream<Item = Bytes> + Send + 'static,
+) -> Result<Response<Body>, Status> {
+    let frames = messages.map(|data| Ok::<_, Status>(Frame::data(data)));
+    send(lane, caller, path, Body::new(StreamBody::new(frames))).await
+}
+
+async fn send(lane: &Arc<Lane>, caller: &Caller, path: &str, body: Body) -> Result<Response<Body>, Status> {
+    let mut request = Request::post(path)
+        .version(http::Version::HTTP_2)
+        .body(body)
+        .map_err(|_| Status::unimplemented(format!("malformed method name: {path:?}")))?;
+    let headers = request.headers_mut();
+    headers.clone_from(&caller.headers);
+    for key in OF_CONNECTION {
+        headers.remove(key);
+    }
+    headers.insert(CONTENT_TYPE, GRPC);
+    headers.insert(TE, HeaderValue::from_static("trailers"));
+    let response = lane.transport.clone().oneshot(request).await?;
+    match Status::from_header_map(response.headers()) {
+        Some(status) if status.code() == Code::Ok => Ok(respond::<Bytes>(stream::empty())),
+        Some(status) => Err(status),
+        None if response.status().is_success() => {
+            Ok(response.map(|body| Body::new(Relay::new(body, lane.clone(), caller.memory.clone()))))
+        }
+        None => Err(Status::unavailable(format!("the member responded with status {}", response.status()))),
+    }
 }
 
 /// Whether the call has had no effect, and another member may answer it.

@@ -1,15 +1,18 @@
 //! Watches: clients that watch the same range share one watch of a member.
 //!
-//! Every watch of a client begins as a watch of its own ([`source`]) with the start that the client asked for,
-//! so the member decides whether the client may watch, from which revision, and what has been compacted. Once
-//! it has caught up with another watch of the same range, its client joins that one and its own ends
+//! Every watch of a client begins as a watch of its own (a [`source`]) with the start that the client asked
+//! for, so the member decides whether the client may watch, from which revision, and what has been compacted.
+//! Once it has caught up with another watch of the same range, its client joins that one and its own ends
 //! ([`hub`]). Clients share only watches with the same identity, filters and options, so events are passed on
-//! as they are.
+//! as they are. All sources with the same identity share a stream to a member (a [`link`]).
 //!
-//! A client that does not read its events fast enough leaves the shared watch. When it has read what is queued
-//! ([`subscriber`]), it gets a watch of its own again, from the next revision on.
+//! The proxy reads links at once, so no client can stall them. A client that does not read its events fast
+//! enough leaves its source. When it has read what is queued ([`subscriber`]), it gets a source of its own
+//! again, from the next revision on.
 
 mod hub;
+mod link;
+mod progress;
 mod source;
 mod subscriber;
 #[cfg(test)]
@@ -23,39 +26,37 @@ use std::task::{Context, Poll};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+use http::Response;
 use prost::Message as _;
 use tokio::task::JoinSet;
-use tokio_stream::{Stream, StreamExt as _};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
+use tonic::body::Body;
 
-use crate::codec::Answer;
-use crate::upstream::Identity;
+use crate::frames::{Answer, respond};
+use crate::messages::{Requests, decode};
+use crate::upstream::{Caller, Identity};
 
 pub(crate) use hub::Hub;
-use hub::Topic;
+use source::Topic;
 use subscriber::{Resume, Subscriber};
 
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// The watch id of responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 
 /// Serves the watch stream of a client.
-pub(crate) fn serve(hub: &Arc<Hub>, request: Request<Streaming<WatchRequest>>) -> Response<Responses> {
-    let identity = Identity::of(request.metadata());
-    let client = Arc::new(Subscriber::new(hub.next_id()));
-    let reader = Reader {
-        hub: hub.clone(),
-        identity,
-        client: client.clone(),
-        next_watch_id: 0,
-        requests: request.into_inner(),
-    };
+pub(crate) fn serve(hub: &Arc<Hub>, caller: &Caller, requests: Requests) -> Response<Body> {
+    let client = Arc::new(Subscriber::new(hub.next_id(), caller.connection, caller.memory.clone()));
+    let identity = Identity::of(&caller.headers);
+    let reader = Reader { hub: hub.clone(), identity, client: client.clone(), next_watch_id: 0, requests };
     let reader = JoinSet::from_iter([reader.run()]);
-    Response::new(Responses { hub: hub.clone(), client, _reader: reader })
+    respond(Responses { hub: hub.clone(), client, _reader: reader })
 }
 
 /// The responses for a client. Its watches end when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Responses {
+struct Responses {
     hub: Arc<Hub>,
     client: Arc<Subscriber>,
     _reader: JoinSet<()>,
@@ -80,9 +81,10 @@ struct Reader {
     hub: Arc<Hub>,
     identity: Identity,
     client: Arc<Subscriber>,
-    /// Where the search for a free id begins.
+    /// Where the search for a free id begins. The proxy never assigns an id twice: Go's client may cancel a
+    /// watch again after its end, and would cancel the next watch with that id.
     next_watch_id: i64,
-    requests: Streaming<WatchRequest>,
+    requests: Requests,
 }
 
 impl Reader {
@@ -92,30 +94,37 @@ impl Reader {
         loop {
             let has_room = self.client.has_room();
             if has_room {
-                for Resume { watch_id, topic, next, wants_progress } in self.client.take_behind() {
-                    self.hub.open(topic, next, &self.client, watch_id, wants_progress, None);
+                for resume in self.client.take_behind() {
+                    self.hub.open(resume, &self.client, None);
                 }
             }
             tokio::select! {
                 request = self.requests.next(), if is_open && has_room => match request {
-                    Some(Ok(request)) => self.handle(request).await,
-                    Some(Err(_)) | None => is_open = false,
+                    Some(request) => if let Err(status) = self.handle(request).await {
+                        return self.client.end(status);
+                    },
+                    None => is_open = false,
                 },
                 () = self.client.drained() => {}
             }
         }
     }
 
-    async fn handle(&mut self, request: WatchRequest) {
-        match request.request_union {
+    async fn handle(&mut self, request: Result<Bytes, Status>) -> Result<(), Status> {
+        // Other clients may use the keys of the request for longer than this client is connected.
+        let request = Bytes::copy_from_slice(&request?);
+        self.hub.upstream.check_size(request.len())?;
+        match decode::<WatchRequest>(request)?.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
             Some(RequestUnion::CancelRequest(request)) => self.hub.cancel(&self.client, request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.hub.request_progress(&self.client),
             None => {}
         }
+        Ok(())
     }
 
     async fn create(&mut self, mut request: WatchCreateRequest) {
+        let is_assigned = request.watch_id == 0;
         let watch_id = match request.watch_id {
             0 => self.free_id(),
             id if self.client.watches().contains_key(&id) => {
@@ -126,7 +135,7 @@ impl Reader {
         if request.start_revision < 0 {
             return self.refuse(api::status::COMPACTED.text());
         }
-        let (start, wants_progress) = (request.start_revision, request.progress_notify);
+        let (next, wants_progress) = (request.start_revision, request.progress_notify);
         // For members, the empty key of a watch is the first one.
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
@@ -135,19 +144,21 @@ impl Reader {
         let topic = Arc::new(Topic::new(self.identity.clone(), request));
         self.client.watches().insert(watch_id, topic.clone());
         let (created, is_created) = tokio::sync::oneshot::channel();
-        self.hub.open(topic, start, &self.client, watch_id, wants_progress, Some(created));
+        self.hub.open(Resume { watch_id, topic, next, wants_progress }, &self.client, Some(created));
         if is_created.await != Ok(true) {
             self.client.watches().remove(&watch_id);
+        } else if is_assigned {
+            self.next_watch_id = watch_id + 1;
         }
     }
 
     /// The id of a watch for which the client has chosen none.
-    fn free_id(&mut self) -> i64 {
-        let watches = self.client.watches();
-        while watches.contains_key(&self.next_watch_id) {
-            self.next_watch_id += 1;
+    fn free_id(&self) -> i64 {
+        let (watches, mut id) = (self.client.watches(), self.next_watch_id);
+        while watches.contains_key(&id) {
+            id += 1;
         }
-        self.next_watch_id
+        id
     }
 
     fn refuse(&self, reason: &str) {

@@ -1,31 +1,34 @@
-//! Follows a watch of a member, and opens it again on another member when it breaks.
+//! A watch of a member, and the watches of clients that get its events.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
-use http::uri::PathAndQuery;
-use prost::Message as _;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::encode;
-use super::hub::{Hub, Topic};
-use crate::codec::decode;
+use super::subscriber::{Resume, Subscriber};
+use super::{NO_WATCH, encode};
+use crate::upstream::Identity;
 
-/// Reconnect backoff: starts at `PAUSE_MIN` and doubles up to `PAUSE_MAX`.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How often a watch that could be shared asks whether it has caught up.
-const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of requests that may wait to be sent. Requests for progress beyond that are dropped, as a member
-/// does when it is busy.
-const REQUESTS_MAX: usize = 8;
+/// The range, the user and the options of a watch, without its start revision. Clients share a source only if
+/// their topics are equal.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Topic {
+    pub(super) identity: Identity,
+    pub(super) request: WatchCreateRequest,
+}
+
+impl Topic {
+    pub(super) fn new(identity: Identity, mut request: WatchCreateRequest) -> Self {
+        request.start_revision = 0;
+        request.watch_id = 0;
+        // With progress, a watch of a quiet range need not start far back when it is opened again.
+        request.progress_notify = true;
+        Self { identity, request }
+    }
+}
 
 /// A response with its bytes.
 pub(super) struct Received {
@@ -33,82 +36,221 @@ pub(super) struct Received {
     pub(super) bytes: Bytes,
 }
 
-/// Follows the watch with this id until the hub no longer needs it.
-pub(super) async fn follow(hub: Arc<Hub>, topic: Arc<Topic>, id: u64, mut start: i64) {
-    let mut pause = PAUSE_MIN;
-    loop {
-        let begun = Instant::now();
-        let status = match stream(&hub, &topic, id, start).await {
-            Ok(()) => return,
-            Err(status) => status,
-        };
-        match hub.broke(&topic, id, &status) {
-            Some(next) => start = next,
-            None => return,
-        }
-        tracing::debug!(%status, "a watch broke and is opened again");
-        if begun.elapsed() > PAUSE_MAX {
-            pause = PAUSE_MIN;
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
-    }
+/// A watch of a member.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) topic: Arc<Topic>,
+    /// The id of its link.
+    pub(super) link: u64,
+    /// The first revision whose events it has; `None` until a member has created the watch.
+    first: Option<i64>,
+    /// The revision of the last event.
+    last: i64,
+    /// All events below this revision have been received or are not wanted.
+    pub(super) position: i64,
+    /// The latest revision for which a request for progress was answered.
+    pub(super) progress: i64,
+    /// Whether the member has no older events left to send.
+    pub(super) is_caught_up: bool,
+    /// The watch on the current stream of the link.
+    pub(super) attempt: Attempt,
+    pub(super) clients: BTreeMap<(u64, i64), Subscription>,
+    /// Told whether the member has created the watch, if a client waits for that.
+    created: Option<oneshot::Sender<bool>>,
 }
 
-/// Returns `Ok` when the hub no longer needs the watch, or why the stream ended.
-async fn stream(hub: &Arc<Hub>, topic: &Arc<Topic>, id: u64, start: i64) -> Result<(), Status> {
-    let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-    let create = WatchCreateRequest { start_revision: start, ..topic.request.clone() };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    // The queue is empty.
-    drop(requests.try_send(create));
-    hub.set_requests(topic, id, requests);
-    let messages = ReceiverStream::new(queue).map(|request| Bytes::from(request.encode_to_vec()));
-    let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-    let responses = hub.upstream.stream(path, topic.identity.metadata(), messages).await?;
-    let mut responses = responses.into_inner();
-    // The pieces of a response are passed on together, so that a watch never continues in the middle.
-    let mut pieces = Vec::new();
-    let mut next_check = None;
-    loop {
-        let bytes = tokio::select! {
-            message = responses.message() => message?,
-            () = until(next_check) => {
-                next_check = hub.ask_whether_caught_up(topic, id).then(|| Instant::now() + CATCH_UP_INTERVAL);
-                continue;
+/// One request to create the watch of a source.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Attempt {
+    /// The position of the source at the time of the request. Earlier events are dropped.
+    from: i64,
+    /// Whether the request had no start revision although the source has a position.
+    is_probe: bool,
+    /// The number of requests for progress that the link had sent before.
+    pub(super) asked_before: u64,
+    /// The revision at which the member has created the watch.
+    pub(super) created_at: Option<i64>,
+}
+
+/// The watch of a client. Its key is the id of the client's stream and of the watch.
+#[derive(Debug)]
+pub(super) struct Subscription {
+    pub(super) client: Arc<Subscriber>,
+    /// Events below this revision are not for this client.
+    pub(super) next: i64,
+    wants_progress: bool,
+}
+
+impl Source {
+    /// A source for one watch of a client, without a link.
+    pub(super) fn new(
+        resume: Resume,
+        client: &Arc<Subscriber>,
+        created: Option<oneshot::Sender<bool>>,
+    ) -> Self {
+        let Resume { watch_id, topic, next, wants_progress } = resume;
+        let subscription = Subscription { client: client.clone(), next, wants_progress };
+        Self {
+            topic,
+            link: 0,
+            first: None,
+            last: 0,
+            position: next,
+            progress: 0,
+            is_caught_up: false,
+            attempt: Attempt::default(),
+            clients: BTreeMap::from([((client.id, watch_id), subscription)]),
+            created,
+        }
+    }
+
+    /// Begins an attempt, and returns its request. `revision` is the latest known revision of the cluster.
+    ///
+    /// A member answers no request for progress on a stream with a watch of a future revision. So a source whose
+    /// position may be in the future asks for all new events instead, and [`created`](Self::created) checks
+    /// that this leaves no gap.
+    pub(super) fn request(&mut self, watch_id: i64, revision: i64, asked_before: u64) -> WatchCreateRequest {
+        let is_probe = self.position > revision;
+        self.attempt = Attempt { from: self.position, is_probe, asked_before, created_at: None };
+        self.is_caught_up = false;
+        let start_revision = if is_probe { 0 } else { self.position };
+        WatchCreateRequest { start_revision, watch_id, ..self.topic.request.clone() }
+    }
+
+    /// The member has created the watch at this revision. Returns `false` if the watch lacks events that the
+    /// source needs, so that it must be created again.
+    pub(super) fn created(&mut self, revision: i64, bytes: &Bytes) -> bool {
+        // Without a start, the watch begins after the current revision.
+        if self.position == 0 {
+            self.position = revision + 1;
+        }
+        self.first.get_or_insert(self.position);
+        self.attempt.created_at = Some(revision);
+        self.is_caught_up = self.position > revision;
+        if let Some(created) = self.created.take() {
+            for ((_, watch_id), subscription) in &self.clients {
+                subscription.client.push(bytes.clone(), *watch_id);
             }
-        };
-        let bytes = bytes.ok_or_else(|| Status::unavailable("the member closed the stream"))?;
-        let mut response: WatchResponse = decode(bytes.clone())?;
-        let bytes = match hub.namespace.is_empty() {
-            true => bytes,
-            false => {
-                hub.namespace.events(&mut response);
-                encode(&response)
+            // The client may have gone.
+            created.send(true).unwrap_or(());
+        }
+        self.is_caught_up || !self.attempt.is_probe
+    }
+
+    /// All events up to this revision have been received.
+    pub(super) fn reached(&mut self, revision: i64) {
+        self.position = self.position.max(revision + 1);
+        self.is_caught_up = true;
+    }
+
+    /// Passes a periodic progress notification on.
+    pub(super) fn progressed(&mut self, revision: i64, bytes: &Bytes) {
+        self.reached(revision);
+        for ((_, watch_id), subscription) in &self.clients {
+            // Progress may be left out; the next one tells the same.
+            if subscription.wants_progress
+                && self.passed(subscription) <= revision
+                && subscription.client.has_room()
+            {
+                subscription.client.push(bytes.clone(), *watch_id);
             }
+        }
+    }
+
+    /// The last revision of which a watch must get no more events. Progress for an earlier revision would make
+    /// a client that reconnects ask for such events.
+    pub(super) fn passed(&self, subscription: &Subscription) -> i64 {
+        self.position.max(subscription.next) - 1
+    }
+
+    /// Queues the events of a response for the clients. Returns how many were sent more than once.
+    pub(super) fn events(&mut self, pieces: &[Received], revision: i64) -> u64 {
+        let revisions = || {
+            let events = pieces.iter().flat_map(|piece| &piece.response.events);
+            events.filter_map(|event| event.kv.as_ref()).map(|kv| kv.mod_revision)
         };
-        let (is_piece, is_created) = (response.fragment, response.created);
-        pieces.push(Received { response, bytes });
-        if is_piece {
-            continue;
+        let (first, last) = (revisions().min().unwrap_or(0), revisions().max().unwrap_or(0));
+        if last < self.attempt.from {
+            return 0;
         }
-        if !hub.received(topic, id, std::mem::take(&mut pieces)) {
-            return Ok(());
+        let all: Vec<Bytes> = pieces.iter().map(|piece| piece.bytes.clone()).collect();
+        let (sharers, mut sent) = (self.clients.len(), 0_u64);
+        self.clients.retain(|(_, watch_id), subscription| {
+            let next = subscription.next.max(self.attempt.from).max(first);
+            if next > last {
+                return true;
+            }
+            let later = (next > first).then(|| events_from(pieces, next));
+            let (responses, sharers) = later.as_ref().map_or((&all, sharers), |later| (later, 1));
+            sent += 1;
+            subscription.client.offer(responses, sharers, *watch_id, || Resume {
+                watch_id: *watch_id,
+                topic: self.topic.clone(),
+                next,
+                wants_progress: subscription.wants_progress,
+            })
+        });
+        self.last = last;
+        self.position = last + 1;
+        self.is_caught_up |= last >= revision;
+        sent.saturating_sub(1) * revisions().count() as u64
+    }
+
+    /// Whether the clients of this source lose no event if they join the other source.
+    pub(super) fn may_join(&self, other: &Self) -> bool {
+        // The other has passed on nothing that the clients still need.
+        let has_all = other.first.is_some_and(|first| first <= self.position) && other.last < self.position;
+        has_all && self.is_caught_up && other.is_caught_up && other.clients.len() >= self.clients.len()
+    }
+
+    /// Takes the clients of a source that [may join](Self::may_join) this one.
+    pub(super) fn adopt(&mut self, source: Self) {
+        self.clients.extend(source.clients.into_iter().map(|(key, subscription)| {
+            (key, Subscription { next: subscription.next.max(source.position), ..subscription })
+        }));
+    }
+
+    /// The member has cancelled the watch, or refused it. Returns the watches that can go on nevertheless:
+    /// their clients need only later events than those that were compacted.
+    pub(super) fn canceled(self, Received { response, bytes }: &Received) -> Vec<(Arc<Subscriber>, Resume)> {
+        let mut restarts = Vec::new();
+        for ((_, watch_id), Subscription { client, next, wants_progress }) in self.clients {
+            if self.created.is_some() {
+                client.push(bytes.clone(), NO_WATCH);
+            } else if response.compact_revision != 0 && next > self.position {
+                restarts.push((client, Resume { watch_id, topic: self.topic.clone(), next, wants_progress }));
+            } else if response.created {
+                // The watch was opened again, and its token may have expired. As after a lost connection, the client
+                // creates its watches again, with a new token if it needs one.
+                client.end(Status::unavailable(format!(
+                    "grpc-proxy: cannot continue a watch: {}",
+                    response.cancel_reason
+                )));
+            } else {
+                client.push(bytes.clone(), watch_id);
+            }
         }
-        if is_created {
-            next_check = Some(Instant::now() + CATCH_UP_INTERVAL);
+        if let Some(created) = self.created {
+            // The client may have gone.
+            created.send(false).unwrap_or(());
         }
+        restarts
     }
 }
 
-async fn until(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
+/// The events from this revision on, as responses of their own.
+fn events_from(pieces: &[Received], next: i64) -> Vec<Bytes> {
+    let mut responses = Vec::new();
+    for piece in pieces {
+        let mut response = piece.response.clone();
+        response.events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision >= next));
+        if !response.events.is_empty() {
+            responses.push(response);
+        }
     }
-}
-
-/// A request for the progress of all watches on a stream.
-pub(super) fn progress() -> WatchRequest {
-    WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) }
+    // Only the last piece of a response says that it is the last.
+    if let Some(last) = responses.last_mut() {
+        last.fragment = false;
+    }
+    responses.iter().map(encode).collect()
 }

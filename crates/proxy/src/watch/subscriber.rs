@@ -6,23 +6,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use serve::{ClientMemory, ConnectionId};
 use tokio::sync::Notify;
 use tonic::Status;
 
 use super::Watches;
-use super::hub::Topic;
-use crate::codec::Answer;
+use super::source::Topic;
+use crate::frames::Answer;
+use crate::messages::COUNTED_MAX;
 
 /// A queue takes events until it has this many bytes. So a client takes at most this much memory and one more
 /// response.
 const QUEUE_BYTES: usize = 256 * 1024;
 /// What an entry takes besides the response, which is often shared.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_BYTES: usize = 128;
 
 /// A watch stream of a client.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) id: u64,
+    pub(super) connection: ConnectionId,
+    memory: ClientMemory,
     /// Locked only briefly.
     watches: Mutex<Watches>,
     queue: Mutex<Queue>,
@@ -60,7 +64,7 @@ impl Queue {
 
     fn add(&mut self, response: Bytes, watch_id: i64) {
         self.bytes += response.len() + ENTRY_BYTES;
-        self.answers.push_back(Answer { response, watch_id });
+        self.answers.push_back(Answer { response, watch_id: Some(watch_id) });
     }
 }
 
@@ -74,9 +78,11 @@ fn wake(mut queue: MutexGuard<'_, Queue>) {
 }
 
 impl Subscriber {
-    pub(super) fn new(id: u64) -> Self {
+    pub(super) fn new(id: u64, connection: ConnectionId, memory: ClientMemory) -> Self {
         Self {
             id,
+            connection,
+            memory,
             watches: Mutex::default(),
             queue: Mutex::default(),
             drained: Notify::new(),
@@ -101,22 +107,34 @@ impl Subscriber {
         self.has_left.store(true, Ordering::Relaxed);
     }
 
+    /// Counts the client's part of a response as memory of its connection, until the response is sent.
+    fn counted(&self, response: Bytes, sharers: usize) -> Bytes {
+        self.memory.reserve(ENTRY_BYTES + (response.len() / sharers).min(COUNTED_MAX)).hold(response)
+    }
+
     /// Queues the answer to a request. Requests are only read while there is room.
     pub(super) fn push(&self, response: Bytes, watch_id: i64) {
         let mut queue = self.queue();
-        queue.add(response, watch_id);
+        queue.add(self.counted(response, 1), watch_id);
         wake(queue);
     }
 
     /// Queues events, all or none: without room the watch is kept as `behind`, to continue from there.
-    pub(super) fn offer(&self, responses: &[Bytes], watch_id: i64, behind: impl FnOnce() -> Resume) -> bool {
+    /// `sharers` is the number of watches that get the same bytes.
+    pub(super) fn offer(
+        &self,
+        responses: &[Bytes],
+        sharers: usize,
+        watch_id: i64,
+        behind: impl FnOnce() -> Resume,
+    ) -> bool {
         let mut queue = self.queue();
         if !queue.has_room() {
             queue.behind.push(behind());
             return false;
         }
         for response in responses {
-            queue.add(response.clone(), watch_id);
+            queue.add(self.counted(response.clone(), sharers), watch_id);
         }
         wake(queue);
         true

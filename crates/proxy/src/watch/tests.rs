@@ -3,6 +3,7 @@ use std::task::Waker;
 use api::etcdserverpb::ResponseHeader;
 use api::mvccpb::{Event, KeyValue};
 use client::{Client, ConnectOptions};
+use serve::{ClientMemory, ConnectionId};
 
 use super::source::Received;
 use super::subscriber::Subscriber;
@@ -13,14 +14,15 @@ use crate::upstream::Upstream;
 /// A hub whose member never answers: the tests say what it has sent.
 struct World {
     hub: Arc<Hub>,
-    topic: Arc<Topic>,
     _member: std::net::TcpListener,
 }
 
 /// A watch of the member that was opened for a client.
 struct Opened {
-    id: u64,
+    id: i64,
+    link: u64,
     client: Arc<Subscriber>,
+    memory: ClientMemory,
 }
 
 impl World {
@@ -29,30 +31,44 @@ impl World {
         let endpoint = member.local_addr().unwrap().to_string();
         let client = Client::connect(ConnectOptions::new([endpoint])).await.unwrap();
         let upstream = Upstream::new(client, usize::MAX, usize::MAX);
-        let request = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
-        Self {
-            hub: Arc::new(Hub::new(upstream, Namespace::default())),
-            topic: Arc::new(Topic::new(Identity::default(), request)),
-            _member: member,
-        }
+        Self { hub: Arc::new(Hub::new(upstream, Namespace::default())), _member: member }
     }
 
     fn open(&self, start: i64) -> Opened {
-        let client = Arc::new(Subscriber::new(self.hub.next_id()));
-        client.watches().insert(0, self.topic.clone());
-        let (created, _) = tokio::sync::oneshot::channel();
-        let id = self.hub.next_id() + 1;
-        self.hub.open(self.topic.clone(), start, &client, 0, false, Some(created));
-        Opened { id, client }
+        self.open_on("a", start)
     }
 
-    fn receive(&self, opened: &Opened, response: WatchResponse) {
+    fn open_on(&self, key: &'static str, next: i64) -> Opened {
+        let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
+        let (topic, memory) = (Arc::new(Topic::new(Identity::default(), request)), ClientMemory::default());
+        let client = Arc::new(Subscriber::new(self.hub.next_id(), ConnectionId::default(), memory.clone()));
+        client.watches().insert(0, topic.clone());
+        let (created, _) = tokio::sync::oneshot::channel();
+        self.hub.open(Resume { watch_id: 0, topic, next, wants_progress: false }, &client, Some(created));
+        self.latest(Opened { id: 0, link: 0, client, memory })
+    }
+
+    /// The client of `opened` with the source that was placed last.
+    fn latest(&self, opened: Opened) -> Opened {
+        let state = self.hub.state();
+        let (id, source) = state.sources.last_key_value().unwrap();
+        Opened { id: *id, link: source.link, ..opened }
+    }
+
+    fn receive(&self, opened: &Opened, mut response: WatchResponse) {
+        if response.watch_id != NO_WATCH {
+            response.watch_id = opened.id;
+        }
         let bytes = encode(&response);
-        self.hub.received(&self.topic, opened.id, vec![Received { response, bytes }]);
+        self.hub.received(opened.link, &[Received { response, bytes }]);
     }
 
     fn created(&self, opened: &Opened, revision: i64) {
         self.receive(opened, WatchResponse { created: true, ..at(revision) });
+    }
+
+    fn progress(&self, opened: &Opened, revision: i64) {
+        self.receive(opened, WatchResponse { watch_id: NO_WATCH, ..at(revision) });
     }
 
     fn events(&self, opened: &Opened, revisions: &[i64]) {
@@ -62,6 +78,16 @@ impl World {
         };
         let events = revisions.iter().map(event).collect();
         self.receive(opened, WatchResponse { events, ..at(*revisions.last().unwrap()) });
+    }
+
+    /// Opens a new stream for a link, and returns the start revisions that the member is asked for.
+    fn reconnect(&self, opened: &Opened) -> Vec<i64> {
+        let mut requests = self.hub.connect(opened.link).unwrap();
+        let start = |request| match request {
+            RequestUnion::CreateRequest(request) => request.start_revision,
+            other => panic!("{other:?}"),
+        };
+        std::iter::from_fn(|| requests.try_recv().ok()).map(start).collect()
     }
 }
 
@@ -79,6 +105,13 @@ impl Opened {
             responses.push(WatchResponse::decode(answer.response).unwrap());
         }
         responses
+    }
+
+    /// The revisions of the progress responses since the last call.
+    fn progress(&self) -> Vec<i64> {
+        let responses = self.responses().into_iter();
+        let progress = responses.filter(|response| !response.created && response.events.is_empty());
+        progress.map(|response| response.header.unwrap().revision).collect()
     }
 
     /// The revisions of the events since the last call.
@@ -145,6 +178,8 @@ async fn a_watch_from_the_past_is_not_joined_before_the_member_has_sent_somethin
     let (first, past) = (world.open(0), world.open(11));
     world.created(&first, 10);
     world.created(&past, 20);
+    let past = world.latest(past);
+    world.created(&past, 20);
     assert_eq!(world.hub.watches_shared(), 0);
     world.receive(&past, WatchResponse { canceled: true, compact_revision: 15, ..at(0) });
     assert_eq!(past.responses().last().unwrap().compact_revision, 15);
@@ -153,7 +188,7 @@ async fn a_watch_from_the_past_is_not_joined_before_the_member_has_sent_somethin
 
     let past = world.open(16);
     world.created(&past, 21);
-    world.receive(&past, WatchResponse { watch_id: NO_WATCH, ..at(21) });
+    world.progress(&past, 21);
     assert_eq!(world.hub.watches_shared(), 1);
 }
 
@@ -174,7 +209,9 @@ async fn a_client_that_does_not_read_continues_where_it_stopped() {
         world.events(&fast, &[sent]);
     }
     assert_eq!(fast.revisions().len(), 3);
+    assert!(slow.memory.bytes() > 100_000, "the queue counts as memory of the connection");
     assert_eq!(slow.revisions(), (11..=sent - 3).collect::<Vec<_>>());
+    assert_eq!(slow.memory.bytes(), 0);
     let [resume] = &slow.client.take_behind()[..] else { panic!("one watch is behind") };
     assert_eq!((resume.watch_id, resume.next), (0, sent - 2));
 }
@@ -191,4 +228,109 @@ async fn a_compaction_ends_only_the_watches_that_need_its_events() {
     world.receive(&first, WatchResponse { canceled: true, compact_revision: 20, ..at(0) });
     assert!(first.responses().last().unwrap().canceled);
     assert!(future.responses().iter().all(|response| !response.canceled));
+}
+
+/// The next member may be at any revision.
+#[tokio::test]
+async fn a_new_stream_loses_and_repeats_no_event() {
+    for revision in 8..16 {
+        let world = World::new().await;
+        let mut watch = world.open(0);
+        world.created(&watch, 10);
+        world.events(&watch, &[11, 12]);
+        assert_eq!(world.reconnect(&watch), [0], "revision 13 may be in the future");
+        world.created(&watch, revision);
+        let mut from = revision + 1;
+        if revision >= 13 {
+            world.events(&watch, &[revision + 1]);
+            watch = world.latest(watch);
+            assert_eq!(world.reconnect(&watch), [13]);
+            world.created(&watch, revision + 1);
+            from = 13;
+        }
+        world.events(&watch, &(from..20).collect::<Vec<_>>());
+        let responses = watch.responses();
+        assert_eq!(responses.iter().filter(|response| response.created).count(), 1);
+        let events = responses.iter().flat_map(|response| &response.events);
+        assert!(events.map(|event| event.kv.as_ref().unwrap().mod_revision).eq(11..20), "{revision}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_belongs_to_the_oldest_creation_even_if_its_client_has_gone() {
+    let world = World::new().await;
+    let (gone, refused, kept) = (world.open_on("a", 0), world.open_on("b", 0), world.open_on("c", 0));
+    assert!(gone.link == refused.link && gone.link == kept.link);
+    world.hub.leave(&gone.client);
+    for _ in 0..2 {
+        world.receive(&kept, WatchResponse { created: true, canceled: true, watch_id: NO_WATCH, ..at(5) });
+    }
+    world.created(&kept, 5);
+    assert!(refused.responses()[0].canceled && !kept.responses()[0].canceled);
+    world.hub.leave(&kept.client);
+    assert!(world.hub.state().links.is_empty());
+}
+
+#[tokio::test]
+async fn a_watch_from_far_back_has_another_link_until_it_has_caught_up() {
+    let world = World::new().await;
+    let current = world.open_on("b", 0);
+    world.created(&current, 5000);
+    let past = world.open(2);
+    assert_ne!(past.link, current.link);
+    world.created(&past, 5000);
+    world.events(&past, &[2, 5000]);
+    let past = world.latest(past);
+    assert_eq!((past.link, world.hub.state().links.len()), (current.link, 1));
+    world.created(&past, 5000);
+    world.events(&past, &[5001]);
+    assert_eq!(past.revisions(), [2, 5000, 5001]);
+}
+
+/// etcd sends confirmations and progress from different queues.
+#[tokio::test]
+async fn progress_from_before_a_watch_was_created_skips_none_of_its_history() {
+    let world = World::new().await;
+    let current = world.open_on("b", 0);
+    world.created(&current, 10);
+    world.hub.request_progress(&current.client);
+    let past = world.open(5);
+    world.created(&past, 10);
+    world.hub.request_progress(&past.client);
+    world.progress(&current, 10);
+    assert_eq!((current.progress(), past.progress()), (vec![10], vec![]));
+    assert_eq!(world.hub.state().sources[&past.id].position, 5);
+    world.events(&past, &[7]);
+    world.progress(&past, 10);
+    assert_eq!((current.progress(), past.progress()), (vec![], vec![10]));
+}
+
+#[tokio::test]
+async fn progress_is_asked_for_again_and_never_goes_behind_an_event() {
+    let world = World::new().await;
+    let watch = world.open(0);
+    world.created(&watch, 10);
+    world.events(&watch, &[12]);
+    world.hub.request_progress(&watch.client);
+    let asked = || world.hub.state().links[&watch.link].inquiry.asked;
+    world.hub.tick(watch.link);
+    assert_eq!(asked(), 2, "the member may have dropped the request");
+    world.progress(&watch, 11);
+    assert_eq!((watch.progress(), asked()), (vec![], 3));
+    world.progress(&watch, 12);
+    world.hub.tick(watch.link);
+    assert_eq!((watch.progress(), asked()), (vec![12], 3));
+}
+
+/// Regression: a restart of a member invalidates simple tokens, and the proxy then cancelled the watches for good.
+#[tokio::test]
+async fn a_client_whose_watch_is_refused_on_a_new_stream_reconnects() {
+    let world = World::new().await;
+    let watch = world.open(0);
+    world.created(&watch, 10);
+    watch.responses();
+    world.reconnect(&watch);
+    world.receive(&watch, WatchResponse { created: true, canceled: true, watch_id: NO_WATCH, ..at(10) });
+    let end = watch.client.poll_next(&Context::from_waker(Waker::noop()));
+    assert!(matches!(end, Poll::Ready(Some(Err(status))) if status.code() == tonic::Code::Unavailable));
 }

@@ -1,0 +1,154 @@
+//! Answers the progress requests of clients.
+//!
+//! A member answers a request for a whole link, or drops the request if a watch is behind. A link has one request
+//! in flight for all its clients, and repeats it. The answer for a client is computed from the state of its
+//! sources under the hub's lock, so it is true however late a response arrives and whatever the client has
+//! created meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{ResponseHeader, WatchProgressRequest, WatchResponse};
+
+use super::hub::State;
+use super::link::Link;
+use super::subscriber::Subscriber;
+use super::{NO_WATCH, encode};
+
+/// After this many requests without a usable answer, the client's request is dropped, as a busy member does.
+const ATTEMPTS_MAX: u32 = 40;
+
+/// The requests for progress on the current stream of a link.
+#[derive(Debug, Default)]
+pub(super) struct Inquiry {
+    /// The number of requests so far.
+    pub(super) asked: u64,
+    /// At least this many of the first requests were answered or dropped.
+    settled: u64,
+    is_in_flight: bool,
+    /// By the id of the client.
+    waiting: BTreeMap<u64, Waiter>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    client: Arc<Subscriber>,
+    /// The client waits for a request after this many.
+    asked_before: u64,
+    attempts: u32,
+}
+
+impl Link {
+    fn ask_progress(&mut self) {
+        if !std::mem::replace(&mut self.inquiry.is_in_flight, true) {
+            self.inquiry.asked += 1;
+            self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+            self.timer.notify_one();
+        }
+    }
+}
+
+impl State {
+    /// Asks all links of a client. As from a member, there is no answer if a watch has no source, because the
+    /// watch is behind or compacted, or if there is no watch.
+    pub(super) fn request_progress(&mut self, client: &Arc<Subscriber>, attempts: u32) {
+        let mut links = BTreeSet::new();
+        for (watch_id, topic) in &*client.watches() {
+            match self.subscription(topic, (client.id, *watch_id)) {
+                Some((source, _)) => drop(links.insert(source.link)),
+                None if attempts == 0 => return,
+                // The client may be creating this watch.
+                None => {}
+            }
+        }
+        for link in links {
+            let Some(link) = self.links.get_mut(&link) else { continue };
+            let asked_before = link.inquiry.asked;
+            // An earlier request keeps its place, so that a client that asks all the time gets answers.
+            let waiter = Waiter { client: client.clone(), asked_before, attempts };
+            link.inquiry.waiting.entry(client.id).or_insert(waiter).attempts = attempts;
+            link.ask_progress();
+        }
+    }
+
+    /// Asks again if a client still waits, or if a source must catch up before it can join another.
+    pub(super) fn repeat_progress(&mut self, id: u64) {
+        let Some(link) = self.links.get(&id) else { return };
+        let may_join = link.sources.iter().any(|source| self.has_sibling(*source));
+        let Some(link) = self.links.get_mut(&id) else { return };
+        link.inquiry.is_in_flight = false;
+        link.inquiry.waiting.retain(|_, waiter| {
+            waiter.attempts += 1;
+            waiter.attempts < ATTEMPTS_MAX
+        });
+        if may_join || !link.inquiry.waiting.is_empty() {
+            link.ask_progress();
+        }
+    }
+
+    /// The member has answered a request on this link. Returns the sources that the answer applies to.
+    pub(super) fn progressed(&mut self, id: u64, header: ResponseHeader) -> Vec<i64> {
+        let Some(link) = self.links.get_mut(&id) else { return Vec::new() };
+        let (inquiry, revision) = (&mut link.inquiry, header.revision);
+        let mut reached = Vec::new();
+        for source_id in &link.sources {
+            let Some(source) = self.sources.get_mut(source_id) else { continue };
+            let Some(created_at) = source.attempt.created_at else { continue };
+            // etcd may confirm a watch before it sends the answer to an earlier request. That answer says nothing
+            // about the history which the new watch needs. Its revision is at most that of the confirmation.
+            if revision > created_at {
+                inquiry.settled = inquiry.settled.max(source.attempt.asked_before);
+            }
+            if source.is_caught_up || inquiry.settled >= source.attempt.asked_before {
+                source.reached(revision);
+                source.progress = source.progress.max(revision);
+                reached.push(*source_id);
+            }
+        }
+        inquiry.settled += 1;
+        inquiry.is_in_flight = false;
+        let (due, later): (BTreeMap<_, _>, _) = std::mem::take(&mut inquiry.waiting)
+            .into_iter()
+            .partition(|(_, waiter)| waiter.asked_before < inquiry.asked);
+        inquiry.waiting = later;
+        let mut again = Vec::new();
+        for Waiter { client, attempts, .. } in due.into_values() {
+            if !self.answer(&client, header) && attempts < ATTEMPTS_MAX {
+                again.push((client, attempts + 1));
+            }
+        }
+        for (client, attempts) in again {
+            self.request_progress(&client, attempts);
+        }
+        if let Some(link) = self.links.get_mut(&id).filter(|link| !link.inquiry.waiting.is_empty()) {
+            link.ask_progress();
+        }
+        reached
+    }
+
+    /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.
+    fn answer(&self, client: &Subscriber, header: ResponseHeader) -> bool {
+        let (mut reached, mut passed) = (i64::MAX, 0);
+        for (watch_id, topic) in &*client.watches() {
+            let Some((source, subscription)) = self.subscription(topic, (client.id, *watch_id)) else {
+                return false;
+            };
+            let is_awaited = |link: &Link| link.inquiry.waiting.contains_key(&client.id);
+            if self.links.get(&source.link).is_some_and(is_awaited) {
+                // The last of the client's links answers.
+                return true;
+            }
+            reached = reached.min(source.progress);
+            passed = passed.max(source.passed(subscription));
+        }
+        if reached < passed.max(1) {
+            return false;
+        }
+        if reached < i64::MAX && client.has_room() {
+            let header = Some(ResponseHeader { revision: reached, ..header });
+            client.push(encode(&WatchResponse { header, ..WatchResponse::default() }), NO_WATCH);
+        }
+        true
+    }
+}

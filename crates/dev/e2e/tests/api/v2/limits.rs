@@ -83,8 +83,8 @@ fn a_request_beyond_a_limit_is_refused_with_its_cause_and_leaves_nothing() {
         for (method, path, bytes, status, number) in [
             ("PUT", deep(1), 200_000, 413, 600),
             ("PUT", deep(1), 900_000, 413, 600),
-            ("PUT", deep(64), 1, 400, 601),
-            ("POST", deep(63), 1, 400, 601),
+            ("PUT", deep(65), 1, 400, 601),
+            ("POST", deep(64), 1, 400, 601),
             ("PUT", deep(257), 1, 400, 601),
             ("GET", deep(256), 1, 404, 100),
         ] {

@@ -21,7 +21,8 @@ impl Http {
     /// # Panics
     /// If there is no response.
     pub async fn send(member: &Member, method: &str, path: &str, headers: &[&str], body: &str) -> Self {
-        Self::send_to(member.client_url().trim_start_matches("http://"), method, path, headers, body).await
+        Self::send_to(member.advertised_url().trim_start_matches("http://"), method, path, headers, body)
+            .await
     }
 
     /// Sends a request to another port than the client port.

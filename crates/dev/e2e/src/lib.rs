@@ -57,7 +57,7 @@ pub use programs::{Programs, programs, real_etcd, real_utl};
 pub use proxied::Proxied;
 pub use session::{Session, Shown, Token};
 pub use shell::{LONG_TIMEOUTS, Running, Said, Shell};
-pub use target::{Target, real_is_before, run, run_alone};
+pub use target::{Target, real_is_before, run, run_alone, run_proxied};
 pub use terminal::Terminal;
 pub use watcher::Watcher;
 

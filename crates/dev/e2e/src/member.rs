@@ -13,6 +13,7 @@ use api::etcdserverpb::{
 use api::health::health_client::HealthClient;
 use api::v3electionpb::election_client::ElectionClient;
 use api::v3lockpb::lock_client::LockClient;
+use proxy::{GrpcProxy, GrpcProxyOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use server::Server;
 use tempfile::TempDir;
@@ -105,6 +106,8 @@ pub struct Member {
     place: Place,
     running: RunMode,
     channel: Channel,
+    /// The gRPC proxy through which all clients connect, and its URL.
+    proxy: Option<(GrpcProxy, String)>,
 }
 
 impl Member {
@@ -177,6 +180,7 @@ impl Member {
             channel: connection(&place.client_url),
             place,
             running: RunMode::Nowhere,
+            proxy: None,
         }
     }
 
@@ -215,7 +219,7 @@ impl Member {
             Target::Real => RunMode::Process(self.spawn(&real_etcd().join("etcd"))),
         };
         // The old connection may still belong to the previous process.
-        self.channel = connection(&self.place.client_url);
+        self.channel = connection(self.client_url());
     }
 
     /// Waits until the member serves requests.
@@ -382,9 +386,27 @@ impl Member {
         self.target
     }
 
-    /// The client URL, as `http://HOST:PORT`.
+    /// The URL that clients connect to, as `http://HOST:PORT`.
     pub fn client_url(&self) -> &str {
+        self.proxy.as_ref().map_or(&self.place.client_url, |(_, url)| url)
+    }
+
+    /// The client URL that the member advertises. It differs from [`client_url`](Self::client_url) behind a proxy.
+    pub fn advertised_url(&self) -> &str {
         &self.place.client_url
+    }
+
+    /// Starts a gRPC proxy in this process. From then on all clients connect to it, also after a restart.
+    pub(crate) async fn start_proxy(&mut self) {
+        let mut options = GrpcProxyOptions { advertise_client_url: String::new(), ..Default::default() };
+        options.clients.listen_addr = "127.0.0.1:0".to_owned();
+        options.cluster.members.endpoints = vec![self.place.client_url.clone()];
+        // The member is to refuse large requests.
+        options.cluster.max_send_bytes = 16 << 20;
+        let proxy = GrpcProxy::start(options).await.expect("a proxy that starts");
+        let url = format!("http://{}", proxy.address());
+        self.channel = connection(&url);
+        self.proxy = Some((proxy, url));
     }
 
     /// The name of the member.
@@ -481,6 +503,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
+        self.proxy = None;
         match std::mem::replace(&mut self.running, RunMode::Nowhere) {
             RunMode::Process(mut process) => {
                 drop(process.kill());

@@ -74,6 +74,18 @@ pub fn run<F: Future<Output = ()>>(target: Target, body: impl FnOnce(Member) -> 
     run_alone(async { body(Member::start(target).await).await });
 }
 
+/// Runs a test with a new member behind the gRPC proxy, both in this process.
+///
+/// # Panics
+/// If the test panics or exceeds the timeout.
+pub fn run_proxied<F: Future<Output = ()>>(body: impl FnOnce(Member) -> F) {
+    run_alone(async {
+        let mut member = Member::start(Target::InProcess).await;
+        member.start_proxy().await;
+        body(member).await;
+    });
+}
+
 /// Runs a test that starts its own members.
 ///
 /// # Panics
@@ -91,26 +103,35 @@ pub fn run_alone(body: impl Future<Output = ()>) {
 ///
 /// `everywhere;` marks tests in which etcd-rs agrees with every supported version of etcd. `since "3.7";`
 /// marks behaviour of etcd from that version on; an older etcd is not tested. `ours;` marks behaviour that is
-/// specific to etcd-rs, or not known from any etcd.
+/// specific to etcd-rs, or not known from any etcd. With `+ proxy` before the semicolon, the tests also run
+/// through the gRPC proxy.
 #[macro_export]
 macro_rules! each_target {
-    (everywhere; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real]; $($tests)+);
+    (everywhere $(+ $proxy:ident)?; $($tests:tt)+) => {
+        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real] [$($proxy)?]; $($tests)+);
     };
-    (since $version:literal; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real $version]; $($tests)+);
+    (since $version:literal $(+ $proxy:ident)?; $($tests:tt)+) => {
+        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real $version] [$($proxy)?]; $($tests)+);
     };
-    (ours; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary]; $($tests)+);
+    (ours $(+ $proxy:ident)?; $($tests:tt)+) => {
+        $crate::each_target!(@each [in_process InProcess, binary Binary] [$($proxy)?]; $($tests)+);
     };
-    (@each $targets:tt; $($(#[$doc:meta])+ async fn $name:ident($member:ident) $body:block)+) => {$(
+    (@each $targets:tt $proxy:tt; $($(#[$doc:meta])+ async fn $name:ident($member:ident) $body:block)+) => {$(
         $(#[$doc])+
         mod $name {
             #[allow(unused_imports, reason = "not every body needs what its file imports")]
             use super::*;
             $crate::each_target!(@tests $targets $member $body);
+            $crate::each_target!(@proxied $proxy $member $body);
         }
     )+};
+    (@proxied [] $member:ident $body:block) => {};
+    (@proxied [proxy] $member:ident $body:block) => {
+        #[test]
+        fn through_proxy() {
+            $crate::run_proxied(async |$member: $crate::Member| $body);
+        }
+    };
     (@tests [$($test:ident $target:ident $($version:literal)?),+] $member:ident $body:block) => {$(
         #[test]
         fn $test() {

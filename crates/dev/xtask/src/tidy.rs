@@ -25,7 +25,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("console", &[]),
     ("ctl", &["allocator", "api", "backend", "boltdb", "client", "dns", "mvcc", "server", "tls"]),
     ("dns", &[]),
-    ("e2e", &["api", "client", "server"]),
+    ("e2e", &["api", "client", "proxy", "server"]),
     ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
     ("golden", &[]),
     ("histogram", &[]),

@@ -58,7 +58,7 @@ async fn with_ann(member: &Member) -> (Session, Session) {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// While authentication is disabled, every client can manage users. Invalid requests are rejected with
     /// etcd's errors.
@@ -300,7 +300,7 @@ mod newer {
     }
 
     each_target! {
-        since "3.7";
+        since "3.7" + proxy;
 
         /// Each effective change increments the auth revision, and so does disabling authentication. Every
         /// client can read it.
@@ -423,7 +423,7 @@ mod newer {
     }
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// Concurrent changes of users or roles do not affect other requests. (etcd rejects a request with an
         /// old auth revision, and its clients retry.)

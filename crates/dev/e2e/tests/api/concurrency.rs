@@ -119,7 +119,7 @@ async fn in_time<T>(call: JoinHandle<Answer<T>>) -> Answer<T> {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A free lock is acquired at once. The name of its key contains the lease, and the header has the
     /// revision of the key.
@@ -439,7 +439,7 @@ const DENIED: &str = "etcdserver: permission denied";
 const NO_USER: &str = "etcdserver: user name is empty";
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A lock requires permission to write its key and to read its prefix.
     async fn locks_require_permissions(member) {
@@ -497,7 +497,7 @@ mod ours {
     use super::*;
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// A waiting client whose lease has expired gets an error instead of the lock. (3.4 gives it the
         /// lock.)

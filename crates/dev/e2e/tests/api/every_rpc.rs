@@ -458,7 +458,7 @@ fn all() -> BTreeSet<String> {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// Calls all services.
     async fn every_rpc_is_served_with_its_errors(member) {

@@ -1,10 +1,6 @@
 //! Invalid, oversized, truncated and slow input: it uses bounded memory, and the member keeps serving.
 //! Unusual but valid clients are served.
 
-#[path = "../../../../server/tests/common/raw.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the server's own tests need more of it")]
-mod raw;
-
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use e2e::random::{Operation, Source};
@@ -16,7 +12,7 @@ use tonic::Code;
 
 use etcd_rs_e2e as e2e;
 
-use self::raw::{DATA, HEADERS, PREFACE, RST_STREAM, frame};
+use crate::raw::{self, DATA, HEADERS, PREFACE, RST_STREAM, frame};
 
 /// The flag on the last frame of a request or response.
 const END_STREAM: u8 = 1;
@@ -138,7 +134,7 @@ async fn send(member: &Member, bytes: &[u8]) -> TcpStream {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A corrupt message is rejected, or processed if it happens to be valid.
     async fn corrupt_messages_get_a_response(member) {
@@ -254,6 +250,11 @@ each_target! {
         }
         goes_on(&member).await;
     }
+}
+
+// `proxy/isolation.rs` has the paused clients of the proxy.
+each_target! {
+    everywhere;
 
     /// A watcher that never reads uses bounded memory and does not slow down writes.
     async fn a_watcher_that_never_reads_uses_bounded_memory(member) {
@@ -282,7 +283,7 @@ each_target! {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A client that cancels many calls at once lost its connection, and with it all its other calls.
     async fn many_cancelled_calls_do_not_close_the_connection(member) {
@@ -295,24 +296,6 @@ each_target! {
         let mut socket = connect(&member).await;
         socket.write_all(&said).await.unwrap();
         while answered(&mut socket).await != 2001 {}
-    }
-
-    /// A client may send the message of a call before it receives the rejection. After enough of these, the
-    /// server closed the connection.
-    async fn messages_after_a_rejection_do_not_close_the_connection(member) {
-        let mut socket = connect(&member).await;
-        socket.write_all(&raw::greeting()).await.unwrap();
-        let streams: Vec<u32> = (1..4000).step_by(2).collect();
-        for some in streams.chunks(100) {
-            let calls = some.iter().flat_map(|stream| raw::call(*stream, "/etcdserverpb.KV/Invented"));
-            socket.write_all(&calls.collect::<Vec<u8>>()).await.unwrap();
-            for _ in some {
-                answered(&mut socket).await;
-            }
-        }
-        let late: Vec<u8> = streams.iter().flat_map(|stream| putting(*stream, "late")).collect();
-        socket.write_all(&[late, raw::call(4001, PUT), putting(4001, "k")].concat()).await.unwrap();
-        assert_eq!(answered(&mut socket).await, 4001);
     }
 
     /// Clients send the address that they were given as `:authority`. Later calls refer to it in the HPACK
@@ -350,6 +333,29 @@ for target in sys.argv[1:]:
         let python = tokio::process::Command::new("/usr/bin/python3").args(["-c", script, address, &list]).output();
         let said = python.await.expect("scripts/prepare has installed python3-grpcio");
         assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+    }
+}
+
+// The proxy waits for the message before it asks a member about the method.
+each_target! {
+    everywhere;
+
+    /// A client may send the message of a call before it receives the rejection. After enough of these, the
+    /// server closed the connection.
+    async fn messages_after_a_rejection_do_not_close_the_connection(member) {
+        let mut socket = connect(&member).await;
+        socket.write_all(&raw::greeting()).await.unwrap();
+        let streams: Vec<u32> = (1..4000).step_by(2).collect();
+        for some in streams.chunks(100) {
+            let calls = some.iter().flat_map(|stream| raw::call(*stream, "/etcdserverpb.KV/Invented"));
+            socket.write_all(&calls.collect::<Vec<u8>>()).await.unwrap();
+            for _ in some {
+                answered(&mut socket).await;
+            }
+        }
+        let late: Vec<u8> = streams.iter().flat_map(|stream| putting(*stream, "late")).collect();
+        socket.write_all(&[late, raw::call(4001, PUT), putting(4001, "k")].concat()).await.unwrap();
+        assert_eq!(answered(&mut socket).await, 4001);
     }
 }
 

@@ -13,7 +13,7 @@ fn sorted_by(target: SortTarget, order: SortOrder) -> pb::RangeRequest {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A new store is at revision 1, so the first write creates revision 2.
     async fn the_first_write_creates_revision_two(member) {
@@ -388,7 +388,7 @@ mod newer {
     use tonic::Code;
 
     each_target! {
-        since "3.7";
+        since "3.7" + proxy;
 
         /// Undefined sort options are rejected. (3.4 crashes on some of them.)
         async fn an_undefined_sort_option_is_rejected(member) {
@@ -450,7 +450,7 @@ mod newer {
     }
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// A streamed range is sorted as a whole. (etcd sorts each part separately and continues after its
         /// last key, so it repeats and omits keys.)

@@ -56,7 +56,7 @@ async fn keys_of(member: &Member, id: i64) -> Vec<String> {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A lease has the requested ID and time to live, and a grant creates no revision.
     async fn a_lease_has_the_requested_id_and_ttl(member) {

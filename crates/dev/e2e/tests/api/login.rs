@@ -32,7 +32,7 @@ async fn restart(member: &mut Member) {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A client has the permissions of its user.
     async fn a_client_has_the_permissions_of_its_user(member) {
@@ -65,7 +65,7 @@ mod streams {
     use super::*;
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// A client whose token became invalid in a restart gets a new one.
         async fn a_client_replaces_an_invalid_token(member) {
@@ -78,6 +78,27 @@ mod streams {
             assert_eq!(ann.get("a").await.unwrap().kvs[0].value, "1");
             ann.put("a", "2").await.unwrap();
         }
+
+        /// A watch that was created before authentication was enabled is created again with a token when its
+        /// stream breaks.
+        async fn a_watch_from_before_authentication_logs_in(member) {
+            let mut member = member;
+            let admin = add_ann(&member).await;
+            let ann = connect(&member, "secret").await.unwrap();
+            let mut watch = ann.watch("a").await.unwrap();
+            admin.enable("root").await;
+
+            restart(&mut member).await;
+            ann.get("a").await.unwrap();
+            ann.put("a", "1").await.unwrap();
+            let seen = watch.next().await.unwrap().unwrap();
+            assert_eq!(seen.events[0].kv.as_ref().unwrap().value, "1");
+        }
+    }
+
+    // Behind the proxy, a restart does not break the client's keep-alive stream.
+    each_target! {
+        ours;
 
         /// Watches and keep-alives continue after a restart with a new token.
         async fn streams_continue_with_a_new_token(member) {
@@ -95,22 +116,6 @@ mod streams {
             keeper.next().await.unwrap().unwrap();
             ann.get("a").await.unwrap();
             ann.put("a", "1").lease(lease).await.unwrap();
-            let seen = watch.next().await.unwrap().unwrap();
-            assert_eq!(seen.events[0].kv.as_ref().unwrap().value, "1");
-        }
-
-        /// A watch that was created before authentication was enabled is created again with a token when its
-        /// stream breaks.
-        async fn a_watch_from_before_authentication_logs_in(member) {
-            let mut member = member;
-            let admin = add_ann(&member).await;
-            let ann = connect(&member, "secret").await.unwrap();
-            let mut watch = ann.watch("a").await.unwrap();
-            admin.enable("root").await;
-
-            restart(&mut member).await;
-            ann.get("a").await.unwrap();
-            ann.put("a", "1").await.unwrap();
             let seen = watch.next().await.unwrap().unwrap();
             assert_eq!(seen.events[0].kv.as_ref().unwrap().value, "1");
         }

@@ -17,6 +17,9 @@ mod login;
 mod maintenance;
 mod profile;
 mod proxy;
+#[path = "../../../../server/tests/common/raw.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the server's own tests need more of it")]
+mod raw;
 mod recipes;
 mod rights;
 mod tokens;

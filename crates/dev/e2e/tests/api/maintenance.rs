@@ -48,7 +48,7 @@ async fn write_known_history(member: &Member) {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// The hash at every revision is the same as in etcd.
     async fn hashes_match_etcd(member) {
@@ -100,7 +100,7 @@ each_target! {
         assert_eq!((header.revision, answer.members.len()), (0, 1));
         let listed = &answer.members[0];
         assert_eq!((listed.id, &*listed.name, listed.is_learner), (header.member_id, "default", false));
-        assert_eq!(listed.client_ur_ls, [member.client_url()]);
+        assert_eq!(listed.client_ur_ls, [member.advertised_url()]);
         assert_eq!(listed.peer_ur_ls.len(), 1);
     }
 
@@ -329,7 +329,7 @@ mod newer {
     use tonic::Code;
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// Hashes of a compacted history match etcd 3.6 and later, before and after a restart. (For a
         /// revision that was just compacted, etcd returns a cached hash until it is restarted.)

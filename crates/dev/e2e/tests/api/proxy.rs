@@ -1,5 +1,7 @@
 //! The proxies: clients behind one see what they would see of a member.
 
+mod isolation;
+
 use std::process::Command;
 use std::time::Duration;
 
@@ -257,6 +259,21 @@ each_target! {
         assert_eq!(ids.sorted(), (0..20).collect::<Vec<_>>());
         drop(watcher);
         eventually("no watch", async || (watches(&proxy).await == "0").then_some(())).await;
+    }
+
+    /// Regression: the proxy assigned the id of a cancelled watch again. Go's client may cancel an id twice, and
+    /// so lost the new watch.
+    async fn no_watch_id_is_assigned_twice(member) {
+        let proxy = behind_proxy(member, &[]).await;
+        let (mut watcher, _) = Watcher::open(&proxy, on("a")).await;
+        for id in 0..4 {
+            watcher.cancel(id).await;
+            assert!(watcher.next().await.canceled);
+            assert_eq!(watcher.create(on("a")).await.watch_id, id + 1);
+            watcher.cancel(id).await;
+        }
+        proxy.put("a", "1").await;
+        assert_eq!(values(&watcher.events(1).await), ["a=1"]);
     }
 
     /// A client that needs compacted events is told so, while another watch of the range goes on.

@@ -51,7 +51,7 @@ async fn keys(client: &Client, prefix: &'static str, count: i64) {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// Reads that began together were of different revisions.
     async fn concurrent_reads_of_a_transaction_see_one_state(member) {

@@ -36,7 +36,7 @@ const DUPLICATE: &str = "etcdserver: duplicate key given in txn request";
 const TOO_MANY: &str = "etcdserver: too many operations in txn request";
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// The comparisons select the branch; `succeeded` shows which one was executed.
     async fn comparisons_choose_the_branch(member) {

@@ -31,7 +31,7 @@ fn told(events: &[Event]) -> Vec<String> {
 }
 
 each_target! {
-    everywhere;
+    everywhere + proxy;
 
     /// A watch is confirmed with an ID that starts at 0, and then reports each change.
     async fn a_watch_reports_changes(member) {
@@ -364,7 +364,7 @@ mod newer {
     }
 
     each_target! {
-        ours;
+        ours + proxy;
 
         /// A progress response never overtakes events (etcd #15220): all events up to its revision were sent
         /// before. (3.4 sometimes violates this.)

@@ -5,7 +5,7 @@ use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     X_FRAME_OPTIONS,
 };
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use super::{moved, not_found, only_get, respond};
 use crate::grpc::Body;
@@ -23,6 +23,15 @@ const HEADERS: [(HeaderName, &str); 5] = [
     // The files of two versions do not fit together.
     (CACHE_CONTROL, "no-cache"),
 ];
+
+/// Whether a request to the gateway is a call of the console, which may use a connection with a client
+/// certificate. The name in the certificate gives such a call no rights.
+///
+/// A page of another origin cannot borrow the browser's certificate in this way: the CORS headers never allow
+/// this header, whatever `--cors` says.
+pub(super) fn is_call(headers: &HeaderMap) -> bool {
+    headers.contains_key("etcd-rs-console")
+}
 
 /// Returns the name of the requested file; it is empty for the page itself, and `None` if the path is not one
 /// of the console.

@@ -156,6 +156,15 @@ impl Certificates {
     /// The response to a plain HTTP request over TLS, from a client that trusts this CA and presents that
     /// certificate. Empty if either side rejects the other.
     pub(super) fn ask(&self, address: &str, path: &str, shown: &[String]) -> String {
+        self.send(
+            address,
+            &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"),
+            shown,
+        )
+    }
+
+    /// As [`ask`](Self::ask), for the text of any request that closes its connection.
+    pub(super) fn send(&self, address: &str, question: &str, shown: &[String]) -> String {
         let mut asking = Command::new("openssl")
             .args(["s_client", "-quiet", "-verify_return_error", "-connect", address])
             .args(["-CAfile", &self.path("ca.crt")])
@@ -165,7 +174,6 @@ impl Certificates {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let question = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         // The server may have closed the connection already.
         drop(asking.stdin.as_mut().unwrap().write_all(question.as_bytes()));
         String::from_utf8_lossy(&asking.wait_with_output().unwrap().stdout).into_owned()

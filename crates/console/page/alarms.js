@@ -6,27 +6,18 @@ import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { link } from "./route.js";
 import { settings } from "./settings.js";
-import { follow } from "./view.js";
 
-/** @typedef {{memberID?: string, alarm: string}} Alarm */
+/** @typedef {import("./cluster.js").Alarm} Alarm */
 
 /** What the alarms mean. @type {Record<string, string>} */
 const ALARMS = {
     NOSPACE:
-        "The quota or the disk is full. The cluster refuses puts until keys are deleted and their history is compacted.",
+        "The quota or the disk is full. The cluster refuses puts until the history is compacted; if current keys fill the store, delete some first.",
     CORRUPT: "The members have different data. The cluster refuses writes.",
 };
 
-/** @param {AbortSignal} signal */
-export function alarms(signal) {
-    const place = h("div", "part");
-    const read = async () => (await call("/v3/maintenance/alarm", { action: "GET" }, signal)).alarms ?? [];
-    follow(place, signal, 5, read, showAlarms);
-    return place;
-}
-
 /** @param {Alarm[]} alarms */
-function showAlarms(alarms) {
+export function showAlarms(alarms) {
     return alarms.map((alarm) =>
         h(
             "div",
@@ -38,6 +29,8 @@ function showAlarms(alarms) {
                     { class: "button", href: link("keys", { sort: fromText("size") }) },
                     "Find large keys",
                 ),
+            alarm.alarm === "NOSPACE" &&
+                h("a", { class: "button", href: link("space") }, "Find large history"),
             settings.write && h("button", { type: "button", click: () => disarm(alarm) }, "Disarm"),
         ),
     );
@@ -52,7 +45,7 @@ function disarm(alarm) {
         work: () =>
             call("/v3/maintenance/alarm", {
                 action: "DEACTIVATE",
-                memberID: alarm.memberID ?? "0",
+                memberID: alarm.memberID,
                 alarm: alarm.alarm,
             }),
     });

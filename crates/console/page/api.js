@@ -5,6 +5,10 @@ import { fromBase64, toBase64 } from "./bytes.js";
 /** The token lives as long as the page. It is not stored. */
 const session = { token: "", user: "" };
 
+/** How long a health check may take, and its reason if the member has no leader. */
+const HEALTH_SECONDS = 3;
+const NO_LEADER = "RAFT NO LEADER";
+
 /** An error of the API. */
 export class ApiError extends Error {
     /**
@@ -49,8 +53,8 @@ export function logout() {
  * @param {AbortSignal} [signal]
  */
 async function send(path, body, signal) {
-    /** @type {Record<string, string>} */
-    const headers = { "Content-Type": "application/json" };
+    /** The gateway refuses a client certificate without the second header. @type {Record<string, string>} */
+    const headers = { "Content-Type": "application/json", "Etcd-Rs-Console": "1" };
     if (session.token) {
         headers.Authorization = session.token;
     }
@@ -59,12 +63,41 @@ async function send(path, body, signal) {
         response = await fetch(path, { method: "POST", headers, body, signal });
     } catch (error) {
         signal?.throwIfAborted();
-        throw new ApiError("The member does not answer.", 14);
+        throw new ApiError("The member does not respond.", 14);
     }
     if (!response.ok) {
-        throw failure(await response.text());
+        throw await explained(failure(await response.text()), signal);
     }
     return response;
+}
+
+/**
+ * Adds the cause to a timeout, if the member has no leader.
+ * @param {ApiError} error
+ * @param {AbortSignal} [signal]
+ */
+async function explained(error, signal) {
+    const isTimeout = [4, 14].includes(error.code) || error.message === "context deadline exceeded";
+    if (!isTimeout || (await unavailable(signal)) !== NO_LEADER) {
+        return error;
+    }
+    const cause = "This member has no leader: the cluster has no quorum, or the member is cut off from it.";
+    return new ApiError(`${cause} The request timed out; a change may still take effect.`, error.code);
+}
+
+/**
+ * Returns why the member cannot serve a linearizable read, or an empty string. It needs no login.
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<string>}
+ */
+export async function unavailable(signal) {
+    const limit = AbortSignal.timeout(HEALTH_SECONDS * 1000);
+    try {
+        const options = { signal: signal ? AbortSignal.any([signal, limit]) : limit };
+        return (await (await fetch("/health?exclude=NOSPACE&exclude=CORRUPT", options)).json()).reason;
+    } catch {
+        return limit.aborted ? `no response within ${HEALTH_SECONDS} s` : "no response";
+    }
 }
 
 /** @param {string} text */

@@ -1,4 +1,4 @@
-// The keys and prefixes that are read, written and watched most.
+// The keys and prefixes that are read, written and watched most, and the clients that do it.
 
 import { call } from "./api.js";
 import { fromBase64, fromText, toBase64 } from "./bytes.js";
@@ -21,7 +21,7 @@ const ORDERS = [
 
 /** @param {AbortSignal} signal */
 export function busiest(signal) {
-    const place = h("div");
+    const place = h("div", "part");
     const options = ORDERS.map(([value, text]) => h("option", { value }, text));
     const order = h("select", { change: () => start() }, ...options);
     let leaving = new AbortController();
@@ -36,43 +36,61 @@ export function busiest(signal) {
             depth: 2,
             order: order.value,
         };
-        const read = async () => (await call("/etcdrs/v1/top", request, now)).entries ?? [];
+        const read = async () => {
+            const { entries = [], clients = [] } = await call("/etcdrs/v1/load", request, now);
+            return { entries, clients };
+        };
         follow(place, now, 5, read, show);
     };
     start();
     return [
-        h("div", "row title", h("h2", {}, "Busiest keys and prefixes"), h("label", {}, "Sort ", order)),
+        h("div", "row title", h("h2", {}, "Busiest keys and clients"), h("label", {}, "Sort ", order)),
         place,
     ];
 }
 
-/** @param {any[]} entries */
-function show(entries) {
-    if (entries.length === 0) {
+/** @param {{entries: any[], clients: any[]}} load */
+function show({ entries, clients }) {
+    if (entries.length === 0 && clients.length === 0) {
         return h("p", "quiet", "Nothing is read or written.");
     }
-    return table(
-        ["Name", "#Reads", "#Writes", "#Traffic", "#Watchers"],
-        entries.map((entry) => {
-            const prefix = fromBase64(entry.prefix);
-            return h(
-                "tr",
-                {},
-                h(
-                    "th",
-                    { scope: "row" },
-                    h(
-                        "a",
-                        { href: link("keys", entry.is_key ? { key: prefix } : { in: prefix }) },
-                        name(prefix),
-                    ),
-                ),
-                h("td", "number", rate(entry.reads ?? 0)),
-                h("td", "number", rate(entry.writes ?? 0)),
-                h("td", "number", `${size(entry.bytes)}/s`),
-                h("td", "number", entry.watchers ?? "0"),
-            );
-        }),
-        "Busiest keys and prefixes",
+    const rates = ["#Reads", "#Writes", "#Refused", "#Traffic"];
+    return [
+        table(["Name", ...rates, "#Watchers"], entries.map(keyRow), "Busiest keys and prefixes"),
+        clients.length > 0 && table(["Client", "User", ...rates], clients.map(clientRow), "Busiest clients"),
+    ];
+}
+
+/** @param {any} entry */
+function keyRow({ heat = {}, refused }) {
+    const prefix = fromBase64(heat.prefix);
+    const href = link("keys", heat.is_key ? { key: prefix } : { in: prefix });
+    return h(
+        "tr",
+        {},
+        h("th", { scope: "row" }, h("a", { href }, name(prefix))),
+        ...rateCells({ ...heat, refused }),
+        h("td", "number", heat.watchers ?? "0"),
     );
+}
+
+/** @param {any} client */
+function clientRow(client) {
+    return h(
+        "tr",
+        {},
+        h("th", { scope: "row" }, client.address || "local"),
+        h("td", {}, client.user ? name(fromText(client.user)) : "–"),
+        ...rateCells(client),
+    );
+}
+
+/** @param {{reads?: number, writes?: number, refused?: number, bytes?: number}} rates */
+function rateCells({ reads = 0, writes = 0, refused = 0, bytes = 0 }) {
+    return [
+        h("td", "number", rate(reads)),
+        h("td", "number", rate(writes)),
+        h("td", refused > 0 ? "number bad" : "number", rate(refused)),
+        h("td", "number", `${size(bytes)}/s`),
+    ];
 }

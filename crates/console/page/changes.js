@@ -2,7 +2,7 @@
 // shown.
 
 import { call } from "./api.js";
-import { fromText, range, toBase64, toText } from "./bytes.js";
+import { fromText, range, shown, toBase64, toText } from "./bytes.js";
 import { ask, field, notify } from "./dialog.js";
 import { h, name } from "./dom.js";
 import { plural } from "./units.js";
@@ -133,7 +133,7 @@ export function remove(entry) {
 }
 
 /**
- * Deletes all keys with a prefix, after a question that names their number.
+ * Deletes all keys with a prefix, after the user has seen their number and typed the prefix.
  * @param {Uint8Array} prefix
  */
 export async function removePrefix(prefix) {
@@ -146,12 +146,16 @@ export async function removePrefix(prefix) {
         prefix.length === 0
             ? ["These are all keys of the cluster."]
             : ["All keys that begin with ", name(prefix), " will be deleted."];
+    // The escapes of hidden characters can be typed.
+    const expected = prefix.length === 0 ? "all keys" : shown(prefix);
+    const label = prefix.length === 0 ? "Type “all keys” to confirm" : "Type the prefix to confirm";
     let deleted = "0";
     const isDone = await ask({
         title: `Delete ${keys}?`,
         action: `Delete ${keys}`,
         danger: true,
-        content: [h("p", {}, ...which)],
+        content: [h("p", {}, ...which), field(label, { name: "typed", autocapitalize: "off" })],
+        isReady: (form) => form.get("typed") === expected,
         work: async () => {
             deleted = (await call("/v3/kv/deleterange", range(prefix))).deleted ?? "0";
             tell();

@@ -6,11 +6,11 @@ import { h, present, problem } from "./dom.js";
 
 /**
  * Shows a form in a dialog. `work` runs when it is confirmed; if it fails, the dialog stays and shows why.
- * Resolves to whether the work was done.
- * @param {{title: string, action: string, danger?: boolean, content: Child[], work: (form: FormData) => Promise<unknown>}} options
+ * It can be confirmed only while `isReady` accepts the form. Resolves to whether the work was done.
+ * @param {{title: string, action: string, danger?: boolean, content: Child[], isReady?: (form: FormData) => boolean, work: (form: FormData) => Promise<unknown>}} options
  * @returns {Promise<boolean>}
  */
-export function ask({ title, action, danger = false, content, work }) {
+export function ask({ title, action, danger = false, content, isReady = () => true, work }) {
     const outcome = h("div", {});
     const confirm = h("button", { type: "submit", class: danger ? "danger" : "primary" }, action);
     /** @type {HTMLFormElement} */
@@ -25,16 +25,23 @@ export function ask({ title, action, danger = false, content, work }) {
     /** @type {HTMLDialogElement} */
     const dialog = h("dialog", { "aria-labelledby": "dialog-title" }, form);
     let done = false;
+    let isWorking = false;
+    // Enter does not submit a form whose button is disabled.
+    const update = () => (confirm.disabled = isWorking || !isReady(new FormData(form)));
+    update();
+    form.addEventListener("input", update);
     form.addEventListener("submit", async (event) => {
         event.preventDefault();
-        confirm.disabled = true;
+        isWorking = true;
+        update();
         try {
             await work(new FormData(form));
             done = true;
             dialog.close();
         } catch (error) {
             outcome.replaceChildren(problem(error));
-            confirm.disabled = false;
+            isWorking = false;
+            update();
         }
     });
     document.body.append(dialog);

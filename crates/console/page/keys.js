@@ -136,8 +136,9 @@ function showList(root, listing, signal) {
  */
 function actions(prefix, address) {
     const watch = h("a", { class: "button", href: link("watch", { in: prefix }) }, "Watch");
+    const space = h("a", { class: "button", href: link("space", { in: prefix }) }, "History size");
     if (!settings.write) {
-        return watch;
+        return h("div", "buttons", watch, space);
     }
     const createHere = async () => {
         const key = await create(prefix);
@@ -149,6 +150,7 @@ function actions(prefix, address) {
         "div",
         "buttons",
         watch,
+        space,
         h("button", { type: "button", click: createHere }, "New key"),
         prefix.length > 0 && h("a", { class: "button", href: link("quotas", { for: prefix }) }, "Limit"),
         h("button", { type: "button", class: "danger", click: () => removePrefix(prefix) }, "Delete all"),

@@ -8,6 +8,7 @@ import { leases } from "./leases.js";
 import { overview } from "./overview.js";
 import { quotas } from "./quotas.js";
 import { link, parse } from "./route.js";
+import { space } from "./space.js";
 import { users } from "./users.js";
 import { watch } from "./watch.js";
 
@@ -25,6 +26,7 @@ const VIEWS = {
     watch: { title: "Watch", view: watch },
     leases: { title: "Leases", view: leases },
     users: { title: "Users", view: users },
+    space: { title: "Space", view: space },
     quotas: { title: "Quotas", view: quotas },
 };
 

@@ -1,15 +1,17 @@
 // The state of the cluster, in short.
 
 import { activity } from "./activity.js";
-import { alarms } from "./alarms.js";
-import { call } from "./api.js";
+import { showAlarms } from "./alarms.js";
 import { busiest } from "./busiest.js";
+import { readCluster } from "./cluster.js";
 import { gauge, h } from "./dom.js";
-import { members } from "./members.js";
-import { settings } from "./settings.js";
-import { space } from "./space.js";
-import { size } from "./units.js";
-import { follow } from "./view.js";
+import { health } from "./health.js";
+import { showMembers } from "./members.js";
+import { largest } from "./space.js";
+import { plural, size } from "./units.js";
+import { follow, part } from "./view.js";
+
+/** @typedef {import("./cluster.js").Cluster} Cluster */
 
 /**
  * @param {HTMLElement} root
@@ -17,63 +19,62 @@ import { follow } from "./view.js";
  * @param {AbortSignal} signal
  */
 export function overview(root, _, signal) {
-    const summary = h("div");
+    const state = h("div", "part", h("p", "quiet", "Reading…"));
     root.replaceChildren(
         h("h1", {}, "Overview"),
-        alarms(signal),
-        summary,
+        state,
         h("section", {}, h("h2", {}, "This member in the last hour"), activity(signal)),
-        h("section", {}, h("h2", {}, "Members"), members(signal)),
         h("section", {}, ...busiest(signal)),
-        ...(settings.write ? [h("section", {}, h("h2", {}, "Space"), ...space())] : []),
+        h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), { depth: 2, limit: 10 }, signal)),
     );
-    follow(summary, signal, 5, () => readSummary(signal), showSummary);
+    const [alarms, trouble, members] = [part(showAlarms), part(showTrouble), part(showMembers)];
+    const summary = h("div");
+    const parts = [
+        alarms.place,
+        trouble.place,
+        summary,
+        h("section", {}, h("h2", {}, "Members"), members.place),
+    ];
+    follow(
+        state,
+        signal,
+        5,
+        () => readCluster(signal),
+        (cluster) => {
+            alarms.show(cluster.alarms);
+            trouble.show(health(cluster));
+            members.show(cluster.members);
+            summary.replaceChildren(showSummary(cluster));
+            return summary.isConnected ? null : parts;
+        },
+    );
 }
 
-/** @param {AbortSignal} signal */
-async function readSummary(signal) {
-    const [status, health] = await Promise.all([
-        call("/v3/maintenance/status", {}, signal),
-        fetch("/health", { signal }).then((response) => response.json()),
-    ]);
-    return {
-        healthy: health.health === "true",
-        reason: health.reason ?? "",
-        cluster: status.storageVersion ?? "",
-        revision: status.header.revision ?? "0",
-        term: status.raftTerm ?? "0",
-        used: Number(status.dbSizeInUse ?? 0),
-        disk: Number(status.dbSize ?? 0),
-        quota: Number(status.dbSizeQuota ?? 0),
-    };
+/** @param {ReturnType<typeof health>} health */
+function showTrouble({ level, text }) {
+    return text ? h("div", { class: `alarm ${level}`, role: "alert" }, h("p", {}, h("bdi", {}, text))) : [];
 }
 
-/** @param {Awaited<ReturnType<typeof readSummary>>} state */
-function showSummary(state) {
+/** @param {Cluster} cluster */
+function showSummary(cluster) {
     /** @param {string} term @param {(Node | string)[]} fact */
     const fact = (term, ...fact) => h("div", {}, h("dt", {}, term), h("dd", {}, ...fact));
-    const hasQuota = state.quota > 0;
+    const { level, word, spare } = health(cluster);
+    const hasQuota = cluster.quota > 0;
     return h(
         "dl",
         "facts cards",
-        fact(
-            "Health",
-            h(
-                "span",
-                { class: state.healthy ? "state good" : "state bad" },
-                state.healthy ? "healthy" : "unhealthy",
-            ),
-            state.healthy ? "" : ` ${state.reason}`,
-        ),
+        fact("Health", h("span", `state ${level}`, word)),
+        fact("Survives", spare === null ? "–" : spare === 0 ? "no failure" : plural(spare, "failure")),
         fact(
             "Data",
-            size(state.used),
-            h("span", "quiet", hasQuota ? ` of ${size(state.quota)}` : ", no quota"),
-            ...(hasQuota ? [gauge(state.used, state.quota)] : []),
+            size(cluster.used),
+            h("span", "quiet", hasQuota ? ` of ${size(cluster.quota)}` : ", no quota"),
+            ...(hasQuota ? [gauge(cluster.used, cluster.quota)] : []),
         ),
-        fact("On disk", size(state.disk)),
-        fact("Revision", state.revision),
-        fact("Cluster version", state.cluster || "–"),
-        fact("Raft term", state.term),
+        fact("On disk", size(cluster.disk)),
+        fact("Revision", cluster.revision),
+        fact("Cluster version", cluster.version || "–"),
+        fact("Raft term", cluster.term),
     );
 }

@@ -1,4 +1,4 @@
-// Limits for the keys and bytes below a prefix.
+// Limits for the keys, bytes and history below a prefix.
 
 import { call } from "./api.js";
 import { fromBase64, fromText, shown, toBase64, toText } from "./bytes.js";
@@ -9,7 +9,8 @@ import { settings } from "./settings.js";
 import { count, exactSize, parseSize, size } from "./units.js";
 import { follow } from "./view.js";
 
-/** @typedef {{prefix?: string, bytes?: string, keys?: string, bytes_used?: string, keys_used?: string}} Quota */
+/** @typedef {{prefix?: string, bytes?: string, keys?: string, bytes_used?: string, keys_used?: string,
+ *     history_bytes?: string, history_bytes_used?: string}} Quota */
 
 /**
  * @param {HTMLElement} root
@@ -28,7 +29,7 @@ export function quotas(root, parameters, signal) {
         h(
             "p",
             "quiet",
-            "A quota limits the keys below a prefix. Writes beyond it are refused; deletes are not.",
+            "A quota limits the keys below a prefix. Writes beyond it are refused; deletes are not. A full history refuses puts until it is compacted.",
         ),
         content,
     );
@@ -40,12 +41,15 @@ export function quotas(root, parameters, signal) {
         content,
         signal,
         2,
-        async () => (await call("/etcdrs/v1/quota/list", {}, signal)).quotas ?? [],
+        async () => {
+            const { limits = [] } = await call("/etcdrs/v1/limits/list", {}, signal);
+            return limits.map((/** @type {any} */ { quota, ...history }) => ({ ...quota, ...history }));
+        },
         (/** @type {Quota[]} */ quotas) =>
             quotas.length === 0
                 ? h("p", "quiet", "There are no quotas.")
                 : table(
-                      ["Prefix", "#Size", "", "#Keys", "", ...(settings.write ? [""] : [])],
+                      ["Prefix", "#Size", "", "#Keys", "", "#History", "", ...(settings.write ? [""] : [])],
                       quotas.map(row),
                       "Quotas",
                   ),
@@ -61,6 +65,10 @@ function row(quota) {
         h("th", { scope: "row" }, h("a", { href: link("keys", { in: prefix }) }, name(prefix))),
         ...limit(quota.bytes_used, quota.bytes, size),
         ...limit(quota.keys_used, quota.keys, count),
+        // The member counts the history only where it is limited.
+        ...(quota.history_bytes
+            ? limit(quota.history_bytes_used, quota.history_bytes, size)
+            : [h("td", "number quiet", "no limit"), h("td", "share")]),
         settings.write &&
             h(
                 "td",
@@ -102,7 +110,7 @@ function limit(used, limit, format) {
 
 /** @param {Quota} quota */
 function set(quota) {
-    const isNew = !quota.bytes && !quota.keys;
+    const isNew = !quota.bytes && !quota.keys && !quota.history_bytes;
     return ask({
         title: isNew ? "Set a quota" : "Change a quota",
         action: "Set",
@@ -126,17 +134,27 @@ function set(quota) {
                 pattern: "[0-9]*",
                 placeholder: "no limit",
             }),
+            field("Size of the history", {
+                name: "history",
+                value: quota.history_bytes ? exactSize(quota.history_bytes) : "",
+                placeholder: "no limit",
+            }),
         ],
         work: (form) => {
-            const text = String(form.get("bytes")).trim();
-            const bytes = text === "" ? 0 : parseSize(text);
-            if (bytes === null) {
-                throw new Error("Write the size as a number with a unit, such as 100 MiB.");
-            }
+            const [bytes, history] = ["bytes", "history"].map((name) => {
+                const bytes = parseSize(String(form.get(name)).trim() || "0");
+                if (bytes === null) {
+                    throw new Error("Write the size as a number with a unit, such as 100 MiB.");
+                }
+                return String(bytes);
+            });
             // The prefix of a quota that exists may be binary.
             const prefix = isNew ? toBase64(fromText(String(form.get("prefix")))) : quota.prefix;
-            return call("/etcdrs/v1/quota/set", {
-                quota: { prefix, bytes: String(bytes), keys: String(form.get("keys") || 0) },
+            return call("/etcdrs/v1/limits/set", {
+                limits: {
+                    quota: { prefix, bytes, keys: String(form.get("keys") || 0) },
+                    history_bytes: history,
+                },
             });
         },
     });

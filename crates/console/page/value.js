@@ -1,4 +1,4 @@
-// Shows a value as text, indented JSON or bytes.
+// Shows a value as text, indented JSON, a tree of fields or bytes.
 
 import { hex, toText } from "./bytes.js";
 import { h } from "./dom.js";
@@ -17,7 +17,9 @@ const FIRST = 20_000;
 function forms(value) {
     const text = toText(value);
     const json = text === null ? null : indented(text);
+    const object = kubernetes(value);
     return {
+        ...(object && { Fields: object.tree }),
         ...(json !== null && { JSON: () => json }),
         ...(text !== null && { Text: () => text }),
         Hex: () => dump(value),
@@ -30,7 +32,7 @@ function forms(value) {
  */
 export function readable(value) {
     const text = toText(value);
-    return text === null ? null : (indented(text) ?? text);
+    return kubernetes(value)?.tree() ?? (text === null ? null : (indented(text) ?? text));
 }
 
 /** @param {Uint8Array} value */
@@ -46,8 +48,8 @@ export function showValue(value) {
     /** @param {string} name */
     const choose = (name) => {
         whole = known[name]();
-        // Right-to-left text is laid out as such, line by line; a dump is not.
-        text.dir = name === "Hex" ? "ltr" : "auto";
+        // Right-to-left text is laid out as such, line by line; a dump or a tree is not.
+        text.dir = name === "Hex" || name === "Fields" ? "ltr" : "auto";
         text.classList.toggle("dump", name === "Hex");
         text.textContent = whole.slice(0, FIRST);
         more.hidden = whole.length <= FIRST;
@@ -76,7 +78,7 @@ export function showValue(value) {
                 "object",
                 h("b", {}, object.kind),
                 ` ${object.version} `,
-                h("bdi", {}, [object.namespace, object.name].filter(Boolean).join("/")),
+                h("bdi", {}, object.name),
                 `, ${size(object.size)}`,
             ),
         names.length > 1 && h("fieldset", "choice", h("legend", "hidden", "Show the value as"), ...choices),

@@ -1,7 +1,7 @@
 // Fills parts of the page with what the member answers, or with the text of its error.
 
 import { ApiError } from "./api.js";
-import { present, problem } from "./dom.js";
+import { h, present, problem } from "./dom.js";
 import { repeat } from "./repeat.js";
 
 /** @typedef {import("./dom.js").Child} Child */
@@ -36,7 +36,7 @@ export async function fill(place, signal, work) {
  * @param {AbortSignal} signal
  * @param {number} seconds
  * @param {() => Promise<T>} read
- * @param {(data: T) => Node | Child[]} draw
+ * @param {(data: T) => Node | Child[] | null} draw returns null if it has updated the place itself
  */
 export function follow(place, signal, seconds, read, draw) {
     let last = "";
@@ -54,4 +54,23 @@ export function follow(place, signal, seconds, read, draw) {
             }
         }),
     );
+}
+
+/**
+ * A part of a view that is drawn again only when its own data has changed.
+ * @template T
+ * @param {(data: T) => Node | Child[]} draw
+ */
+export function part(draw) {
+    const place = h("div", "part");
+    let last = "";
+    /** @param {T} data */
+    const show = (data) => {
+        const text = JSON.stringify(data);
+        if (text !== last) {
+            last = text;
+            place.replaceChildren(...present([draw(data)].flat()));
+        }
+    };
+    return { place, show };
 }

@@ -4,6 +4,7 @@ import { fromText, range, shown, start, toText } from "./bytes.js";
 import { field } from "./dialog.js";
 import { h, name } from "./dom.js";
 import { watch as events } from "./events.js";
+import { kubernetes } from "./kubernetes.js";
 import { link } from "./route.js";
 import { plural, size } from "./units.js";
 import { fill } from "./view.js";
@@ -89,7 +90,8 @@ function show(root, prefix, signal) {
 /** @param {Change} change */
 function row(change) {
     const what = change.isDelete ? "deleted" : change.version === "1" ? "created" : "changed";
-    const part = start(change.value, PREVIEW);
+    const object = kubernetes(change.value);
+    const part = object ? new Uint8Array() : start(change.value, PREVIEW);
     return h(
         "tr",
         {},
@@ -99,7 +101,7 @@ function row(change) {
         h(
             "td",
             "preview",
-            h("bdi", {}, shown(part)),
+            h("bdi", {}, object ? `${object.kind} ${object.name}`.slice(0, PREVIEW) : shown(part)),
             part.length < change.value.length && h("span", "quiet", ` … ${size(change.value.length)}`),
         ),
     );

@@ -1,6 +1,7 @@
 //! The console in a browser.
 
 mod browser;
+mod diagnosis;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -335,6 +336,15 @@ fn keys_are_changed_unless_they_have_changed() {
         member.put("b", "").await;
         page.visit("#keys?in=a/").await;
         page.click("Delete all").await;
+        // The form is confirmed only with the exact prefix, by the button or by Enter.
+        for typed in ["", "a", "a/1"] {
+            page.fill("Type the prefix to confirm", typed).await;
+            page.press("\u{e007}").await;
+            let state = "return document.querySelector('dialog[open] [type=submit]').disabled";
+            assert_eq!(page.run(state, json!([])).await, Ok(json!(true)), "{typed:?}");
+        }
+        assert!(value("a/1").await.is_some());
+        page.fill("Type the prefix to confirm", "a/").await;
         page.click("Delete 2 keys").await;
         page.sees("Deleted 2 keys.").await;
         assert_eq!((value("a/1").await, value("b").await), (None, Some(String::new())));
@@ -377,6 +387,7 @@ fn a_full_store_is_cleaned_up() {
         page.sees(" of 977 KiB").await;
         page.click("jobs/").await;
         page.click("Delete all").await;
+        page.fill("Type the prefix to confirm", "jobs/").await;
         page.click(&format!("Delete {number} keys")).await;
         page.sees("No key begins with this prefix.").await;
         page.click("Overview").await;
@@ -455,6 +466,7 @@ fn all_views_fit_on_a_phone() {
             ("#watch?in=", "Waiting"),
             ("#leases", "11 d"),
             ("#users", "There are no users"),
+            ("#space", "Current keys and values take"),
             ("#quotas", "There are no quotas"),
         ];
         for (view, text) in views {

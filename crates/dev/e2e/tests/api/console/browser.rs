@@ -67,6 +67,11 @@ fn program(variable: &str, names: &[&str]) -> PathBuf {
 impl Browser {
     /// Opens a view of the member's console.
     pub(super) async fn open(member: &Member, view: &str) -> Self {
+        Self::open_at(member.client_url(), view).await
+    }
+
+    /// Opens a view of the console at a client URL.
+    pub(super) async fn open_at(client_url: &str, view: &str) -> Self {
         let profile = TempDir::with_prefix("etcd-e2e-").unwrap();
         let port = free_port();
         let driver = Command::new(program("CHROMEDRIVER", &["chromedriver"]))
@@ -75,7 +80,7 @@ impl Browser {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let url = format!("{}/console/", member.client_url());
+        let url = format!("{client_url}/console/");
         let address = format!("127.0.0.1:{port}");
         let mut browser = Self { driver, address, session: String::new(), url, profile };
         eventually("a driver that answers", async || {

@@ -1,0 +1,61 @@
+// Reads the state of the cluster as this member sees it. Each call has a response without a quorum, too.
+
+import { call, unavailable } from "./api.js";
+
+/**
+ * `build` is the version of etcd-rs, or empty if the member does not tell it.
+ * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean, isThis: boolean}} Member
+ */
+/** @typedef {{memberID: string, alarm: string}} Alarm */
+/** @typedef {Awaited<ReturnType<typeof readCluster>>} Cluster */
+
+/** @param {AbortSignal} signal */
+export async function readCluster(signal) {
+    const [status, builds, reason] = await Promise.all([
+        call("/v3/maintenance/status", {}, signal),
+        call("/etcdrs/v1/builds", { all_members: true }, signal),
+        unavailable(signal),
+    ]);
+    // A learner refuses to list the members.
+    const list = status.isLearner ? [] : (await call("/v3/cluster/member/list", {}, signal)).members;
+    /** @type {Member[]} */
+    const members = list.map((/** @type {any} */ member) => {
+        const build = builds.members?.find((/** @type {any} */ { ID }) => ID === member.ID);
+        const isThis = member.ID === status.header.member_id;
+        return {
+            id: BigInt(member.ID).toString(16),
+            name: member.name ?? "",
+            urls: member.clientURLs ?? [],
+            build: build?.version ? `${build.version} (${build.git_sha ?? ""})` : "",
+            role: member.isLearner ? "learner" : member.ID === status.leader ? "leader" : "follower",
+            responds: isThis || (build?.responds ?? false),
+            isThis,
+        };
+    });
+    return {
+        members: members.sort((a, b) => a.name.localeCompare(b.name)),
+        alarms: alarms(status.errors ?? []),
+        /** Why this member cannot serve a linearizable read; empty if it can. */
+        reason,
+        hasLeader: Boolean(status.leader),
+        isLearner: Boolean(status.isLearner),
+        version: status.storageVersion ?? "",
+        revision: status.header.revision ?? "0",
+        term: status.raftTerm ?? "0",
+        used: Number(status.dbSizeInUse ?? 0),
+        disk: Number(status.dbSize ?? 0),
+        quota: Number(status.dbSizeQuota ?? 0),
+    };
+}
+
+/**
+ * The alarms among the errors of a status. The call that lists alarms needs a quorum.
+ * @param {string[]} errors
+ * @returns {Alarm[]}
+ */
+function alarms(errors) {
+    return errors.flatMap((error) => {
+        const parts = /^(?:memberID:(\d+) )?alarm:(\w+)$/.exec(error);
+        return parts ? [{ memberID: parts[1] ?? "0", alarm: parts[2] }] : [];
+    });
+}

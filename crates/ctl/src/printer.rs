@@ -13,7 +13,7 @@ mod table;
 use std::time::Duration;
 
 use api::MemberId;
-use api::etcdrs::v1::ListQuotasResponse;
+use api::etcdrs::v1::{ListLimitsResponse, ListQuotasResponse};
 use api::etcdserverpb::{
     AlarmResponse, AuthEnableResponse, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse,
     AuthUserGetResponse, AuthUserListResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse,
@@ -31,8 +31,10 @@ use crate::failure::{Failure, Outcome};
 use crate::go;
 
 pub(crate) use api::json::go_string as json_string;
+pub(crate) use json::message as json_message;
 pub(crate) use simple::{interval, prefix_end};
 pub(crate) use size::si;
+pub(crate) use table::status_with_builds;
 
 /// The values of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +97,7 @@ pub(crate) enum Answer<'a> {
     Roles(&'a AuthRoleListResponse),
     /// The requested action and the response.
     Downgrade(&'a str, &'a DowngradeResponse),
-    Quotas(&'a ListQuotasResponse),
+    Quotas(&'a ListLimitsResponse),
     SnapshotStatus(&'a SnapshotStatus),
     /// The hash of the key history in a file.
     OfflineHash(&'a KvHash),
@@ -136,7 +138,13 @@ impl Answer<'_> {
             Self::Role(response, _) => ("etcdserverpb.AuthRoleGetResponse", response.encode_to_vec()),
             Self::Roles(response) => ("etcdserverpb.AuthRoleListResponse", response.encode_to_vec()),
             Self::Downgrade(_, response) => ("etcdserverpb.DowngradeResponse", response.encode_to_vec()),
-            Self::Quotas(response) => ("etcdrs.v1.ListQuotasResponse", response.encode_to_vec()),
+            Self::Quotas(ListLimitsResponse { header, limits }) => {
+                let quotas = limits.iter().filter_map(|limits| limits.quota.clone()).collect();
+                (
+                    "etcdrs.v1.ListQuotasResponse",
+                    ListQuotasResponse { header: *header, quotas }.encode_to_vec(),
+                )
+            }
             _ => return None,
         })
     }

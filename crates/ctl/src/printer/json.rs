@@ -4,6 +4,7 @@
 //! Most responses are printed as they are, without the fields that are zero. etcdctl has types of its own for
 //! leases, watches, endpoints and snapshots, which print all their fields.
 
+use api::etcdrs::v1::{Limits, ListLimitsResponse};
 use api::etcdserverpb::{
     HashKvResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse, ResponseHeader, StatusResponse,
     WatchResponse,
@@ -33,6 +34,7 @@ pub(super) fn print(answer: &Answer<'_>, hex: bool) -> Vec<u8> {
         Answer::Health(endpoints) => list_or_null(endpoints, health),
         Answer::Status(endpoints) => list_or_null(endpoints, status),
         Answer::HashKv(endpoints) => list_or_null(endpoints, hash_kv),
+        Answer::Quotas(response) => quotas(response),
         Answer::SnapshotStatus(status) => Object::of(None)
             .raw("hash", status.hash)
             .raw("revision", status.revision)
@@ -69,7 +71,8 @@ fn written(name: &str, wire: Vec<u8>, style: Style) -> String {
     String::from_utf8(text).expect("JSON is UTF-8")
 }
 
-fn message(name: &str, message: &impl Message) -> String {
+/// Formats a message of the API by its full name.
+pub(crate) fn message(name: &str, message: &impl Message) -> String {
     written(name, message.encode_to_vec(), Style::Go { hex: false })
 }
 
@@ -129,6 +132,24 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
 fn leases(response: &LeaseLeasesResponse) -> String {
     let leases = list(&response.leases, |lease| Object::of(None).raw("id", lease.id).end());
     Object::of(response.header.as_ref()).raw("leases", leases).end()
+}
+
+/// A `ListQuotasResponse` whose quotas also have the fields of their history, if it is limited.
+fn quotas(response: &ListLimitsResponse) -> String {
+    let quota = |limits: &Limits| {
+        let mut text = message("etcdrs.v1.Quota", &limits.quota.clone().unwrap_or_default());
+        if limits.history_bytes == 0 {
+            return text;
+        }
+        text.pop();
+        Object(text)
+            .raw("history_bytes", limits.history_bytes)
+            .raw("history_bytes_used", limits.history_bytes_used)
+            .end()
+    };
+    let object = Object::of(None).raw("header", Object::of(response.header.as_ref()).end());
+    if response.limits.is_empty() { object } else { object.raw("quotas", list(&response.limits, quota)) }
+        .end()
 }
 
 fn health(health: &Health) -> String {

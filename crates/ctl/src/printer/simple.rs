@@ -2,7 +2,7 @@
 
 use api::authpb::Permission;
 use api::authpb::permission::Type;
-use api::etcdrs::v1::Quota;
+use api::etcdrs::v1::{Limits, Quota};
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{
     AlarmMember, AuthRoleGetResponse, HashKvResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse, Member,
@@ -81,17 +81,18 @@ pub(super) fn print(out: &mut Vec<u8>, answer: &Answer<'_>, style: Style) {
         Answer::Downgrade(action, response) => {
             line(out, format!("Downgrade {action} success, cluster version {}", response.version));
         }
-        Answer::Quotas(response) => response.quotas.iter().for_each(|quota| line(out, quota_line(quota))),
+        Answer::Quotas(response) => response.limits.iter().for_each(|limits| line(out, quota_line(limits))),
     }
 }
 
 /// The prefix of a quota.
-pub(super) fn quota_name(quota: &Quota) -> &[u8] {
-    if quota.prefix.is_empty() { b"(all keys)" } else { &quota.prefix }
+pub(super) fn quota_name(quota: &Quota) -> String {
+    if quota.prefix.is_empty() { "(all keys)".to_owned() } else { crate::go::printable(&quota.prefix) }
 }
 
 /// How much of a quota is used: `/registry/events/: size 12 MB of 537 MB, keys 1000 of 100000`.
-fn quota_line(quota: &Quota) -> Vec<u8> {
+fn quota_line(limits: &Limits) -> String {
+    let quota = &limits.quota.clone().unwrap_or_default();
     let of = |limit: i64, shown: &dyn Fn(i64) -> String| match limit {
         0 => String::new(),
         limit => format!(" of {}", shown(limit)),
@@ -99,7 +100,15 @@ fn quota_line(quota: &Quota) -> Vec<u8> {
     let size = |bytes: i64| size::like(quota.bytes, bytes);
     let bytes = size(quota.bytes_used) + &of(quota.bytes, &size);
     let keys = quota.keys_used.to_string() + &of(quota.keys, &|keys| keys.to_string());
-    [quota_name(quota), format!(": size {bytes}, keys {keys}").as_bytes()].concat()
+    let history = match limits.history_bytes {
+        0 => String::new(),
+        limit => format!(
+            ", history {} of {}",
+            size::like(limit, limits.history_bytes_used),
+            size::like(limit, limit)
+        ),
+    };
+    format!("{}: size {bytes}, keys {keys}{history}", quota_name(quota))
 }
 
 /// Lists the permissions of a role. Readwrite permissions are under both headings.

@@ -3,7 +3,8 @@
 //! Titles are centred and cells are right-aligned. Cells of more than thirty characters are wrapped at spaces
 //! into lines of similar length.
 
-use api::etcdrs::v1::Quota;
+use api::etcdrs::v1::Limits;
+use api::etcdserverpb::StatusResponse;
 
 use super::simple::{hash_kv_row, member_row, offline_hash_row, quota_name, snapshot_row, status_row};
 use super::size::like;
@@ -34,7 +35,7 @@ const STATUS: &[&str] = &[
 ];
 const HASH_KV: &[&str] = &["ENDPOINT", "HASH", "HASH REVISION"];
 const OFFLINE_HASH: &[&str] = &["HASH", "HASH REVISION", "COMPACT REVISION"];
-const QUOTAS: &[&str] = &["PREFIX", "SIZE", "MAXIMUM", "KEYS", "MAXIMUM"];
+const QUOTAS: &[&str] = &["PREFIX", "SIZE", "MAXIMUM", "KEYS", "MAXIMUM", "HISTORY", "MAXIMUM"];
 const SNAPSHOT: &[&str] = &["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
 
 /// Returns whether the format supports this answer.
@@ -46,23 +47,34 @@ pub(super) fn print(out: &mut Vec<u8>, answer: &Answer<'_>) -> bool {
         Answer::HashKv(endpoints) => (HASH_KV, endpoints.iter().map(hash_kv_row).collect()),
         Answer::SnapshotStatus(status) => (SNAPSHOT, vec![snapshot_row(status)]),
         Answer::OfflineHash(hash) => (OFFLINE_HASH, vec![offline_hash_row(hash)]),
-        Answer::Quotas(response) => (QUOTAS, response.quotas.iter().map(quota_row).collect()),
+        Answer::Quotas(response) => (QUOTAS, response.limits.iter().map(quota_row).collect()),
         _ => return false,
     };
     out.extend_from_slice(draw(titles, &rows).as_bytes());
     true
 }
 
-fn quota_row(quota: &Quota) -> Vec<String> {
+fn quota_row(limits: &Limits) -> Vec<String> {
+    let quota = &limits.quota.clone().unwrap_or_default();
+    let history = |bytes: i64| like(limits.history_bytes, bytes);
     let size = |bytes: i64| like(quota.bytes, bytes);
     let limit = |limit: i64, text: String| if limit == 0 { "none".to_owned() } else { text };
     vec![
-        String::from_utf8_lossy(quota_name(quota)).into_owned(),
+        quota_name(quota),
         size(quota.bytes_used),
         limit(quota.bytes, size(quota.bytes)),
         quota.keys_used.to_string(),
         limit(quota.keys, quota.keys.to_string()),
+        if limits.history_bytes == 0 { String::new() } else { history(limits.history_bytes_used) },
+        limit(limits.history_bytes, history(limits.history_bytes)),
     ]
+}
+
+/// The table of `endpoint status` with a last column for the version of etcd-rs at each endpoint.
+pub(crate) fn status_with_builds(endpoints: &[(String, StatusResponse)], builds: Vec<String>) -> String {
+    let row = |(endpoint, build)| [status_row(endpoint), vec![build]].concat();
+    let rows: Vec<Vec<String>> = endpoints.iter().zip(builds).map(row).collect();
+    draw(&[STATUS, &["ETCD-RS VERSION"]].concat(), &rows)
 }
 
 fn health_row(health: &Health) -> Vec<String> {

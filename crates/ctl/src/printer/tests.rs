@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use api::authpb::Permission;
 use api::authpb::permission::Type;
-use api::etcdrs::v1::{ListQuotasResponse, Quota};
+use api::etcdrs::v1::{Limits, ListLimitsResponse, Quota};
 use api::etcdserverpb::response_op::Response;
 use api::etcdserverpb::{AlarmMember, DowngradeInfo, LeaseStatus, Member, ResponseOp};
 use api::mvccpb::{Event, KeyValue};
@@ -372,8 +372,15 @@ fn quotas() {
         bytes_used: 12_000_000,
         keys_used: 1000,
     };
-    let quotas = vec![quota("", 0, 100_000), quota("/registry/events/", 512 << 20, 0)];
-    check("quotas", &Answer::Quotas(&ListQuotasResponse { header: head(3), quotas }));
+    let limits = vec![
+        Limits { quota: Some(quota("", 0, 100_000)), ..Limits::default() },
+        Limits {
+            quota: Some(quota("/registry/events/", 512 << 20, 0)),
+            history_bytes: 1 << 30,
+            history_bytes_used: 5 << 20,
+        },
+    ];
+    check("quotas", &Answer::Quotas(&ListLimitsResponse { header: head(3), limits }));
 }
 
 #[test]

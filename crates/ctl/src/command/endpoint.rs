@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmResponse, AlarmType};
+use client::Client;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Action, Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
+use crate::go::printable;
 use crate::output::{err_line, out};
-use crate::printer::{Answer, Format, Health};
+use crate::printer::{Answer, Format, Health, status_with_builds};
 
 pub(super) static COMMAND: Command = Command::new(
     "endpoint",
@@ -28,7 +30,7 @@ static STATUS: Command = Command {
     short: "Shows the status of each endpoint",
     long: "With --write-out=simple, prints for each endpoint: endpoint, ID, version, storage version, db size, in use,\n\
            percentage not in use, quota, is leader, is learner, raft term, raft index, raft applied index, errors,\n\
-           downgrade target version, downgrade enabled.",
+           downgrade target version, downgrade enabled. With --write-out=table, members of etcd-rs add their own version.",
     flags: &[],
     action: run!(status),
 };
@@ -114,20 +116,35 @@ fn active_alarms(response: &AlarmResponse) -> Option<String> {
 
 async fn status(invocation: Invocation) -> Outcome {
     let (session, parsed) = invocation.session()?;
-    let mut found = Vec::new();
+    let (mut found, mut builds) = (Vec::new(), Vec::new());
     let mut failed = false;
     for endpoint in endpoints(&session, parsed.on("cluster")).await? {
         let client = session.globals.connect_to(vec![endpoint.clone()]).await?;
         match session.within(client.status()).await {
-            Ok(status) => found.push((endpoint, status)),
+            Ok(status) => {
+                found.push((endpoint, status));
+                if session.format() == Format::Table {
+                    builds.push(build(&session, &client).await.unwrap_or_default());
+                }
+            }
             Err(error) => {
                 err_line(format!("Failed to get the status of endpoint {endpoint} ({error})"));
                 failed = true;
             }
         }
     }
-    session.print(&Answer::Status(&found))?;
+    if builds.iter().all(String::is_empty) {
+        session.print(&Answer::Status(&found))?;
+    } else {
+        out(status_with_builds(&found, builds))?;
+    }
     if failed { Err(Failure::silent(1)) } else { Ok(()) }
+}
+
+/// The version of etcd-rs and its commit; `None` for an etcd, or an etcd-rs that is too old to tell them.
+async fn build(session: &Session, client: &Client) -> Option<String> {
+    let build = session.within(client.builds(false)).await.ok()?.members.pop()?;
+    Some(printable(format!("{} ({})", build.version, build.git_sha).as_bytes()))
 }
 
 async fn hash_kv(invocation: Invocation) -> Outcome {

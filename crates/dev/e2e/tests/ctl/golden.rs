@@ -55,7 +55,7 @@ impl World {
             writeln!(text, "exit {}", outcome.code).unwrap();
         }
         for (sign, said) in [("1>", &outcome.stdout), ("2>", &outcome.stderr)] {
-            for line in self.console.masked(said).lines().map(timeless) {
+            for line in self.console.masked(said).lines().map(timeless).map(without_build) {
                 let between = if line.is_empty() { "" } else { " " };
                 writeln!(text, "{sign}{between}{line}").unwrap();
             }
@@ -69,6 +69,14 @@ fn timeless(line: &str) -> String {
     match line.split_once("Z\t") {
         Some((_, said)) => format!("<time>\t{said}"),
         None => line.to_owned(),
+    }
+}
+
+/// Masks the version of etcd-rs and its commit in the last cell of a table.
+fn without_build(line: String) -> String {
+    match line.split_once(concat!("| ", env!("CARGO_PKG_VERSION"), " (")) {
+        Some((cells, _)) => format!("{cells}| <build> |"),
+        None => line,
     }
 }
 

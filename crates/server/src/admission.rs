@@ -205,6 +205,14 @@ mod tests {
         next.await;
     }
 
+    /// Regression: unread small responses kept a part of their shares, and nothing ever cut them off.
+    #[tokio::test]
+    async fn a_small_response_releases_its_share() {
+        let admission = Admission::new(Host::REAL, MIB);
+        let _unread = admission.reserve(ONE, MIB).await.hold(vec![0; SMALL_BYTES - 1].into());
+        assert!(admission.reserve(OTHER, MIB).now_or_never().is_some());
+    }
+
     /// Regression: a canceled call released its share at once, although its response was still being created. So
     /// hundreds of responses could be in memory.
     #[tokio::test]

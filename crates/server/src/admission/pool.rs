@@ -157,6 +157,7 @@ impl Pool {
     /// not count, since they get their turn when they release that.
     pub(crate) fn delayed_since(&self, connection: ConnectionId) -> Option<Instant> {
         let state = self.state();
+        state.held.get(&connection)?;
         let is_delayed = |waiting: ConnectionId| waiting == connection || state.held(waiting) == 0;
         let delayed = state.waiting.heads().filter(|(place, ..)| is_delayed(place.connection));
         delayed.map(|(.., waiter)| waiter.since).min()

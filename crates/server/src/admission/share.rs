@@ -35,9 +35,9 @@ impl Share {
     }
 
     /// Returns the same bytes, which now hold the share until the last of them is dropped. The surplus is
-    /// released at once.
+    /// released at once. A small response holds nothing: it is sent whole, so its client is never cut off.
     pub(crate) fn hold(mut self, frame: Bytes) -> Bytes {
-        if self.0.is_none() {
+        if self.0.is_none() || frame.len() < SMALL_BYTES {
             return frame;
         }
         self.shrink(frame.len());

@@ -61,7 +61,10 @@ pub(crate) async fn forward(
         // A slow disk is not the client's fault.
         pace.excuse(asked.elapsed());
         let room = loop {
+            let offered = Instant::now();
             let room = timeout(CHECK_INTERVAL, client.reserve()).await;
+            // Neither is a pause of the member.
+            pace.excuse(offered.elapsed().saturating_sub(CHECK_INTERVAL));
             if pace.is_too_slow() {
                 tracing::warn!("aborting a response: the client reads it too slowly while others wait");
                 return Err(status::REQUEST_TOO_MANY_REQUESTS.into());
@@ -163,6 +166,17 @@ mod tests {
                 assert!(expected.contains(&asked.elapsed()), "{clients}, {every:?}: {:?}", asked.elapsed());
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_the_member_aborts_no_response() {
+        let admission = admission();
+        let mut response = respond(Arc::clone(&admission), 1, MIB).await;
+        let mut next = Box::pin(admission.reserve(WAITING, MIB));
+        assert!(next.as_mut().now_or_never().is_none());
+        tokio::time::sleep(SECOND / 10).await;
+        tokio::time::advance(100 * SECOND).await;
+        assert_eq!(read(&mut response, SECOND, Duration::ZERO).await, (MIB, None));
     }
 
     #[tokio::test(start_paused = true)]

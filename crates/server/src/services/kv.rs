@@ -31,6 +31,9 @@ const LARGE_BYTES: usize = 1024 * 1024;
 /// any single value, gain more from the cache of the backend.
 const LIST_BYTES: usize = 4 * 1024 * 1024;
 
+/// With more nested operations than this, the size of a transaction is estimated on a thread for blocking work.
+const NESTED_OPS_MAX: usize = 128;
+
 /// How many compactions may interrupt a read before it fails.
 const OVERTAKEN_MAX: usize = 8;
 
@@ -98,7 +101,7 @@ pub(super) async fn answer_range(
         let (framed, share) = if many || is_page || bytes > LARGE_BYTES {
             let (member, options, right) = (Arc::clone(&server.member), options.clone(), right.clone());
             let work = move || (read(&member, &options, &right), share);
-            server.admission.run(caller.connection, if many { usize::MAX } else { bytes }, work).await?
+            server.admission.run(caller.connection, effort(bytes, many), work).await?
         } else {
             (read(&server.member, &options, &right), share)
         };
@@ -110,6 +113,12 @@ pub(super) async fn answer_range(
         // Waiting for a larger share while holding this one could deadlock.
         bytes = 2 * frame.len();
     }
+}
+
+/// The size that chooses the threads for a read. A small response from many keys counts as large. A read with a share
+/// uses the threads of its class, so that a medium share is not held behind large reads.
+const fn effort(bytes: usize, has_many_keys: bool) -> usize {
+    if has_many_keys && bytes < SMALL_BYTES { usize::MAX } else { bytes }
 }
 
 fn read(member: &MemberState, options: &RangeOptions, right: &ReadRight) -> Framed {
@@ -151,23 +160,27 @@ async fn reserve(
     request: &Arc<TxnRequest>,
 ) -> Result<(Share, usize), Failure> {
     let (reader, guess) = (server.member.reader.clone(), server.admission.guess());
-    if !walks_far(&reader, request) {
+    if !walks_far(&reader, request, &mut 0) {
         let bytes = weigh_txn(&reader, request, guess);
         return Ok((server.reserve(caller, bytes).await, bytes));
     }
     let request = Arc::clone(request);
     let bytes =
         server.admission.compute(caller.connection, move || weigh_txn(&reader, &request, guess)).await?;
-    Ok((server.reserve(caller, bytes).await, usize::MAX))
+    Ok((server.reserve(caller, bytes).await, effort(bytes, true)))
 }
 
-/// Whether estimating the size of a transaction requires reading many keys.
-fn walks_far(reader: &mvcc::Reader, request: &TxnRequest) -> bool {
+/// Whether estimating the size of a transaction requires reading many keys. `nested` counts the operations
+/// of nested transactions.
+fn walks_far(reader: &mvcc::Reader, request: &TxnRequest, nested: &mut usize) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
         Some(Op::RequestRange(range)) => has_many_keys(reader, &range_options(range)),
         Some(Op::RequestDeleteRange(delete)) => delete.prev_kv && has_many_keys(reader, &deleted(delete)),
         // A nested transaction may contain a hundred thousand operations.
-        Some(Op::RequestTxn(_)) => true,
+        Some(Op::RequestTxn(txn)) => {
+            *nested += 1 + txn.compare.len() + txn.success.len() + txn.failure.len();
+            *nested > NESTED_OPS_MAX || walks_far(reader, txn, nested)
+        }
         Some(Op::RequestPut(_)) | None => false,
     })
 }

@@ -63,7 +63,8 @@ struct OutboxBuffer {
     requests: usize,
     /// The task of the connection, if it waits for responses, or for space for requests.
     waker: Option<Waker>,
-    /// Whether the hub could not add events since the responses were last taken.
+    /// Whether the hub has found the outbox full. The outbox then accepts no events until it is nearly empty, because
+    /// the hub reads a chunk of history for each refill.
     starved: bool,
     /// Whether the hub has stopped.
     ended: bool,
@@ -116,7 +117,7 @@ impl OutboxBuffer {
     }
 
     fn has_room_for_events(&mut self) -> bool {
-        let has_room = self.len() < self.bytes_max;
+        let has_room = !self.starved && self.len() < self.bytes_max;
         self.starved |= !has_room;
         has_room
     }
@@ -277,7 +278,7 @@ impl Stream {
             return Poll::Pending;
         }
         let frames = take(&mut buffer);
-        let starved = buffer.len() < buffer.bytes_max && std::mem::take(&mut buffer.starved);
+        let starved = buffer.len() <= buffer.bytes_max / 4 && std::mem::take(&mut buffer.starved);
         drop(buffer);
         if starved {
             self.hub_handle.send(Message::Room);

@@ -51,7 +51,7 @@ impl Caller {
             Ok(_) => trace::count("calls answered"),
             Err(error) => {
                 note!("{name} fails: {error}");
-                trace::count("calls failed");
+                trace::count(if error.says("quota") { "calls refused by a quota" } else { "calls failed" });
             }
         }
         if !self.is_patient && world.chance(if response.is_ok() { 5 } else { 50 }) {

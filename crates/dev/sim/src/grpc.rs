@@ -83,7 +83,8 @@ impl Client {
         deadline: Option<u64>,
         is_last: bool,
     ) -> Result<Stream, CallError> {
-        let mut head = Request::post(format!("http://member/etcdserverpb.{method}"));
+        let package = if method.starts_with("Store/") { "etcdrs.v1" } else { "etcdserverpb" };
+        let mut head = Request::post(format!("http://member/{package}.{method}"));
         head = head.header("content-type", "application/grpc");
         if let Some(millis) = deadline {
             head = head.header("grpc-timeout", format!("{millis}m"));

@@ -43,6 +43,7 @@ pub(crate) struct Scenario {
     /// How often a client gives up early or disconnects, in percent.
     pub(crate) impatience: u64,
     pub(crate) compacts: bool,
+    pub(crate) sets_quotas: bool,
 }
 
 impl Scenario {
@@ -83,6 +84,7 @@ impl Scenario {
             value_bytes: if request_bytes < 1000 { 16 } else { pick(random, &[16, 16, 600]) },
             impatience: pick(random, &[0, 5, 30]),
             compacts: random.bool(),
+            sets_quotas: random.u8(..3) == 0,
         }
     }
 

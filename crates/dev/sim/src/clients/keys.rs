@@ -1,5 +1,6 @@
 //! Clients that read and write a few keys.
 
+use api::etcdrs::v1::{Limits, Quota, SetLimitsRequest, SetQuotaResponse};
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
@@ -41,6 +42,7 @@ pub(crate) async fn run(mut caller: Caller) {
             57..60 if world.scenario.compacts => caller.compact().await,
             60..64 => caller.read_serializable(some_range(world)).await,
             64..68 => caller.read_past(some_range(world)).await,
+            68..72 if world.scenario.sets_quotas => caller.set_quota().await,
             _ => caller.read(some_range(world)).await,
         };
         if called.is_err() {
@@ -171,6 +173,17 @@ impl Caller {
         let expected = history.range(&range, if request.revision > 0 { request.revision } else { at });
         check!(response.kvs == expected, "a read returned {:?} instead of {expected:?}", response.kvs);
         Ok(())
+    }
+
+    /// Limits the history of one key. Members count it again after a restart or a snapshot, and diverge unless all
+    /// refuse the same puts.
+    async fn set_quota(&mut self) -> Result<(), CallError> {
+        let (prefix, history_bytes) =
+            (self.world.pick(&["k3", "k4"]), self.world.number(1..=400).cast_signed());
+        let quota = Some(Quota { prefix: prefix.into(), ..Quota::default() });
+        let request = SetLimitsRequest { limits: Some(Limits { quota, history_bytes, ..Limits::default() }) };
+        let what = format!("limit the history of {prefix} to {history_bytes} bytes");
+        self.call::<SetQuotaResponse>(&what, "Store/SetLimits", &request).await.map(drop)
     }
 
     async fn compact(&mut self) -> Result<(), CallError> {

@@ -19,12 +19,17 @@ pub struct HistoryLimit {
 }
 
 impl HistoryLimit {
+    /// A limit with an empty history.
+    pub(crate) fn new(limit: u64) -> Self {
+        Self { limit, used: 0, growth: VecDeque::new() }
+    }
+
     /// Counts the history of a prefix. This reads an index entry for each of its changes.
     pub(crate) fn count(txn: &WriteTxn<'_>, prefix: &[u8], limit: u64) -> mvcc::Result<Self> {
         let mut growth = Vec::new();
         txn.history(prefix, |grown| growth.push((grown.revision, grown.bytes)))?;
         growth.sort_unstable();
-        let mut history = Self { limit, used: 0, growth: VecDeque::new() };
+        let mut history = Self::new(limit);
         for (revision, bytes) in growth {
             history.grow(revision, bytes);
         }
@@ -178,5 +183,11 @@ mod tests {
         });
         visited.unwrap();
         assert_eq!(decoded, [false, true]);
+        let features = crate::PrefixQuotas::open(&*backend).unwrap().features();
+        assert_eq!(
+            features,
+            crate::PREFIX_QUOTAS | crate::HISTORY_QUOTAS,
+            "a restore marks the state with them"
+        );
     }
 }

@@ -24,7 +24,7 @@ const RECORD: &[u8] = b"quota/";
 /// The end of the range of these keys.
 const RECORDS_END: &[u8] = b"quota0";
 /// The first byte of a record that is a [`HistoryQuota`]. No message begins with it, so older versions refuse the
-/// record instead of ignoring the limit. That protects a restored state, which has no applied position with features.
+/// record instead of ignoring the limit. That protects the restore of a snapshot, which has no features.
 const WITH_HISTORY: u8 = 0;
 
 /// The quotas by prefix. Only the state machine changes them.
@@ -43,25 +43,18 @@ pub struct Quotas {
 }
 
 impl PrefixQuotas {
-    /// Loads the quotas alone, without the limits of history, for tools.
+    /// Loads the quotas alone, for tools. The histories are not counted.
     ///
     /// # Errors
     /// Fails if a record cannot be read or is invalid.
     pub fn open(backend: &dyn Backend) -> Result<Self, Fatal> {
-        let stored = stored(backend)?.into_iter().map(|(quota, _)| (quota.prefix.clone(), quota));
-        Ok(Self { quotas: RwLock::new(Quotas { by_prefix: stored.collect(), ..Quotas::default() }) })
+        let quotas = Quotas::load(backend, |_, limit| Ok(HistoryLimit::new(limit)))?;
+        Ok(Self { quotas: RwLock::new(quotas) })
     }
 
     /// Reloads the quotas from the backend, and counts the limited histories in its keyspace.
     pub(crate) fn reload(&self, backend: &dyn Backend, txn: &WriteTxn<'_>) -> Result<(), Fatal> {
-        let mut quotas = Quotas::default();
-        for (quota, history_bytes) in stored(backend)? {
-            if history_bytes > 0 {
-                let history = HistoryLimit::count(txn, &quota.prefix, history_bytes)?;
-                quotas.histories.insert(quota.prefix.clone(), history);
-            }
-            quotas.by_prefix.insert(quota.prefix.clone(), quota);
-        }
+        let quotas = Quotas::load(backend, |prefix, limit| HistoryLimit::count(txn, prefix, limit))?;
         *self.write() = quotas;
         Ok(())
     }
@@ -108,6 +101,21 @@ impl PrefixQuotas {
 }
 
 impl Quotas {
+    /// Reads the records. `history` gets each prefix whose history is limited, and its limit.
+    fn load(
+        backend: &dyn Backend,
+        history: impl Fn(&[u8], u64) -> mvcc::Result<HistoryLimit>,
+    ) -> Result<Self, Fatal> {
+        let mut quotas = Self::default();
+        for (quota, history_bytes) in stored(backend)? {
+            if history_bytes > 0 {
+                quotas.histories.insert(quota.prefix.clone(), history(&quota.prefix, history_bytes)?);
+            }
+            quotas.by_prefix.insert(quota.prefix.clone(), quota);
+        }
+        Ok(quotas)
+    }
+
     /// Whether no prefix has a quota.
     pub fn is_empty(&self) -> bool {
         self.by_prefix.is_empty()
@@ -121,6 +129,13 @@ impl Quotas {
     /// All quotas, in the order of their prefixes.
     pub fn iter(&self) -> impl Iterator<Item = &PrefixQuota> {
         self.by_prefix.values()
+    }
+
+    /// A copy of all quotas, each with the size and the limit of its history, or zeros if that is not limited.
+    /// The state machine needs the lock, so callers measure the prefixes from this copy.
+    pub fn to_vec(&self) -> Vec<(PrefixQuota, (u64, u64))> {
+        let sizes = |history: &HistoryLimit| (history.used(), history.limit());
+        self.iter().map(|quota| (quota.clone(), self.history(&quota.prefix).map_or((0, 0), sizes))).collect()
     }
 
     /// The limit for the history of exactly this prefix.

@@ -102,11 +102,11 @@ async fn readable(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Result<L
     permit.user()?;
     let view = member.reader.read();
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let quotas = member.prefix_quotas.read();
-    let limits = quotas.iter().filter_map(|quota| {
+    let quotas = member.prefix_quotas.read().to_vec();
+    let limits = quotas.iter().filter_map(|(quota, (history_used, history_limit))| {
         let keys = range(quota);
         permit.watch(&keys.key, &keys.range_end).ok()?;
-        let (used, history) = (view.usage(&keys.key, &keys.range_end), quotas.history(&quota.prefix));
+        let used = view.usage(&keys.key, &keys.range_end);
         let quota = Quota {
             prefix: quota.prefix.clone(),
             bytes: signed(quota.bytes),
@@ -116,12 +116,11 @@ async fn readable(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Result<L
         };
         Some(Limits {
             quota: Some(quota),
-            history_bytes: history.map_or(0, |history| signed(history.limit())),
-            history_bytes_used: history.map_or(0, |history| signed(history.used())),
+            history_bytes: signed(*history_limit),
+            history_bytes_used: signed(*history_used),
         })
     });
     let limits = limits.collect();
-    drop(quotas);
     member.users.rules().check_after_read(identity.as_ref())?;
     Ok(ListLimitsResponse { header: Some(member.header(view.revision())), limits })
 }

@@ -39,7 +39,7 @@ pub(super) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
 struct SpacePage {
     total: Space,
     children: Vec<Space>,
-    /// The first key of the next page; empty at the end.
+    /// Where the next page begins; empty at the end.
     next: Bytes,
 }
 
@@ -97,7 +97,7 @@ fn page(view: &ReadTxn, request: &UsageRequest, limit: usize, entries_max: u64) 
         let is_listed = !request.separator.is_empty() && (found.usage.keys > 0 || found.history_bytes > 0);
         let is_new = is_listed && page.children.last().is_none_or(|last| last.prefix != prefix);
         let is_full = page.children.len() >= limit || prefix_bytes + prefix.len() > PREFIX_BYTES_MAX;
-        if entries >= entries_max || (is_new && is_full && !page.children.is_empty()) {
+        if is_new && is_full && !page.children.is_empty() {
             page.next = Bytes::copy_from_slice(key);
             return false;
         }
@@ -112,7 +112,10 @@ fn page(view: &ReadTxn, request: &UsageRequest, limit: usize, entries_max: u64) 
         if let Some(child) = page.children.last_mut() {
             add(child, &sizes);
         }
-        true
+        if entries >= entries_max {
+            page.next = [key, &[0]].concat().into();
+        }
+        page.next.is_empty()
     })?;
     Ok(page)
 }

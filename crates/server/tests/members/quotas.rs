@@ -3,7 +3,7 @@
 use api::etcdrs::v1 as rs;
 use api::etcdserverpb as pb;
 
-use crate::cluster::{Answer, Cluster, eventually};
+use crate::cluster::{Answer, Cluster, eventually, retry_while_unhealthy};
 
 fn quota(prefix: &str, keys: i64) -> rs::Quota {
     rs::Quota { prefix: prefix.to_owned().into(), keys, ..Default::default() }
@@ -46,7 +46,7 @@ async fn every_member_refuses_the_same_writes() {
     for n in 0..60 {
         cluster.put("a", &format!("other{n}")).await.unwrap();
     }
-    cluster.add("a", "d", false).await.unwrap();
+    retry_while_unhealthy(async || cluster.add("a", "d", false).await).await.unwrap();
     cluster.join("d").await;
 
     for name in ["a", "b", "c", "d"] {
@@ -124,7 +124,7 @@ async fn every_member_counts_the_same_history() {
     for n in 0..60 {
         eventually(async || cluster.put("a", &format!("other{n}")).await.is_ok()).await;
     }
-    cluster.add("a", "d", false).await.unwrap();
+    retry_while_unhealthy(async || cluster.add("a", "d", false).await).await.unwrap();
     cluster.join("d").await;
 
     for name in ["a", "b", "c", "d"] {

@@ -20,13 +20,7 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
         page.line(format_args!("{name}{{resource=\"{resource}\"}} {}", kind.count.get()));
     }
 
-    // The state machine needs the lock, so the quotas are copied before they are measured.
-    let quotas: Vec<_> = {
-        let quotas = member.prefix_quotas.read();
-        let history =
-            |prefix| quotas.history(prefix).map_or((0, 0), |history| (history.used(), history.limit()));
-        quotas.iter().map(|quota| (quota.clone(), history(&quota.prefix))).collect()
-    };
+    let quotas = member.prefix_quotas.read().to_vec();
     let (view, are_public) = (member.reader.read(), !member.users.enabled());
     let mut fullest = [0.0_f64; RESOURCES.len()];
     let mut named = Vec::new();

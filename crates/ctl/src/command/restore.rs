@@ -37,8 +37,9 @@ pub(super) static UNDELETE: Command = Command {
            too late if the cluster was compacted after the key was deleted.\n\
            \n\
            With --prefix, undoes the latest deletion of keys with that prefix. The keys\n\
-           get their leases back. A key is left out if it exists again or its lease has\n\
-           ended. The keys are written one by one; an interrupted command can be repeated.",
+           get their leases back. A key is left out if it exists again, was deleted again,\n\
+           or its lease has ended. The keys are written one by one; an interrupted command\n\
+           can be repeated.",
     flags: &[
         Flag::bool("prefix", "undo a deletion of keys with this prefix"),
         Flag::int("rev", "with --prefix, the revision of the deletion (0: latest)"),

@@ -69,7 +69,8 @@ impl Replay {
     /// Whether no event up to the revision `until` follows this response.
     pub(in crate::command) fn has_passed(&self, response: &WatchResponse, until: i64) -> bool {
         match response.events.last() {
-            Some(event) => event.kv.as_ref().is_some_and(|kv| kv.mod_revision > until),
+            // The events of one revision are in one response.
+            Some(event) => event.kv.as_ref().is_some_and(|kv| kv.mod_revision >= until),
             None => {
                 response.header.is_some_and(|header| header.revision >= until)
                     && self.last_events.elapsed() >= CATCH_UP_TIME

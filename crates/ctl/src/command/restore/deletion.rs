@@ -1,17 +1,22 @@
 //! Finds the deletion that `undelete --prefix` undoes, in the past events of a watch.
 
-use client::{Client, FilterType};
+use std::collections::BTreeSet;
+
+use client::{Client, Error, FilterType};
 
 use crate::command::Session;
 use crate::command::history::{Replay, since_compaction};
 use crate::failure::{Failure, Outcome};
 use crate::go::quote;
+use crate::output::err_line;
 
 /// The keys with the prefix that one revision has deleted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Deletion {
     pub(super) revision: i64,
-    pub(super) keys: Vec<Vec<u8>>,
+    pub(super) keys: BTreeSet<Vec<u8>>,
+    /// Those of the keys that a later revision has deleted again.
+    pub(super) deleted_again: BTreeSet<Vec<u8>>,
 }
 
 /// The deletions that may be meant.
@@ -29,7 +34,7 @@ impl Candidates {
         {
             self.earlier = Some((ended.revision, ended.keys.len()));
         }
-        self.latest.get_or_insert(Deletion { revision, keys: Vec::new() }).keys.push(key);
+        self.latest.get_or_insert(Deletion { revision, ..Default::default() }).keys.insert(key);
     }
 }
 
@@ -37,15 +42,19 @@ impl Candidates {
 /// wrong guess would bring back keys that were deleted on purpose, so the user has to choose.
 pub(super) async fn latest(session: &Session, client: &Client, prefix: &[u8]) -> Outcome<Deletion> {
     let until = current_revision(session, client, prefix, 0).await?;
-    let read = async |compacted| Ok((compacted, scan(session, client, prefix, compacted + 1, until).await?));
+    let read = async |compacted| {
+        let mut candidates = Candidates::default();
+        scan(session, client, prefix, compacted + 1, until, |at, key| candidates.add(at, key)).await?;
+        Ok((compacted, candidates))
+    };
     let (compacted, Candidates { latest, earlier }) = since_compaction(read).await?;
     let prefix = quote(prefix);
     match (latest, earlier) {
-        (Some(Deletion { revision, keys }), Some((earlier, count))) if keys.len() == 1 => {
+        (Some(Deletion { revision, keys, .. }), Some((earlier, count))) if keys.len() == 1 => {
             Err(Failure::error(format!(
                 "choose a deletion: --rev={earlier} deleted {count} keys; --rev={revision} is the latest and \
                  deleted only {}",
-                quote(&keys[0])
+                keys.first().map(|key| quote(key)).unwrap_or_default()
             )))
         }
         (Some(latest), _) => Ok(latest),
@@ -65,19 +74,28 @@ pub(super) async fn at(
     prefix: &[u8],
     revision: i64,
 ) -> Outcome<Deletion> {
-    let read = async {
-        if current_revision(session, client, prefix, revision - 1).await? < revision {
-            return Ok(None);
+    let mut deletion = Deletion { revision, ..Default::default() };
+    let add = |at, key| {
+        if at == revision {
+            deletion.keys.insert(key);
+        } else if deletion.keys.contains(&key) {
+            deletion.deleted_again.insert(key);
         }
-        Ok(scan(session, client, prefix, revision, revision).await?.latest)
     };
-    read.await.map_err(|error| failure(error, revision))?.ok_or_else(|| {
-        Failure::error(format!("revision {revision} deleted no key with prefix {}", quote(prefix)))
-    })
+    let explained = |error| failure(error, revision);
+    let until = current_revision(session, client, prefix, revision - 1).await.map_err(explained)?;
+    scan(session, client, prefix, revision, until, add).await.map_err(explained)?;
+    if deletion.keys.is_empty() {
+        return Err(Failure::error(format!(
+            "revision {revision} deleted no key with prefix {}",
+            quote(prefix)
+        )));
+    }
+    Ok(deletion)
 }
 
 /// Explains the error of a request for the values that `revision` has deleted.
-pub(super) fn failure(error: client::Error, revision: i64) -> Failure {
+pub(super) fn failure(error: Error, revision: i64) -> Failure {
     if error.is(api::status::COMPACTED) || error.compact_revision().is_some() {
         return Failure::error(format!("the values before revision {revision} are compacted"));
     }
@@ -95,28 +113,34 @@ async fn current_revision(
     Ok(session.within(count).await?.header.unwrap_or_default().revision)
 }
 
-/// Reads the deletions from the revision `from` up to and including `until`.
+/// Calls `each` with the revision and the key of each delete from the revision `from` up to and including `until`.
 async fn scan(
     session: &Session,
     client: &Client,
     prefix: &[u8],
     from: i64,
     until: i64,
-) -> client::Result<Candidates> {
-    let mut candidates = Candidates::default();
+    mut each: impl FnMut(i64, Vec<u8>),
+) -> client::Result<()> {
     if from > until {
-        return Ok(candidates);
+        return Ok(());
     }
     let watch = client.watch(prefix.to_vec()).prefix().start_revision(from).filter(FilterType::Noput);
     let mut replay = Replay::open(session, watch.fragment()).await?;
     loop {
-        let response = replay.next(true).await?;
+        let response = match replay.next(true).await {
+            // A server is silent while it passes over a long history of puts. That is no error while it responds.
+            Err(Error::DeadlineExceeded) => {
+                current_revision(session, client, prefix, 0).await?;
+                err_line("The server is still reading the history.");
+                continue;
+            }
+            response => response?,
+        };
         let deleted = response.events.iter().filter_map(|event| event.kv.as_ref());
-        for kv in deleted.filter(|kv| kv.mod_revision <= until) {
-            candidates.add(kv.mod_revision, kv.key.to_vec());
-        }
+        deleted.filter(|kv| kv.mod_revision <= until).for_each(|kv| each(kv.mod_revision, kv.key.to_vec()));
         if replay.has_passed(&response, until) {
-            return Ok(candidates);
+            return Ok(());
         }
     }
 }

@@ -9,7 +9,7 @@ use std::future::ready;
 use api::status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use client::{Client, Code, Compare, LeaseId, Put, Txn};
+use client::{Client, Compare, LeaseId, Put, Txn};
 use futures_util::{StreamExt as _, stream};
 
 use super::deletion::{self, Deletion};
@@ -29,6 +29,10 @@ const NAMED_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeftOut {
     Exists,
+    /// A later revision has deleted the key again, which the command does not undo.
+    DeletedAgain,
+    /// Nested transactions have created and deleted the key in one revision.
+    NoValue,
     /// The key would have ended with its lease. Without the lease, a lock would be held for ever.
     LeaseEnded,
     /// The value fitted into a put, but does not fit into a transaction.
@@ -36,8 +40,10 @@ enum LeftOut {
 }
 
 /// Each reason with its field in JSON and its text.
-const REASONS: [(LeftOut, &str, &str); 3] = [
+const REASONS: [(LeftOut, &str, &str); 5] = [
     (LeftOut::Exists, "exists", "exists again"),
+    (LeftOut::DeletedAgain, "deleted_again", "was deleted again later"),
+    (LeftOut::NoValue, "no_value", "did not exist before the deletion"),
     (LeftOut::LeaseEnded, "lease_ended", "its lease has ended"),
     (LeftOut::TooLarge, "too_large", "too large for a transaction"),
 ];
@@ -89,7 +95,7 @@ async fn create_all<'a>(
     let (has_failed, mut first_error) = (Cell::new(false), None);
     let mut results = stream::iter(&deletion.keys)
         .take_while(|_| ready(!has_failed.get()))
-        .map(|key| async move { (key, create(session, client, key, deletion.revision).await) })
+        .map(|key| async move { (key, create(session, client, key, deletion).await) })
         .buffered(IN_FLIGHT);
     let (mut shown, total) = (Progress::new(), deletion.keys.len());
     while let Some((key, result)) = results.next().await {
@@ -108,21 +114,18 @@ async fn create_all<'a>(
     (report, first_error)
 }
 
-/// Creates a key with the value and the lease that it had before the revision `deleted`.
+/// Creates a key with the value and the lease that it had before the deletion.
 async fn create(
     session: &Session,
     client: &Client,
     key: &[u8],
-    deleted: i64,
+    deletion: &Deletion,
 ) -> client::Result<Option<LeftOut>> {
-    let before = session.within(client.get(key.to_vec()).revision(deleted - 1)).await?;
-    // A transaction cannot put and delete the same key, so only a compaction can have removed the value.
-    let Some(old) = before.kvs.into_iter().next() else {
-        return Err(client::Error::Rpc {
-            code: Code::OutOfRange,
-            message: status::COMPACTED.text().to_owned(),
-        });
-    };
+    if deletion.deleted_again.contains(key) {
+        return Ok(Some(LeftOut::DeletedAgain));
+    }
+    let before = session.within(client.get(key.to_vec()).revision(deletion.revision - 1)).await?;
+    let Some(old) = before.kvs.into_iter().next() else { return Ok(Some(LeftOut::NoValue)) };
     let absent = Compare::create_revision(old.key.clone()).equal(0);
     let put = Put::new(old.key, old.value).lease(LeaseId::new(old.lease));
     match session.within(client.txn(Txn::new().when([absent]).then([put]))).await {

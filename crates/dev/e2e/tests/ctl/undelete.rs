@@ -39,7 +39,8 @@ each_target! {
         let exists = ["cC9h", "cC9i", "cC9jGw=="];
         assert_eq!(
             again,
-            json!({"revision": 11, "deleted": 5, "restored": 2, "exists": exists, "lease_ended": [], "too_large": []})
+            json!({"revision": 11, "deleted": 5, "restored": 2, "exists": exists,
+                   "deleted_again": [], "no_value": [], "lease_ended": [], "too_large": []})
         );
     }
 
@@ -77,6 +78,19 @@ each_target! {
         assert_eq!(member.revision().await, 6);
         assert_eq!(undelete("--rev=4").out, "Restored 2 of 2 keys that revision 4 deleted\n");
         assert_eq!(below(&member).await, ["p/a=v", "p/b=v"]);
+    }
+
+    /// Undoing an earlier deletion does not undo a later one.
+    async fn a_key_that_was_deleted_again_stays_deleted(member) {
+        let ctl = Shell::ours(&member);
+        member.put("p/a", "v").await;
+        member.put("p/b", "v").await;
+        ctl.says(&["del", "p/", "--prefix"]);
+        member.put("p/a", "new").await;
+        member.delete("p/a").await;
+        let said = ctl.run(&["undelete", "p/", "--prefix", "--rev=4"]);
+        assert_eq!(said.err, "Left out \"p/a\": was deleted again later\n");
+        assert_eq!(below(&member).await, ["p/b=v"]);
     }
 
     /// The values are there until the revision of the deletion is compacted.

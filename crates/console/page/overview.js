@@ -13,6 +13,9 @@ import { follow, part } from "./view.js";
 
 /** @typedef {import("./cluster.js").Cluster} Cluster */
 
+/** The start page must be cheap, so it measures the history only in a small store. */
+const SPACE = { depth: 2, limit: 10, bytesMax: 64 * 1024 * 1024 };
+
 /**
  * @param {HTMLElement} root
  * @param {unknown} _
@@ -25,7 +28,7 @@ export function overview(root, _, signal) {
         state,
         h("section", {}, h("h2", {}, "This member in the last hour"), activity(signal)),
         h("section", {}, ...busiest(signal)),
-        h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), { depth: 2, limit: 10 }, signal)),
+        h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), SPACE, signal)),
     );
     const [alarms, trouble, members] = [part(showAlarms), part(showTrouble), part(showMembers)];
     const summary = h("div");

@@ -44,10 +44,10 @@ export function space(root, parameters, signal) {
 /**
  * The largest prefixes below a prefix. The member visits every revision for this, so it is not asked repeatedly.
  * @param {Uint8Array} prefix
- * @param {{depth: number, limit: number}} extent
+ * @param {{depth: number, limit: number, bytesMax?: number}} options a store above `bytesMax` gets only a link
  * @param {AbortSignal} signal
  */
-export function largest(prefix, extent, signal) {
+export function largest(prefix, { bytesMax, ...extent }, signal) {
     const place = h("div", "part", h("p", "quiet", "Reading…"));
     const request = {
         ...extent,
@@ -57,7 +57,16 @@ export function largest(prefix, extent, signal) {
         // It needs no quorum.
         serializable: true,
     };
-    const load = () => fill(place, signal, async () => show(await call("/etcdrs/v1/space", request, signal)));
+    const load = () =>
+        fill(place, signal, async () => {
+            if (
+                bytesMax &&
+                Number((await call("/v3/maintenance/status", {}, signal)).dbSizeInUse) > bytesMax
+            ) {
+                return h("p", {}, h("a", { href: link("space") }, "Measure the history of each prefix"));
+            }
+            return show(await call("/etcdrs/v1/space", request, signal));
+        });
     load();
     const buttons = h(
         "div",

@@ -11,7 +11,7 @@ use http::{Request as HttpRequest, Response as HttpResponse};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use openraft::Snapshot;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::body::Body;
 use tonic::server::Grpc;
@@ -35,7 +35,7 @@ use crate::raft::Raft;
 use crate::read_index::{self, ReadIndex};
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::state_machine::SnapshotData;
-use crate::types::TypeConfig;
+use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::unreachable_leader::Reachability;
 
 /// The service that a member provides to the others. Pass it each request whose path begins with
@@ -352,15 +352,16 @@ impl PeerHandler {
         let incoming = incoming.map_err(|_| Status::aborted("another snapshot is being received"))?;
         // The files are in use until this ends, even if the caller drops the call.
         let (links, installing) =
-            (Arc::clone(&self.links), install(self.raft.clone(), incoming, from, pieces));
+            (Arc::clone(&self.links), receive(self.raft.clone(), self.log.clone(), incoming, from, pieces));
         let installed = tokio::spawn(async move { links.snapshots_received.count(from, installing).await });
         installed.await.map_err(internal)?
     }
 }
 
 /// Receives a snapshot and replaces this member's state with it.
-async fn install(
+async fn receive(
     raft: Raft,
+    log: LogStore,
     mut incoming: OwnedMutexGuard<Incoming>,
     from: u64,
     pieces: Streaming<SnapshotPiece>,
@@ -368,10 +369,30 @@ async fn install(
     let offer = incoming.receive(from, pieces).await?;
     let (vote, meta) = (offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote(), offer.meta()?);
     tracing::info!(from = %format!("{from:x}"), files = offer.files.len(), "received a snapshot; installing it");
-    let snapshot = Snapshot { meta, snapshot: SnapshotData::received(incoming.dir().to_owned()) };
-    let response = raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?;
+    let vote = install(&raft, &log, vote, meta, SnapshotData::received(incoming.dir().to_owned())).await?;
     incoming.clear().await?;
-    Ok(SnapshotDone { vote: Some(VoteRecord::new(&response.vote)) })
+    Ok(SnapshotDone { vote: Some(VoteRecord::new(&vote)) })
+}
+
+/// Installs a snapshot, unless the log has its last entry. Returns the vote of this member.
+///
+/// Entries that were sent before the snapshot may arrive late and go beyond it. openraft would then take the end of
+/// the snapshot for the end of its log, and apply no later entry until the next write. So it first gets the heartbeat
+/// that the snapshot implies: the last entry is in the leader's log, and is committed. From then on a log that reaches
+/// this entry is committed up to it, and openraft ignores the snapshot. A former leader is refused both times.
+pub(crate) async fn install(
+    raft: &Raft,
+    log: &LogStore,
+    vote: Vote,
+    meta: SnapshotMeta,
+    snapshot: SnapshotData,
+) -> Result<Vote, Status> {
+    let last = meta.last_log_id;
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+    log.check_leader(&heartbeat).map_err(internal)?;
+    raft.append_entries(heartbeat).await.map_err(internal)?;
+    Ok(raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?.vote)
 }
 
 /// Whether the response tells the sender that it is no longer the leader.

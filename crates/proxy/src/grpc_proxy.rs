@@ -29,8 +29,6 @@ use crate::watch::Hub;
 
 /// File descriptors for the process itself, for the port for metrics, and for the proxy's own client.
 const OWN_FILES: u64 = 64;
-/// File descriptors for each client: its own connection, and connections to the members.
-const FILES_PER_CLIENT: u64 = 2;
 
 /// A running gRPC proxy. Dropping it closes all its connections.
 pub struct GrpcProxy {
@@ -75,9 +73,10 @@ impl GrpcProxy {
         if !interval.is_zero() {
             listeners.spawn(follow_members(http.clone(), connect_options(&options, Vec::new()), interval));
         }
+        let members = http.calls.upstream.client().endpoints().len();
         let for_clients = http.clone();
         let answer = move |request| for_clients.clone().answer(request);
-        listeners.spawn(port(&options.clients).serve(
+        listeners.spawn(port(&options.clients, members).serve(
             TcpSource::new(listener, acceptor),
             memory,
             answer,
@@ -116,9 +115,9 @@ impl fmt::Debug for GrpcProxy {
     }
 }
 
-/// The port for clients.
-fn port(options: &ClientOptions) -> Port {
-    let connections_max = (serve::file_limit().saturating_sub(OWN_FILES) / FILES_PER_CLIENT).max(1);
+/// The port for clients. A busy client takes one file descriptor, and one more for each of the `members`.
+fn port(options: &ClientOptions, members: usize) -> Port {
+    let connections_max = (serve::file_limit().saturating_sub(OWN_FILES) / (1 + members as u64)).max(1);
     Port::clients(usize::try_from(connections_max).unwrap_or(usize::MAX), options.max_concurrent_streams)
         .ping(options.grpc_keepalive_interval, options.grpc_keepalive_timeout)
         .for_grpc()

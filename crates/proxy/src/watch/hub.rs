@@ -317,6 +317,9 @@ impl State {
     /// Returns whether the source has ended.
     fn join(&mut self, id: i64) -> bool {
         let Some(source) = self.sources.get(&id) else { return true };
+        if !source.is_caught_up && !source.clients.is_empty() {
+            return false;
+        }
         let other = self.sources_of(&source.topic).find(|(other_id, other)| {
             // A slow client must not draw the others to its link.
             let is_current = self.links.get(&other.link).is_some_and(|link| link.group != Group::History);

@@ -18,6 +18,8 @@ use super::{NO_WATCH, encode};
 
 /// After this many requests without a usable answer, the client's request is dropped, as a busy member does.
 const ATTEMPTS_MAX: u32 = 40;
+/// Later attempts wait for the timer, so that a client without an answer does not keep the link busy.
+const PROMPT_ATTEMPTS: u32 = 3;
 
 /// The requests for progress on the current stream of a link.
 #[derive(Debug, Default)]
@@ -68,7 +70,11 @@ impl State {
             // An earlier request keeps its place, so that a client that asks all the time gets answers.
             let waiter = Waiter { client: client.clone(), asked_before, attempts };
             link.inquiry.waiting.entry(client.id).or_insert(waiter).attempts = attempts;
-            link.ask_progress();
+            if attempts <= PROMPT_ATTEMPTS {
+                link.ask_progress();
+            } else {
+                link.timer.notify_one();
+            }
         }
     }
 
@@ -121,7 +127,9 @@ impl State {
         for (client, attempts) in again {
             self.request_progress(&client, attempts);
         }
-        if let Some(link) = self.links.get_mut(&id).filter(|link| !link.inquiry.waiting.is_empty()) {
+        if let Some(link) = self.links.get_mut(&id)
+            && link.inquiry.waiting.values().any(|waiter| waiter.attempts <= PROMPT_ATTEMPTS)
+        {
             link.ask_progress();
         }
         reached

@@ -160,7 +160,7 @@ impl Source {
     /// The last revision of which a watch must get no more events. Progress for an earlier revision would make
     /// a client that reconnects ask for such events.
     pub(super) fn passed(&self, subscription: &Subscription) -> i64 {
-        self.position.max(subscription.next) - 1
+        self.last.max(subscription.next.max(self.first.unwrap_or(0)) - 1)
     }
 
     /// Queues the events of a response for the clients. Returns how many were sent more than once.

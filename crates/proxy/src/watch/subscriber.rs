@@ -63,6 +63,10 @@ impl Queue {
     }
 
     fn add(&mut self, response: Bytes, watch_id: i64) {
+        // Otherwise the other watches of a slow client could put the end off forever.
+        if self.end.is_some() {
+            return;
+        }
         self.bytes += response.len() + ENTRY_BYTES;
         self.answers.push_back(Answer { response, watch_id: Some(watch_id) });
     }

@@ -85,7 +85,7 @@ const CONFINED: &[(&str, &[&str])] = &[
         "tokio",
         &[
             "bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "serve", "server", "sim",
-            "tls", "examples",
+            "tls", "v2", "examples",
         ],
     ),
 ];

@@ -153,6 +153,13 @@ impl<M: Member> Waiter<M> {
                 Err(refusal) if refusal.is_compacted() => None,
                 before => before?,
             };
+            // The next read may wait, and the previous value must be counted meanwhile.
+            let held = before.as_ref().map_or(0, Stored::response_memory);
+            if !self.member.has_memory(held) {
+                drop(before);
+                self.member.reserve_memory(2 * held).await;
+                continue;
+            }
             let after = self.read(path, visible, Effect::Deleted, revision).await?;
             let bytes = before.iter().chain(&after).map(Stored::response_memory).sum();
             if self.member.has_memory(bytes) {

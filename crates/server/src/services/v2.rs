@@ -200,7 +200,8 @@ impl Keyspace for V2Client {
             &self.server.admission,
             self.origin().connection,
         );
-        let prepaid = (self.share().bytes() > 0).then(|| {
+        // An empty share allows small responses only. A real one allows more, even if the limit is tiny.
+        let prepaid = self.has_memory(SMALL_BYTES + 1).then(|| {
             let mut head = Box::new(Parts::clone(&self.head));
             head.extensions.insert(Prepaid);
             head

@@ -63,7 +63,8 @@ mod tests {
             let call = format!("fuzz_target!(|bytes: &[u8]| {owner}::fuzzing::{function}(bytes));");
             let text = fs::read_to_string(&program).unwrap();
             assert_eq!(text, format!("#![no_main]\n\nlibfuzzer_sys::{call}\n"));
-            let tests = ["crates", "crates/compat"].map(|group| format!("{group}/{owner}/src/fuzzing.rs"));
+            let tests = ["crates", "crates/compat", "crates/support"]
+                .map(|group| format!("{group}/{owner}/src/fuzzing.rs"));
             let tests = tests.into_iter().find(|file| root.join(file).exists()).expect(owner);
             for (file, line) in [
                 ("fuzz/Cargo.toml", format!("name = \"{name}\"\npath = \"fuzz_targets/{name}.rs\"\n")),

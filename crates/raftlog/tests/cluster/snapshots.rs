@@ -125,7 +125,8 @@ async fn the_log_is_not_kept_for_a_member_that_cannot_keep_up() {
     cluster.cuts.slow(Some(slow));
     let data = Bytes::from(vec![7; 16 << 10]);
     let mut written = 0;
-    while node.status().purged.is_none_or(|purged| purged.index < 1000) {
+    // This ends with the first purge beyond the slow member. Later ones wait for the transfer of its snapshot.
+    while node.status().purged <= cluster.node(slow).status().last {
         assert!(written < 20_000, "{:?}", node.status());
         let proposals: Vec<_> = (0..50).map(|_| node.propose(data.clone())).collect();
         for proposal in proposals {

@@ -352,7 +352,7 @@ impl PeerHandler {
         let incoming = incoming.map_err(|_| Status::aborted("another snapshot is being received"))?;
         // The files are in use until this ends, even if the caller drops the call.
         let (links, installing) =
-            (Arc::clone(&self.links), receive(self.raft.clone(), self.log.clone(), incoming, from, pieces));
+            (Arc::clone(&self.links), receive(self.raft.clone(), incoming, from, pieces));
         let installed = tokio::spawn(async move { links.snapshots_received.count(from, installing).await });
         installed.await.map_err(internal)?
     }
@@ -361,7 +361,6 @@ impl PeerHandler {
 /// Receives a snapshot and replaces this member's state with it.
 async fn receive(
     raft: Raft,
-    log: LogStore,
     mut incoming: OwnedMutexGuard<Incoming>,
     from: u64,
     pieces: Streaming<SnapshotPiece>,
@@ -369,28 +368,28 @@ async fn receive(
     let offer = incoming.receive(from, pieces).await?;
     let (vote, meta) = (offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote(), offer.meta()?);
     tracing::info!(from = %format!("{from:x}"), files = offer.files.len(), "received a snapshot; installing it");
-    let vote = install(&raft, &log, vote, meta, SnapshotData::received(incoming.dir().to_owned())).await?;
+    let vote = install(&raft, vote, meta, SnapshotData::received(incoming.dir().to_owned())).await?;
     incoming.clear().await?;
     Ok(SnapshotDone { vote: Some(VoteRecord::new(&vote)) })
 }
 
-/// Installs a snapshot, unless the log has its last entry. Returns the vote of this member.
+/// Installs a snapshot, unless its leader has already sent its last entry. Returns the vote of this member.
 ///
 /// Entries that were sent before the snapshot may arrive late and go beyond it. openraft would then take the end of
-/// the snapshot for the end of its log, and apply no later entry until the next write. So it first gets the heartbeat
-/// that the snapshot implies: the last entry is in the leader's log, and is committed. From then on a log that reaches
-/// this entry is committed up to it, and openraft ignores the snapshot. A former leader is refused both times.
+/// the snapshot for the end of its log, and apply no later entry until the next write. So it first gets a heartbeat
+/// which says that the last entry is committed. From then on the entries of this leader are committed up to there, and
+/// openraft ignores a snapshot that they reach. A former leader is refused both times.
+///
+/// The heartbeat names no previous entry. A conflict would truncate the log only from that entry on, and the
+/// installation would then keep the conflicting entries before it.
 pub(crate) async fn install(
     raft: &Raft,
-    log: &LogStore,
     vote: Vote,
     meta: SnapshotMeta,
     snapshot: SnapshotData,
 ) -> Result<Vote, Status> {
-    let last = meta.last_log_id;
-    let heartbeat =
-        AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-    log.check_leader(&heartbeat).map_err(internal)?;
+    let leader_commit = meta.last_log_id;
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
     raft.append_entries(heartbeat).await.map_err(internal)?;
     Ok(raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?.vote)
 }

@@ -24,10 +24,7 @@ async fn a_snapshot_is_not_installed_if_the_log_has_its_last_entry() {
 
         let meta = SnapshotMeta { last_log_id: Some(types::to_raft(last)), ..SnapshotMeta::default() };
         let (vote, missing) = (Vote::new_committed(term, id), SnapshotData::received("missing".into()));
-        assert_eq!(
-            install(&follower.inner.raft, &follower.inner.log, vote, meta, missing).await.unwrap(),
-            vote
-        );
+        assert_eq!(install(&follower.inner.raft, vote, meta, missing).await.unwrap(), vote);
         follower.wait_applied(last.index).await.unwrap();
         others.iter().for_each(|other| members.pipes.hold(*other, id, false));
         follower.wait_applied(end).await.unwrap();

@@ -4,8 +4,10 @@ pub use crate::guard::filter::fuzz as filter;
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("serve_filter", super::filter);
+        smoke::run("serve_filter", filter);
     }
 }

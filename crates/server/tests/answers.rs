@@ -90,7 +90,7 @@ async fn many_concurrent_full_lists_complete_in_bounded_memory() {
     while let Some(bytes) = read(&mut body).await {
         received += bytes;
     }
-    // On a slow machine the others wait so long that the slow client is cut off.
+    // The member aborts the slow response if another list has waited 20 s for memory, as on a busy machine.
     let trailers = body.trailers().await.expect("the response ends").expect("a status");
     assert!(
         received > LIST_BYTES || trailers["grpc-message"] == api::status::REQUEST_TOO_MANY_REQUESTS.text()

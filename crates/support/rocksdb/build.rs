@@ -3,7 +3,7 @@
 //!
 //! `librocksdb-sys` compiles nothing if `ROCKSDB_LIB_DIR` is set, as `.cargo/config.toml` does. In a workspace that
 //! does not set it, this compiles only the checksum function again: RocksDB chooses the instructions for it at
-//! compile time, and by default slow ones, which take ten times as long.
+//! compile time, and by default slow ones, which take ten times as long. Ours chooses them at run time.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -11,8 +11,12 @@ use std::{env, fs, io};
 /// More files at a time save little, and need more memory.
 const AT_A_TIME: usize = 16;
 
+/// RocksDB's sources of the checksum function.
+const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm64.cc"];
+
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=checksum");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR"));
@@ -20,15 +24,31 @@ fn main() -> io::Result<()> {
         && let Some(dir) = env::var_os("ROCKSDB_LIB_DIR")
     {
         if !has_library(Path::new(&dir)) {
+            compile_checksum(&sources);
             compile(&sources)?;
         }
-    } else if variable("CARGO_CFG_TARGET_ARCH") == "x86_64" {
-        // The linker takes these functions before it searches the library for them.
-        let mut compiler = compiler(&sources);
-        compiler.file(sources.join("rocksdb/util/crc32c.cc"));
-        compiler.link_lib_modifier("+whole-archive").compile("etcd_rs_crc32c");
+    } else {
+        compile_checksum(&sources);
     }
     Ok(())
+}
+
+/// Compiles the checksum function. Only this code gets instructions that some processors lack, and it uses them only
+/// after it has asked the processor.
+fn compile_checksum(sources: &Path) {
+    let mut library = compiler(sources);
+    match &*variable("CARGO_CFG_TARGET_ARCH") {
+        "x86_64" => {
+            let mut fast = compiler(sources);
+            fast.flag("-msse4.2").flag("-mpclmul").flag("-fno-tree-vectorize").file("checksum/fast.cc");
+            library.file("checksum/choice.cc").objects(fast.compile_intermediates())
+        }
+        // Here RocksDB itself asks the processor.
+        "aarch64" => library.flag("-march=armv8-a+crc+crypto").files(CHECKSUM.map(|file| sources.join(file))),
+        _ => library.files(CHECKSUM.map(|file| sources.join(file))),
+    };
+    // The linker takes these functions before it searches the library of `librocksdb-sys` for them.
+    library.link_lib_modifier("+whole-archive").compile("etcd_rs_crc32c");
 }
 
 fn variable(name: &str) -> String {
@@ -51,8 +71,8 @@ fn compile(sources: &Path) -> io::Result<()> {
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     // `librocksdb-sys` has its own file for the version.
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
-    let files: Vec<_> =
-        files.map(|file| format!("rocksdb/{file}")).chain(["build_version.cc".to_owned()]).collect();
+    let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
+    let files: Vec<_> = files.chain(["build_version.cc".to_owned()]).collect();
     let mut compiler = compiler(sources);
     for (number, group) in files.chunks(AT_A_TIME).enumerate() {
         let includes = group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display()));
@@ -89,11 +109,5 @@ fn compiler(sources: &Path) -> cc::Build {
     ] {
         compiler.define(name, None);
     }
-    // Each such processor since 2010 has these instructions; RocksDB looks for those of ARM when it runs.
-    match &*variable("CARGO_CFG_TARGET_ARCH") {
-        "x86_64" => compiler.flag("-march=x86-64-v2").flag("-mpclmul"),
-        "aarch64" => compiler.flag("-march=armv8-a+crc+crypto"),
-        _ => &mut compiler,
-    };
     compiler
 }

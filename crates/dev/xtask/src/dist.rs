@@ -18,7 +18,6 @@ use tree::Tree;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMMARY: &str = "etcd v3 server in Rust, with its command line tools";
-const HOMEPAGE: &str = env!("CARGO_PKG_REPOSITORY");
 
 /// What all packages are made from.
 struct Input {

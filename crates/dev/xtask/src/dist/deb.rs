@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 
 use super::tree::{Tree, gzip};
-use super::{HOMEPAGE, Input, SUMMARY, VERSION, completions, man, output, programs, read, write};
+use super::{Input, SUMMARY, VERSION, completions, man, output, programs, read, write};
 
 const SETTINGS: &str = "etc/etcd-rs/etcd-rs.env";
 
@@ -76,7 +76,7 @@ fn package(
     let size = data.files().map(|(_, content)| content.len().div_ceil(1024)).sum::<usize>();
     let text = format!(
         "Package: {name}\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The etcd-rs project\n\
-         Installed-Size: {size}\n{fields}Section: database\nPriority: optional\nHomepage: {HOMEPAGE}\n\
+         Installed-Size: {size}\n{fields}Section: database\nPriority: optional\n\
          Description: {about}"
     );
     control.file("control", 0o644, text);
@@ -110,7 +110,7 @@ fn libraries(input: &Input) -> Result<String, String> {
 
 fn copyright() -> String {
     format!(
-        "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/\nSource: {HOMEPAGE}\n\n\
+        "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/\n\n\
          Files: *\nCopyright: the authors of etcd-rs\nLicense: Apache-2.0\n \
          On Debian systems, the full text is in /usr/share/common-licenses/Apache-2.0.\n"
     )

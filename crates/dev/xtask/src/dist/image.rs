@@ -9,7 +9,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::tree::{Tree, gzip};
-use super::{HOMEPAGE, Input, SUMMARY, VERSION, deb, license, output, programs, read, sha256};
+use super::{Input, SUMMARY, VERSION, deb, license, output, programs, read, sha256};
 
 /// The id of the user and the group that run the server.
 const USER: u64 = 65532;
@@ -86,7 +86,6 @@ fn config(created: &str, layer: &str) -> Value {
                 "org.opencontainers.image.title": "etcd-rs",
                 "org.opencontainers.image.description": SUMMARY,
                 "org.opencontainers.image.version": VERSION,
-                "org.opencontainers.image.source": HOMEPAGE,
                 "org.opencontainers.image.licenses": "Apache-2.0",
             },
         },

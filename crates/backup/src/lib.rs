@@ -1,0 +1,1 @@
+//! Continuous backup of an etcd to a directory or an object store.

@@ -1,0 +1,1 @@
+//! Follows the changes of an etcd through its API, and applies them to a copy.

@@ -4,6 +4,7 @@ pub(crate) mod body;
 pub(crate) mod deadline;
 pub(crate) mod frame;
 pub(crate) mod header;
+mod known_leader;
 pub(crate) mod metrics;
 pub(crate) mod pieces;
 pub(crate) mod status;
@@ -14,6 +15,7 @@ use host::Host;
 
 pub(crate) use body::{Body, Frames};
 pub(crate) use frame::{Messages, PREFIX_BYTES, push as push_frame};
+pub(crate) use known_leader::KnownLeader;
 pub(crate) use metrics::GrpcMetrics;
 pub(crate) use serve::is_grpc;
 pub(crate) use status::Failure;

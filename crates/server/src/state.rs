@@ -201,8 +201,8 @@ impl AppliedPosition {
 impl MemberState {
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
-        let (watches, reader) = (&self.watches, &self.reader);
-        watch_hub::HubSource { watches, reader, clock: self.clock, raft_term: &self.applied.term }
+        let (watches, reader, leader) = (&self.watches, &self.reader, &self.signals.leader);
+        watch_hub::HubSource { watches, reader, leader, clock: self.clock, raft_term: &self.applied.term }
     }
 
     /// The header of a response at `revision`.

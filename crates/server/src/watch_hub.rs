@@ -33,12 +33,14 @@ use self::outbox::StreamOutbox;
 use self::shared_events::SharedEvents;
 use self::thread::Thread;
 use crate::clock::Clock;
+use crate::grpc::KnownLeader;
 
 /// The parts of the member's state that the hub's thread reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HubSource<'a> {
     pub(crate) watches: &'a Watches,
     pub(crate) reader: &'a mvcc::Reader,
+    pub(crate) leader: &'a KnownLeader,
     pub(crate) clock: Clock,
     /// The term of the last applied entry.
     pub(crate) raft_term: &'a AtomicU64,

@@ -74,8 +74,8 @@ impl Hub {
         let mut batch = Batch::new(history);
         let mut by_key: Vec<usize> = (0..batch.len()).collect();
         by_key.sort_by_key(|event| batch.key(*event));
-        let mut header = Vec::with_capacity(48);
-        wire::header(&mut header, self.options.identity, self.revision, self.raft_term);
+        let mut header = Vec::with_capacity(57);
+        wire::header(&mut header, self.options.identity, self.revision, self.raft_term, self.leader_id);
 
         let watchers: Vec<_> = self.ready.range((from, 0)..=(last, usize::MAX)).copied().collect();
         for (next, at) in watchers {

@@ -72,6 +72,7 @@ pub struct Hub {
     /// The last published revision. Synced watchers have been sent everything up to it.
     pub(crate) revision: i64,
     pub(crate) raft_term: u64,
+    pub(crate) leader_id: u64,
     pub(crate) streams: Vec<Option<Stream>>,
     free_streams: Vec<usize>,
     watchers: Vec<Option<Watcher>>,
@@ -102,6 +103,7 @@ impl Hub {
             reader,
             options,
             raft_term: 0,
+            leader_id: 0,
             streams: Vec::new(),
             free_streams: Vec::new(),
             watchers: Vec::new(),
@@ -217,6 +219,11 @@ impl Hub {
         self.raft_term = raft_term;
     }
 
+    /// Sets the leader in the headers of later responses; 0 means that no leader is known.
+    pub const fn set_leader_id(&mut self, leader_id: u64) {
+        self.leader_id = leader_id;
+    }
+
     /// The last published revision.
     #[must_use]
     pub const fn revision(&self) -> i64 {
@@ -269,7 +276,7 @@ impl Hub {
         about: Control<'_>,
     ) {
         let mut response = Vec::with_capacity(64);
-        wire::header(&mut response, self.options.identity, revision, self.raft_term);
+        wire::header(&mut response, self.options.identity, revision, self.raft_term, self.leader_id);
         response.extend_from_slice(WatchIdField::new(watch_id).as_slice());
         wire::control(&mut response, about);
         let open = Stream::at(&mut self.streams, stream.0);

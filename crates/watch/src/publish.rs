@@ -85,8 +85,8 @@ impl Hub {
     fn deliver(&mut self, run: &[Changes], matches: &[(usize, usize)]) -> Result<()> {
         let (first, last) = (run[0].main, run[run.len() - 1].main);
         let mut batch = Batch::new(run);
-        let mut header = Vec::with_capacity(48);
-        wire::header(&mut header, self.options.identity, last, self.raft_term);
+        let mut header = Vec::with_capacity(57);
+        wire::header(&mut header, self.options.identity, last, self.raft_term, self.leader_id);
         let mut behind = Vec::new();
         for events in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = self.groups.get_mut(events[0].0);

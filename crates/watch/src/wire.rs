@@ -57,12 +57,13 @@ fn bytes_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
 }
 
 /// Appends field 1, the header.
-pub(crate) fn header(out: &mut Vec<u8>, identity: Identity, revision: i64, raft_term: u64) {
-    let mut body = Vec::with_capacity(44);
+pub(crate) fn header(out: &mut Vec<u8>, identity: Identity, revision: i64, raft_term: u64, leader_id: u64) {
+    let mut body = Vec::with_capacity(55);
     uint_field(&mut body, 1, identity.cluster_id.get());
     uint_field(&mut body, 2, identity.member_id.get());
     uint_field(&mut body, 3, revision.cast_unsigned());
     uint_field(&mut body, 4, raft_term);
+    uint_field(&mut body, 5, leader_id);
     bytes_field(out, 1, &body);
 }
 
@@ -157,7 +158,7 @@ mod tests {
             };
             let identity = Identity { cluster_id: ClusterId::new(ids.0), member_id: MemberId::new(ids.1) };
             let mut out = Vec::new();
-            header(&mut out, identity, revision, ids.2);
+            header(&mut out, identity, revision, ids.2, 7);
             out.extend_from_slice(WatchIdField::new(watch_id).as_slice());
             let about =
                 Control { created: flags.0, canceled: flags.1, compact_revision, cancel_reason: &cancel_reason };

@@ -18,6 +18,9 @@ const PUBLIC: [&str; 8] = [
 ];
 /// The protocol between members.
 const INTERNAL: [&str; 1] = ["internal.proto"];
+/// Fields that were added to a message after a release: file, message and field. They are in the descriptors
+/// but not in the structs, because a new field would break the struct literals of released programs.
+const WIRE_ONLY: [(&str, &str, &str); 1] = [("rpc.proto", "ResponseHeader", "leader_id")];
 
 /// Generates the code; with `check`, only compares it with the committed code. Unchanged files are not
 /// written, so that cargo does not rebuild their dependents.
@@ -70,8 +73,15 @@ fn generate(root: &Path, out: &Path) -> Result<(), String> {
     let (ours, others): (Vec<&str>, Vec<&str>) =
         PUBLIC.into_iter().chain(INTERNAL).partition(|name| *name == "store.proto");
     for (names, has_servers) in [(ours, false), (others, true)] {
-        let descriptors =
+        let mut descriptors =
             protox::compile(paths(&names), [&proto]).map_err(|e| format!("parse proto/: {e:?}"))?;
+        for (file, message, field) in WIRE_ONLY {
+            let files = descriptors.file.iter_mut().filter(|known| known.name() == file);
+            for known in files.flat_map(|file| &mut file.message_type).filter(|known| known.name() == message)
+            {
+                known.field.retain(|known| known.name() != field);
+            }
+        }
         tonic_prost_build::configure()
             .bytes(".")
             .client_mod_attribute(".", "#[cfg(feature = \"client\")]")

@@ -14,8 +14,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, kv};
-use crate::grpc::{Failure, Framed, frame};
+use super::{GrpcServer, decode, encode, kv};
+use crate::grpc::{Failure, Framed};
 
 /// The role that has all permissions, whatever is granted to it.
 const ROOT: &str = "root";
@@ -51,9 +51,10 @@ async fn authorize_write(server: &GrpcServer, caller: &Caller, change: Change) -
 pub(super) async fn change(server: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
     let command = authorize_write(server, caller, change).await?;
     match server.member.proposals.propose(command).await? {
-        Output::Revision(revision) => {
-            Ok(frame::message(&pb::AuthEnableResponse { header: Some(server.member.header(revision)) }))
-        }
+        Output::Revision(revision) => encode::response(
+            &server.member,
+            &pb::AuthEnableResponse { header: Some(server.member.header(revision)) },
+        ),
         other => Err(kv::mismatched(&other)),
     }
 }
@@ -102,7 +103,7 @@ pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Byte
     decode::<pb::AuthStatusRequest>(raw)?;
     let (rules, header) = seen(server, caller, |_, _| Ok(())).await?;
     let (enabled, auth_revision) = (rules.enabled(), rules.revision());
-    Ok(frame::message(&pb::AuthStatusResponse { header, enabled, auth_revision }))
+    encode::response(&server.member, &pb::AuthStatusResponse { header, enabled, auth_revision })
 }
 
 pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
@@ -110,14 +111,14 @@ pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) 
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_user_get(identity, &request.name);
     let (rules, header) = seen(server, caller, judge).await?;
     let user = rules.user(&request.name).ok_or(status::USER_NOT_FOUND)?;
-    Ok(frame::message(&pb::AuthUserGetResponse { header, roles: user.roles().to_vec() }))
+    encode::response(&server.member, &pb::AuthUserGetResponse { header, roles: user.roles().to_vec() })
 }
 
 pub(super) async fn user_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthUserListRequest>(raw)?;
     let (rules, header) = seen(server, caller, Rules::check_root).await?;
     let users = rules.users().map(str::to_owned).collect();
-    Ok(frame::message(&pb::AuthUserListResponse { header, users }))
+    encode::response(&server.member, &pb::AuthUserListResponse { header, users })
 }
 
 pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
@@ -126,14 +127,14 @@ pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) 
     let (rules, header) = seen(server, caller, judge).await?;
     let role = rules.role(&request.role).ok_or(status::ROLE_NOT_FOUND)?;
     let perm = if request.role == ROOT { vec![everything()] } else { role.permissions().to_vec() };
-    Ok(frame::message(&pb::AuthRoleGetResponse { header, perm }))
+    encode::response(&server.member, &pb::AuthRoleGetResponse { header, perm })
 }
 
 pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthRoleListRequest>(raw)?;
     let (rules, header) = seen(server, caller, Rules::check_root).await?;
     let roles = rules.roles().map(str::to_owned).collect();
-    Ok(frame::message(&pb::AuthRoleListResponse { header, roles }))
+    encode::response(&server.member, &pb::AuthRoleListResponse { header, roles })
 }
 
 /// Issues a token for a user and password. This member verifies the password, and then a proposal announces
@@ -174,9 +175,9 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
         }
         let identity = Identity { username: request.name.as_str().into(), revision: rules.revision() };
         let token = users.tokens.issue(&prefix, index, &identity, server.member.authenticator.now())?;
-        return Ok(frame::message(&pb::AuthenticateResponse {
-            header: Some(server.member.header_now()),
-            token,
-        }));
+        return encode::response(
+            &server.member,
+            &pb::AuthenticateResponse { header: Some(server.member.header_now()), token },
+        );
     }
 }

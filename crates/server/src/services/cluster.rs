@@ -16,16 +16,19 @@ use api::status;
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode};
+use super::{GrpcServer, decode, encode};
 use crate::cluster::{membership, peer_client};
-use crate::grpc::{Failure, Framed, frame};
+use crate::grpc::{Failure, Framed};
 
 pub(super) async fn member_list(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MemberListRequest = decode(raw)?;
     if request.linearizable {
         server.barrier().await?;
     }
-    Ok(frame::message(&MemberListResponse { header: header(server), members: server.member.members.list() }))
+    encode::response(
+        &server.member,
+        &MemberListResponse { header: header(server), members: server.member.members.list() },
+    )
 }
 
 pub(super) async fn member_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
@@ -33,12 +36,12 @@ pub(super) async fn member_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &
     membership::peer_urls(&request.peer_ur_ls)?;
     server.root(caller).await?;
     let (MembersChanged { member, .. }, members) = changed(server, Request::MemberAdd(request)).await?;
-    Ok(frame::message(&MemberAddResponse { header: header(server), member, members }))
+    encode::response(&server.member, &MemberAddResponse { header: header(server), member, members })
 }
 
 pub(super) async fn member_remove(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let (_, members) = changed(server, Request::MemberRemove(decode(raw)?)).await?;
-    Ok(frame::message(&MemberRemoveResponse { header: header(server), members }))
+    encode::response(&server.member, &MemberRemoveResponse { header: header(server), members })
 }
 
 pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
@@ -47,7 +50,7 @@ pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &By
     server
         .waiting(async {
             let (_, members) = applied(server, server.peer_client.ask_leader(&request).await?).await?;
-            Ok(frame::message(&MemberUpdateResponse { header: header(server), members }))
+            encode::response(&server.member, &MemberUpdateResponse { header: header(server), members })
         })
         .await
 }
@@ -55,7 +58,7 @@ pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &By
 pub(super) async fn member_promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request = Request::MemberPromote(decode(raw)?);
     let (_, members) = applied(server, server.peer_client.ask_leader_in_time(&request).await?).await?;
-    Ok(frame::message(&MemberPromoteResponse { header: header(server), members }))
+    encode::response(&server.member, &MemberPromoteResponse { header: header(server), members })
 }
 
 /// Responses of the Cluster service have no revision.

@@ -19,9 +19,10 @@ use super::caller::Caller;
 use super::candidate::{self, Candidate, CreatedCandidate, created_at, op, pairs};
 use super::loopback::{Ended, LoopbackClient};
 use super::methods::Opened;
-use super::{GrpcServer, decode};
+use super::{GrpcServer, decode, encode};
 use crate::grpc::body::FutureFrames;
-use crate::grpc::{Failure, Framed, Messages, frame};
+use crate::grpc::{Failure, Framed, Messages};
+use crate::state::MemberState;
 
 pub(super) async fn campaign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     server.waiting(run_for_leader(server, caller, decode(raw)?)).await
@@ -39,7 +40,7 @@ async fn run_for_leader(server: &Arc<GrpcServer>, caller: &Caller, request: Camp
     }
     let leader = LeaderKey { name: request.name, key: candidate.key.clone(), rev: candidate.revision, lease };
     candidate.keep();
-    Ok(frame::message(&CampaignResponse { header: response.header, leader: Some(leader) }))
+    encode::response(&server.member, &CampaignResponse { header: response.header, leader: Some(leader) })
 }
 
 /// Waits until the candidate leads. If its key already existed with another value, that is updated first.
@@ -67,7 +68,7 @@ pub(super) async fn proclaim(server: &Arc<GrpcServer>, caller: &Caller, raw: &By
     let own = LoopbackClient::new(server, caller);
     let lease = candidate::lease(&own, leader.lease).await?;
     let response = say(&own, leader.key, leader.rev, lease, request.value).await?;
-    Ok(frame::message(&ProclaimResponse { header: response.header }))
+    encode::response(&server.member, &ProclaimResponse { header: response.header })
 }
 
 /// Updates the value of the key that was created at `revision`.
@@ -89,7 +90,7 @@ pub(super) async fn leader(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byte
     let request: LeaderRequest = decode(raw)?;
     let found = LoopbackClient::new(server, caller).range(&candidate::oldest(&request.name)).await?;
     match found.kvs.into_iter().next() {
-        Some(kv) => Ok(frame::message(&LeaderResponse { header: found.header, kv: Some(kv) })),
+        Some(kv) => encode::response(&server.member, &LeaderResponse { header: found.header, kv: Some(kv) }),
         None => Err(Failure::unknown("election: no leader")),
     }
 }
@@ -98,7 +99,7 @@ pub(super) async fn resign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byte
     let request: ResignRequest = decode(raw)?;
     let leader = request.leader.ok_or_else(no_leader_key)?;
     let response = candidate::remove(&LoopbackClient::new(server, caller), leader.key, leader.rev).await?;
-    Ok(frame::message(&ResignResponse { header: response.header }))
+    encode::response(&server.member, &ResignResponse { header: response.header })
 }
 
 fn no_leader_key() -> Failure {
@@ -111,13 +112,16 @@ pub(super) async fn observe(
     messages: &mut Messages<'_>,
 ) -> Opened {
     let request: LeaderRequest = decode(&messages.only().await?)?;
-    let own = LoopbackClient::new(server, caller);
-    Ok(Box::new(FutureFrames::new(|listener| Observer { own, name: request.name, listener }.follow())))
+    let (own, member) = (LoopbackClient::new(server, caller), Arc::clone(&server.member));
+    Ok(Box::new(FutureFrames::new(|listener| {
+        Observer { own, member, name: request.name, listener }.follow()
+    })))
 }
 
 /// Sends an election's leaders to a client.
 struct Observer {
     own: LoopbackClient,
+    member: Arc<MemberState>,
     name: Bytes,
     listener: mpsc::Sender<Framed>,
 }
@@ -180,8 +184,8 @@ impl Observer {
     }
 
     async fn tell(&self, header: Option<ResponseHeader>, kv: KeyValue) {
-        let message = frame::message(&LeaderResponse { header, kv: Some(kv) });
+        let message = encode::response(&self.member, &LeaderResponse { header, kv: Some(kv) });
         // The receiver owns this future, so the future is not polled after the receiver is dropped.
-        drop(self.listener.send(Ok(message)).await);
+        drop(self.listener.send(message).await);
     }
 }

@@ -16,7 +16,7 @@ use mvcc::RangeOptions;
 use super::caller::{Caller, ReadRight};
 use super::{GrpcResponse, GrpcServer, check, clients, decode, encode, list};
 use crate::admission::{SMALL_BYTES, Share};
-use crate::grpc::{Failure, Framed, frame};
+use crate::grpc::{Failure, Framed};
 use crate::maintenance::space;
 use crate::propose;
 use crate::state::MemberState;
@@ -124,7 +124,7 @@ const fn effort(bytes: usize, has_many_keys: bool) -> usize {
 fn read(member: &MemberState, options: &RangeOptions, right: &ReadRight) -> Framed {
     let result = member.reader.range(options)?;
     right.recheck(&member.users.rules())?;
-    let frame = encode::frame(&encode::Range::new(member.header(result.revision), result))?;
+    let frame = encode::response(member, &encode::Range::new(member.header(result.revision), result))?;
     member.access_sampler.read(&options.key, &options.range_end, frame.len());
     Ok(frame)
 }
@@ -232,7 +232,7 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     match propose(server, cost, command).await? {
         Output::Put { revision, prev } => {
             let header = Some(server.member.header(revision));
-            Ok(share.hold(encode::frame(&encode::Put { header, prev })?))
+            Ok(share.hold(encode::response(&server.member, &encode::Put { header, prev })?))
         }
         Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
         other => Err(mismatched(&other)),
@@ -268,7 +268,7 @@ async fn answer_delete_range(
     match server.member.proposals.propose(command).await? {
         Output::DeleteRange { revision, deleted, prevs } => {
             let header = Some(server.member.header(revision));
-            Ok(share.hold(encode::frame(&encode::DeleteRange { header, deleted, prevs })?))
+            Ok(share.hold(encode::response(&server.member, &encode::DeleteRange { header, deleted, prevs })?))
         }
         other => Err(mismatched(&other)),
     }
@@ -303,7 +303,7 @@ async fn answer_txn(
         Output::Txn(output) => {
             count_reads(&server.member.access_sampler, &request, &output);
             let header = server.member.header(output.revision);
-            Ok(share.hold(encode::frame(&encode::Txn::new(header, output))?))
+            Ok(share.hold(encode::response(&server.member, &encode::Txn::new(header, output))?))
         }
         Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
         Output::TooLarge { bytes, bytes_max } => Err(Failure::too_large_to_send(bytes, bytes_max)),
@@ -361,7 +361,7 @@ pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byt
                 server.member.compactions.finished(running.revision()).await;
             }
             let header = Some(server.member.header(revision));
-            Ok(frame::message(&CompactionResponse { header }))
+            encode::response(&server.member, &CompactionResponse { header })
         }
         Ok(other) => Err(mismatched(&other)),
         Err(refusal) => {

@@ -25,10 +25,10 @@ use prost::Message;
 
 use super::caller::Caller;
 use super::methods::Opened;
-use super::{GrpcServer, decode, kv, traced};
+use super::{GrpcServer, decode, encode, kv, traced};
 use crate::cluster::peer_client;
 use crate::grpc::frame::Messages;
-use crate::grpc::{Failure, Framed, Frames, frame, push_frame};
+use crate::grpc::{Failure, Framed, Frames};
 use crate::maintenance::leases;
 
 pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
@@ -49,7 +49,7 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     match kv::propose(server, LEASE_COST, command).await? {
         Output::LeaseGrant { revision, id, ttl } => {
             let header = Some(server.member.header(revision));
-            Ok(frame::message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
+            encode::response(&server.member, &LeaseGrantResponse { header, id, ttl, error: String::new() })
         }
         other => Err(kv::mismatched(&other)),
     }
@@ -61,9 +61,10 @@ pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
     let command =
         server.authorize_write(caller, command, |permit| permit.lease(Access::Write, request.id)).await?;
     match server.member.proposals.propose(command).await? {
-        Output::Revision(revision) => {
-            Ok(frame::message(&LeaseRevokeResponse { header: Some(server.member.header(revision)) }))
-        }
+        Output::Revision(revision) => encode::response(
+            &server.member,
+            &LeaseRevokeResponse { header: Some(server.member.header(revision)) },
+        ),
         other => Err(kv::mismatched(&other)),
     }
 }
@@ -91,7 +92,7 @@ pub(super) async fn time_to_live(server: &Arc<GrpcServer>, caller: &Caller, raw:
     server
         .authorize(caller, |permit| response.keys.iter().try_for_each(|key| permit.watch(key, &[])))
         .await?;
-    Ok(within_budget(server, caller, &response).await)
+    within_budget(server, caller, &response).await
 }
 
 pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> Framed {
@@ -101,19 +102,15 @@ pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> 
     let right = server.authorize_read(caller, ask).await?;
     right.recheck(&server.member.users.rules())?;
     let leases = leases.into_iter().map(|id| LeaseStatus { id: id.get() }).collect();
-    Ok(within_budget(
-        server,
-        caller,
-        &LeaseLeasesResponse { header: Some(server.member.header_now()), leases },
-    )
-    .await)
+    within_budget(server, caller, &LeaseLeasesResponse { header: Some(server.member.header_now()), leases })
+        .await
 }
 
 /// Encodes the response when the memory budget has room for it: there may be any number of leases, and of
 /// keys on a lease.
-async fn within_budget(server: &GrpcServer, caller: &Caller, response: &impl Message) -> Bytes {
+async fn within_budget(server: &GrpcServer, caller: &Caller, response: &impl Message) -> Framed {
     let share = server.reserve(caller, response.encoded_len()).await;
-    share.hold(frame::message(response))
+    Ok(share.hold(encode::response(&server.member, response)?))
 }
 
 /// A LeaseKeepAlive stream. It sends a response for each request, in order.
@@ -288,16 +285,13 @@ impl Frames for KeepAlive {
     fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         self.read(cx);
         let mut answers = BytesMut::new();
-        let mut encoded = Vec::new();
         while answers.len() < ANSWER_BYTES {
             match self.poll_renewed(cx) {
                 Poll::Ready(Some(Ok((id, ttl)))) => {
                     drop(self.spans.pop_front());
                     let header = Some(self.server.member.header_now());
-                    encoded.clear();
                     let response = LeaseKeepAliveResponse { header, id, ttl };
-                    response.encode(&mut encoded).expect("a vector grows as needed");
-                    push_frame(&mut answers, &[&encoded]);
+                    answers.extend_from_slice(&encode::response(&self.server.member, &response)?);
                 }
                 Poll::Ready(Some(Err(failure))) => {
                     self.requested.clear();

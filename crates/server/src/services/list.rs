@@ -79,8 +79,12 @@ impl ListRequest {
         }
         let head =
             encode::Range { header: Some(server.member.header(view.revision())), ..Default::default() };
+        let head = match encode::response(&server.member, &head) {
+            Ok(frame) => frame.slice(frame::PREFIX_BYTES..),
+            Err(failure) => return reply(Err(failure)),
+        };
         let tail = encode::Range { more: list.more, count: list.count, ..Default::default() };
-        let length = head.encoded_len() + list.lengths().map(field_len).sum::<usize>() + tail.encoded_len();
+        let length = head.len() + list.lengths().map(field_len).sum::<usize>() + tail.encoded_len();
         if length > SEND_BYTES {
             return reply(Err(Failure::too_large_to_send(length, SEND_BYTES)));
         }
@@ -99,7 +103,7 @@ impl ListRequest {
         })))));
         let mut pieces = ResponsePieces { sender, piece: Vec::new() };
         pieces.push(&frame::prefix(length));
-        pieces.push(&head.encode_to_vec());
+        pieces.push(&head);
         if let Err(failure) = pieces.push_pairs(&list) {
             server.member.damage.report(&failure);
             return drop(pieces.sender.send(Err(failure)));

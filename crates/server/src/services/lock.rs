@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::caller::Caller;
 use super::candidate::{self, Candidate, CreatedCandidate, pairs};
 use super::loopback::LoopbackClient;
-use super::{GrpcServer, decode};
-use crate::grpc::{Failure, Framed, frame};
+use super::{GrpcServer, decode, encode};
+use crate::grpc::{Failure, Framed};
 
 pub(super) async fn lock(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     server.waiting(acquire(server, caller, decode(raw)?)).await
@@ -36,7 +36,7 @@ async fn acquire(server: &Arc<GrpcServer>, caller: &Caller, request: LockRequest
     };
     let key = candidate.key.clone();
     candidate.keep();
-    Ok(frame::message(&LockResponse { header, key }))
+    encode::response(&server.member, &LockResponse { header, key })
 }
 
 /// Waits until the candidate holds the lock. Fails if its lease has expired in the meantime.
@@ -55,5 +55,5 @@ async fn turn(
 pub(super) async fn unlock(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: UnlockRequest = decode(raw)?;
     let response = LoopbackClient::new(server, caller).delete(request.key).await?;
-    Ok(frame::message(&UnlockResponse { header: response.header }))
+    encode::response(&server.member, &UnlockResponse { header: response.header })
 }

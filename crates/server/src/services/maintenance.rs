@@ -14,11 +14,11 @@ use backend::{Backend, Table};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, health, kv};
+use super::{GrpcServer, decode, encode, health, kv};
 use crate::cluster::downgrade;
 use crate::cluster::peer_client;
 use crate::config::flags::ETCD_VERSION;
-use crate::grpc::{Framed, blocking, frame};
+use crate::grpc::{Framed, blocking};
 use crate::maintenance::rewrite;
 use crate::state::MemberState;
 
@@ -35,22 +35,25 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
         errors.push(status::NO_LEADER.text().to_owned());
     }
     errors.extend(member.alarms.list(AlarmType::None).iter().map(shown));
-    Ok(frame::message(&StatusResponse {
-        header: Some(member.header_now()),
-        version: ETCD_VERSION.to_owned(),
-        // Clients divide by the size, so it must not be 0.
-        db_size: signed(size.total_bytes.max(live).max(1)),
-        leader: raft.leader.unwrap_or(0),
-        raft_index: raft.committed.map_or(0, |committed| committed.index),
-        raft_term: member.applied.term(),
-        raft_applied_index: applied,
-        errors,
-        db_size_in_use: signed(live.max(1)),
-        is_learner: member.members.is_learner(),
-        storage_version: member.members.version().unwrap_or_default(),
-        db_size_quota: member.quota.limit().map_or(-1, signed),
-        downgrade_info: Some(downgrade_info(member)),
-    }))
+    encode::response(
+        &server.member,
+        &StatusResponse {
+            header: Some(member.header_now()),
+            version: ETCD_VERSION.to_owned(),
+            // Clients divide by the size, so it must not be 0.
+            db_size: signed(size.total_bytes.max(live).max(1)),
+            leader: raft.leader.unwrap_or(0),
+            raft_index: raft.committed.map_or(0, |committed| committed.index),
+            raft_term: member.applied.term(),
+            raft_applied_index: applied,
+            errors,
+            db_size_in_use: signed(live.max(1)),
+            is_learner: member.members.is_learner(),
+            storage_version: member.members.version().unwrap_or_default(),
+            db_size_quota: member.quota.limit().map_or(-1, signed),
+            downgrade_info: Some(downgrade_info(member)),
+        },
+    )
 }
 
 /// Formats an alarm like protobuf's text format, which omits a member ID of 0. An unknown type is printed as
@@ -76,7 +79,7 @@ pub(super) async fn downgrade(server: &Arc<GrpcServer>, caller: &Caller, raw: &B
     server.root(caller).await?;
     let timeout = server.limits.request_timeout;
     let response = downgrade::answer(&server.member, &server.node, timeout, &request).await?;
-    Ok(frame::message(&response))
+    encode::response(&server.member, &response)
 }
 
 pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
@@ -87,7 +90,7 @@ pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes
     match server.member.proposals.propose(caller.command(Command::alarm(&request))).await? {
         Output::Alarms { revision, alarms } => {
             let header = Some(server.member.header(revision));
-            Ok(frame::message(&AlarmResponse { header, alarms }))
+            encode::response(&server.member, &AlarmResponse { header, alarms })
         }
         other => Err(kv::mismatched(&other)),
     }
@@ -114,7 +117,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
         return Err(status::NO_SPACE.into());
     }
     tracing::info!("finished defragment");
-    Ok(frame::message(&DefragmentResponse { header: None }))
+    encode::response(&server.member, &DefragmentResponse { header: None })
 }
 
 /// Returns the CRC-32C of all records in all tables except the one with the applied position.
@@ -123,7 +126,7 @@ pub(super) async fn hash(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> F
     let backend = server.member.backend.get();
     let work = blocking(server.member.host, move || hash_tables(&*backend));
     let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await??;
-    Ok(frame::message(&HashResponse { header: Some(server.member.header_now()), hash }))
+    encode::response(&server.member, &HashResponse { header: Some(server.member.header_now()), hash })
 }
 
 fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
@@ -142,13 +145,16 @@ fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
 pub(super) async fn hash_kv(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: HashKvRequest = decode(raw)?;
     let work = peer_client::hash_kv(&server.member, &request);
-    Ok(frame::message(&server.member.clock.time(&server.member.counters.times.revision_hashes, work).await?))
+    encode::response(
+        &server.member,
+        &server.member.clock.time(&server.member.counters.times.revision_hashes, work).await?,
+    )
 }
 
 pub(super) async fn move_leader(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MoveLeaderRequest = decode(raw)?;
     server.membership.move_leader(request.target_id).await?;
-    Ok(frame::message(&MoveLeaderResponse { header: None }))
+    encode::response(&server.member, &MoveLeaderResponse { header: None })
 }
 
 #[cfg(test)]

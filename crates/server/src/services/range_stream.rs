@@ -93,7 +93,12 @@ fn read(
     let chunk = chunks.next_chunk()?;
     let header = chunk.last.then(|| member.header(chunk.revision));
     let range = encode::Range { header, kvs: chunk.kvs, more: chunk.more, count: chunk.count };
-    Ok((encode::frame(&encode::RangeStream { range: Some(range) })?, (!chunk.last).then_some(chunks)))
+    if !chunk.last {
+        return Ok((encode::frame(&encode::RangeStream { range: Some(range) })?, Some(chunks)));
+    }
+    let last = encode::response(member, &range)?.slice(PREFIX_BYTES..);
+    drop(range);
+    Ok((encode::frame(&encode::EncodedRangeStream { range: Some(last) })?, None))
 }
 
 /// A complete response of Range, which is sent in chunks.

@@ -429,6 +429,7 @@ impl Joined {
     /// Registers the member in its cluster. Returns when it may serve clients.
     async fn get_ready(&self, server: &mut Server, founders: Vec<Member>, initialized: bool) -> Result<()> {
         let Self { config, member, node, membership, peer_client, .. } = self;
+        member.signals.leader.follow(node.leadership());
         server.background.spawn(leader_log::follow(member.member_id.get(), node.leadership()));
         let proposals = Arc::clone(&member.proposals);
         server.background.spawn(async move {

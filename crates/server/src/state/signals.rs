@@ -3,11 +3,14 @@
 use ::state::MemberRole;
 use tokio::sync::{Notify, watch};
 
+use crate::grpc::KnownLeader;
+
 /// The changes for which tasks wait.
 #[derive(Debug)]
 pub(crate) struct Signals {
     role: watch::Sender<MemberRole>,
     members: watch::Sender<()>,
+    pub(crate) leader: KnownLeader,
     /// Notified when another member has published its incarnation after an upgrade.
     pub(crate) member_upgraded: Notify,
     /// Notified when an applied write exceeds the quota.
@@ -19,6 +22,7 @@ impl Signals {
         Self {
             role: watch::Sender::new(role),
             members: watch::Sender::default(),
+            leader: KnownLeader::default(),
             member_upgraded: Notify::new(),
             quota_exceeded: Notify::new(),
         }

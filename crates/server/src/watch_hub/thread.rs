@@ -77,6 +77,7 @@ impl<'a> Thread<'a> {
             self.hub.reset(self.source.reader.clone());
         }
         self.hub.set_raft_term(self.source.raft_term.load(Ordering::Acquire));
+        self.hub.set_leader_id(self.source.leader.id());
         let mut joined = Vec::new();
         for message in messages {
             match message {

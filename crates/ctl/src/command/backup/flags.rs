@@ -1,0 +1,45 @@
+//! The flags of the `backup` commands. Each command takes the location of the backup as its first argument.
+
+use crate::flags::Flag;
+
+const KEY_FILE: Flag = Flag::string("key-file", "", "file with the keys, from `backup new-key`");
+const TEMP_DIR: Flag =
+    Flag::string("temp-dir", "", "directory for temporary files (default: $TMPDIR or /tmp)");
+const CHAIN: Flag = Flag::string("chain", "", "use only this chain of `backup list`");
+const TO_REVISION: Flag = Flag::int("to-revision", "take the state of this revision");
+const TO_TIME: Flag = Flag::string(
+    "to-time",
+    "",
+    "take the state of this time: 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" in UTC, or 10m for ten minutes ago",
+);
+
+pub(super) static RUN: [Flag; 7] = [
+    Flag::string("interval", "5s", "how often changes are saved"),
+    KEY_FILE,
+    Flag::string("listen-metrics", "", "serve /metrics over HTTP at this address, such as 127.0.0.1:2382"),
+    Flag::string("retention", "7d", "how far back a restore must be possible (0: delete nothing)"),
+    Flag::string("snapshot-interval", "24h", "longest time between two snapshots"),
+    Flag::string("spool-size", "1GiB", "temporary space for changes that wait for the store"),
+    TEMP_DIR,
+];
+
+pub(super) static VERIFY: [Flag; 3] = [CHAIN, KEY_FILE, TEMP_DIR];
+
+pub(super) static EXPORT: [Flag; 5] = [
+    CHAIN,
+    KEY_FILE,
+    Flag::string("temp-dir", "", "directory for temporary files (default: that of the file)"),
+    TO_REVISION,
+    TO_TIME,
+];
+
+pub(super) static RESTORE_KEYS: [Flag; 8] = [
+    CHAIN,
+    Flag::bool("delete-newer", "also delete the keys with the prefix that did not exist then"),
+    KEY_FILE,
+    Flag::string("prefix", "", "restore the keys with this prefix (required)"),
+    TEMP_DIR,
+    TO_REVISION,
+    TO_TIME,
+    Flag::bool("yes", "write the changes; without this flag they are only shown"),
+];

@@ -10,9 +10,6 @@
 //! elected. This is necessary because the commit position is only written together with later entries: after
 //! a crash, the last entries may have been acknowledged although the log does not show it. Membership changes
 //! among them are overridden. In no other case is an entry committed without a majority.
-//!
-//! If a snapshot was installed just before, the state may be ahead of the log. The log then continues after
-//! the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +32,7 @@ pub(crate) async fn force(
     mut member: Member,
     data: Bytes,
 ) -> Result<()> {
-    let last = log.positions().last;
-    let ahead = applied.last.filter(|state| last.is_none_or(|last| last.index < state.index));
-    let Some(end) = ahead.or(last) else { return Ok(()) };
+    let Some(end) = log.positions().last else { return Ok(()) };
     let failed = |error: std::io::Error| Error::Core(format!("cannot force a new cluster: {error}"));
     if let Some(known) = applied.membership.as_deref() {
         let known = record::decode_stored_membership(known).map_err(|e| Error::Core(e.to_string()))?;
@@ -54,9 +49,6 @@ pub(crate) async fn force(
         payload: Payload { data: Data(data), membership: Some(Arc::new(membership)) },
     };
     let position = types::to_raft(entry.position());
-    if let Some(state) = ahead {
-        log.purge(types::to_raft(state)).await.map_err(failed)?;
-    }
     log.append([entry], IOFlushed::noop()).await.map_err(failed)?;
     log.save_committed(Some(position)).await.map_err(failed)?;
     log.synced().await

@@ -15,11 +15,14 @@
 
 mod stopped;
 
+use openraft::storage::RaftLogStorage;
+
 use crate::application::LogId;
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;
 use crate::state_machine::ApplyQueue;
 use crate::state_machine::queue::Job;
+use crate::types;
 
 /// Refuses a log and a state that do not match.
 pub(crate) async fn check(log: &LogStore, applied: Option<LogId>) -> Result<()> {
@@ -44,6 +47,20 @@ pub(crate) async fn check(log: &LogStore, applied: Option<LogId>) -> Result<()> 
         return Err(Error::Damaged { path: path(), reason });
     }
     Ok(())
+}
+
+/// Finishes an installation that a crash has interrupted: if the state is ahead of the log, the log continues after the
+/// state. Call [`check`] first.
+///
+/// openraft does this only if the log ends in the term of the snapshot or an earlier one. Entries of a later term before
+/// the end of a snapshot come from a leader that committed none of them.
+pub(crate) async fn skip_to_state(log: &mut LogStore, applied: Option<LogId>) -> Result<()> {
+    let last = log.positions().last;
+    let Some(ahead) = applied.filter(|state| last.is_none_or(|last| last.index < state.index)) else {
+        return Ok(());
+    };
+    let purged = log.purge(types::to_raft(ahead)).await;
+    purged.map_err(|error| Error::Core(format!("cannot continue the log after the snapshot: {error}")))
 }
 
 /// Passes the committed entries that are not applied yet to the application. openraft would do this too, but

@@ -537,6 +537,30 @@ async fn a_state_ahead_of_the_log_must_be_the_last_installed_snapshot() {
     replay::check(&opened.log, Some(at(9))).await.unwrap();
 }
 
+/// Regression: after a crash between installation and purge, a log that ended in a later term than the snapshot was
+/// kept, and no entry could follow the snapshot.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_continues_after_an_installed_snapshot_whatever_it_ended_with() {
+    let installed = LogId { term: 4, index: 10 };
+    for (term, end) in [3, 4, 5].into_iter().flat_map(|term| [3, 9, 10].map(|end| (term, end))) {
+        let dir = TempDir::new().unwrap();
+        let mut opened = open(dir.path()).unwrap();
+        opened.log.save_vote(&Vote::new_committed(6, 2)).await.unwrap();
+        opened.write(entries(1, 0..2).chain(entries(term, 2..end))).await;
+        opened.log.save_installed(installed).await.unwrap();
+        drop(opened);
+
+        let state = Positions(Applied { last: Some(installed), membership: None });
+        let node = Node::open(Config::new(1, 1, dir.path()), state).await.unwrap();
+        node.shutdown().await.unwrap();
+
+        let mut opened = open(dir.path()).unwrap();
+        assert_eq!(opened.log.positions().last, Some(installed), "term {term} up to {end}");
+        opened.write(entries(6, 11..13)).await;
+        assert_eq!(opened.indexes().await, [11, 12]);
+    }
+}
+
 /// The new membership must be appended after the state, not after the end of the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_can_be_forced_right_after_installing_a_snapshot() {

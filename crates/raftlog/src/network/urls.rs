@@ -20,8 +20,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future;
-use http::HeaderValue;
 use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue};
 use hyper_util::rt::TokioIo;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Endpoint, Uri};
@@ -30,6 +30,7 @@ use tonic_prost::ProstCodec;
 
 use super::dial::{Dial, Io};
 use super::links::{client, is_removal};
+use super::service::PeerService;
 use super::wire::{self, PingMessage};
 
 /// The header with the URLs of the caller, separated by spaces.
@@ -46,6 +47,22 @@ pub(super) fn say(urls: &[String]) -> Option<HeaderValue> {
         return None;
     }
     HeaderValue::from_str(&said).ok()
+}
+
+impl PeerService {
+    /// The URLs that a calling member reports in the headers of its request. They are not verified.
+    pub fn caller_urls(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+        split(said(headers.get(AT)))
+    }
+}
+
+/// The text of [`AT`]; empty if it is missing or invalid.
+fn said(header: Option<&HeaderValue>) -> &str {
+    header.and_then(|said| said.to_str().ok()).filter(|said| said.len() <= SAID_BYTES).unwrap_or_default()
+}
+
+fn split(said: &str) -> impl Iterator<Item = &str> {
+    said.split(' ').filter(|url| !url.is_empty()).take(SAID_URLS)
 }
 
 /// The URLs of a member. The lock is only held to copy or replace them.
@@ -86,9 +103,8 @@ impl Urls {
     }
 
     /// Sets the URLs that the member reports, which may be none.
-    pub(super) fn hear(&self, said: Option<&HeaderValue>) {
-        let said = said.and_then(|said| said.to_str().ok()).filter(|said| said.len() <= SAID_BYTES);
-        let said = said.unwrap_or_default();
+    pub(super) fn hear(&self, header: Option<&HeaderValue>) {
+        let said = said(header);
         let mut places = self.lock();
         if places.said != said {
             places.said = said.to_owned();
@@ -101,7 +117,7 @@ impl Urls {
         let mut urls = places.known.clone();
         let known = urls.len();
         urls.rotate_left(first.checked_rem(known).unwrap_or_default());
-        let said = places.said.split(' ').filter(|url| !url.is_empty()).take(SAID_URLS);
+        let said = split(&places.said);
         urls.extend(said.filter(|url| !places.known.iter().any(|known| known == url)).map(str::to_owned));
         Sought { urls, known }
     }
@@ -146,7 +162,7 @@ mod tests {
 
     use futures_util::FutureExt;
     use futures_util::future::BoxFuture;
-    use http::{HeaderMap, HeaderName};
+    use http::HeaderName;
     use hyper::body::Incoming;
     use hyper::service::service_fn;
     use hyper_util::rt::TokioExecutor;

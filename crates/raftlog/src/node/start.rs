@@ -146,6 +146,7 @@ async fn prepare_log(log: &LogStore, state: &Applied, config: &Config) -> Result
     log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     let is_founded = founding::begin(&mut log.clone(), state, config).await?;
     replay::check(log, state.last).await?;
+    replay::skip_to_state(&mut log.clone(), state.last).await?;
     if let Some(data) = config.force_new_cluster.clone() {
         let advertised = || Member { peer_urls: config.advertised_urls.clone() };
         let member = config.bootstrap.get(&config.id).cloned().unwrap_or_else(advertised);

@@ -4,7 +4,7 @@
 //! entries of this member are in flight, new requests gather in a batch, which is proposed once an earlier entry
 //! is applied. So the cost of an entry is shared by more requests the higher the load is. A single request is
 //! proposed at once. Requests that do not fit into the batch [take turns](crate::admission::FairQueue) by connection,
-//! after the member's own commands.
+//! after the member's own commands. Large requests also wait while many bytes are in flight.
 //!
 //! ```text
 //! propose ──►  Waiting  ──► node.submit(entry) ──► log, disk, commit ──► Applier
@@ -310,6 +310,7 @@ mod tests {
 
     /// Takes all waiting requests as the log would. Returns the commands of each entry.
     fn proposed(proposals: &Arc<Proposals>) -> Vec<Vec<Decoded>> {
+        proposals.waiting().in_flight = 0;
         let batches = std::iter::from_fn(|| proposals.waiting().next_batch());
         let entries = batches.filter_map(|batch| {
             Sent { proposals: Arc::clone(proposals), entry: batch.entry(proposals.origin) }.awaited()
@@ -348,6 +349,59 @@ mod tests {
         let entries: Vec<Vec<_>> =
             proposed(&proposals).iter().map(|entry| entry.iter().map(mark).collect()).collect();
         assert_eq!(entries, [&[None, Some(20)][..], &[Some(10)], &[Some(11)], &[Some(12)], &[Some(13)]]);
+    }
+
+    /// Regression: a request that needs an entry of its own waited until no command of the member was waiting.
+    #[test]
+    fn own_commands_do_not_starve_a_request_that_is_alone_in_its_entry() {
+        let change = Command::auth_change(api::internal::auth_change::Change::RoleAdd(Default::default()));
+        let expiry = Command::lease_expire(&api::internal::LeaseExpire { ids: vec![1] });
+        for alone in [marked(1, 1, MIB), change] {
+            let proposals = stalled();
+            let mut responses = vec![proposals.enqueue(&alone, None).unwrap()];
+            let mut end_id = proposals.origin + 1;
+            let entries = [(); 3].map(|()| {
+                responses.push(proposals.enqueue(&expiry, None).unwrap());
+                let batch = proposals.waiting().next_batch().unwrap();
+                assert_eq!(std::mem::replace(&mut end_id, batch.end_id), batch.first_id, "ids ascend");
+                let requests = api::internal::Batch::decode(batch.entry(0).bytes).unwrap().requests;
+                let is_own = |request: &api::internal::Request| {
+                    matches!(request.command, Some(Decoded::LeaseExpire(_)))
+                };
+                requests.iter().map(is_own).collect::<Vec<_>>()
+            });
+            assert_eq!(entries, [&[true][..], &[false], &[true, true]]);
+        }
+    }
+
+    /// Regression: a small put waited for four large entries.
+    #[test]
+    fn large_requests_wait_while_many_bytes_are_in_flight() {
+        let ends: [fn(&Arc<Proposals>, u64, u64); 2] = [
+            |proposals, first_id, end_id| {
+                let results = (first_id..end_id).map(|id| (id, Err(status::KEY_NOT_FOUND)));
+                proposals.applied(results.collect(), 1, Duration::ZERO);
+            },
+            |proposals, first_id, end_id| proposals.failed(first_id, end_id, &ProposeError::LeaderChanged),
+        ];
+        for (bytes, per_entry) in [(MIB, 1), (3 * MIB / 2, 1), (MIB / 2 - 20, 2)] {
+            for end in ends {
+                let (log, proposals) = (Behind::default(), stalled());
+                proposals.connect_to(Box::new(log.clone()));
+                let entries = || log.entries.load(Ordering::Relaxed);
+                let large = marked(1, 1, bytes);
+                let _greedy: Vec<_> = (0..20).map(|_| proposals.enqueue(&large, None).unwrap()).collect();
+                proposals.applied(Vec::new(), IN_FLIGHT_MAX, Duration::ZERO);
+                // Two entries of two requests stay just below the limit.
+                let in_flight = 1 + per_entry;
+                assert_eq!(entries(), in_flight, "{bytes}");
+                let _modest = proposals.enqueue(&marked(2, 2, 10), None).unwrap();
+                assert_eq!(entries(), in_flight + 1, "the small request is proposed at once");
+                let first_id = proposals.origin + 1;
+                end(&proposals, first_id, first_id + per_entry);
+                assert_eq!(entries(), in_flight + 2, "{bytes}");
+            }
+        }
     }
 
     #[test]

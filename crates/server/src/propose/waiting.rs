@@ -11,24 +11,31 @@ use bytes::{Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::oneshot;
 
-use crate::admission::{ConnectionId, FairQueue};
+use crate::admission::{ConnectionId, FairQueue, SMALL_BYTES};
 use crate::spans::Proposal;
 
 /// A batch is full once it has this many bytes. A larger request is alone in its batch, so that no other request
 /// waits until it is written.
 const BATCH_BYTES: usize = 512 * 1024;
+/// While this many bytes are in flight, only small requests leave the queue, because a request waits for all entries
+/// before it in the log. That allows two entries of 1 MiB: the member writes one while it applies the other.
+const IN_FLIGHT_BYTES: usize = 2 * 1024 * 1024;
 
 /// The requests of a member that are not proposed yet, and all waiting callers.
 #[derive(Debug)]
 pub(super) struct Waiting {
     /// The id of the next request.
     pub(super) next_id: u64,
-    /// The open batch, which is proposed next. While nothing is queued, requests are added to it directly.
+    /// A request that is alone in its batch and has had its turn. It is proposed before the open batch.
+    closed: Option<Batch>,
+    /// The open batch. While nothing is queued, requests are added to it directly.
     gathering: Batch,
     /// The requests that did not fit into the open batch. They get their ids when they leave the queue.
     queued: FairQueue<(Command, Waiter)>,
     /// The number of proposed entries that this member has not applied yet.
     pub(super) in_flight: usize,
+    /// The last id and the size of each proposed batch that is not small. A batch counts while that id has a waiter.
+    large_batches: Vec<(u64, usize)>,
     /// The id after that of the last proposed request.
     pub(super) sent_id: u64,
     /// The id after that of the last request proposed while there was a leader.
@@ -53,9 +60,11 @@ impl Waiting {
     pub(super) fn new(first_id: u64) -> Self {
         Self {
             next_id: first_id,
+            closed: None,
             gathering: Batch::default(),
             queued: FairQueue::default(),
             in_flight: 0,
+            large_batches: Vec::new(),
             sent_id: first_id,
             led_id: first_id,
             waiters: Waiters { base: first_id, slots: VecDeque::new() },
@@ -128,25 +137,47 @@ impl Waiting {
     /// Rejects all further requests. Dropping the waiters notifies their callers.
     pub(super) fn stop(&mut self) {
         self.stopped = true;
+        self.closed = None;
         self.gathering = Batch::default();
         self.queued = FairQueue::default();
         self.waiters.slots.clear();
     }
 
-    /// Fills the open batch with the queued requests whose turn it is, and takes it.
+    /// Takes the batch to propose next. Batches leave in the order of their ids.
     pub(super) fn next_batch(&mut self) -> Option<Batch> {
+        self.large_batches.retain(|(id, _)| self.waiters.get(*id).is_some());
+        let batch = self.closed.take().or_else(|| self.fill())?;
+        if batch.requests.len() >= SMALL_BYTES {
+            self.large_batches.push((batch.end_id - 1, batch.requests.len()));
+        }
+        Some(batch)
+    }
+
+    /// Fills the open batch with the queued requests whose turn it is, and takes it.
+    fn fill(&mut self) -> Option<Batch> {
+        // The end of an entry in flight calls this again, so a request that stays queued is not forgotten.
+        let is_congested = self.in_flight > 0
+            && self.large_batches.iter().map(|(_, bytes)| bytes).sum::<usize>() >= IN_FLIGHT_BYTES;
         while self.gathering.has_room() {
-            let Some((place, _, (next, _))) = self.queued.heads().next() else { break };
-            let shares_batch = self.shares_batch(next);
-            if (shares_batch || self.gathering.requests.is_empty())
-                && let Some((command, waiter)) = self.queued.serve(place)
-            {
-                self.gather(&command, waiter);
-            }
-            if !shares_batch {
+            let Some((place, bytes, (next, _))) = self.queued.heads().next() else { break };
+            if is_congested && bytes >= SMALL_BYTES {
                 break;
             }
+            let shares_batch = self.shares_batch(next);
+            let (command, waiter) = self.queued.serve(place).expect("the request is a head of the queue");
+            if !shares_batch {
+                // The request takes its turn now, because the member's own commands may never leave the open batch empty.
+                let earlier = self.take_gathered();
+                self.gather(&command, waiter);
+                self.closed = self.take_gathered();
+                return earlier.or_else(|| self.closed.take());
+            }
+            self.gather(&command, waiter);
         }
+        self.take_gathered()
+    }
+
+    fn take_gathered(&mut self) -> Option<Batch> {
         (!self.gathering.requests.is_empty()).then(|| std::mem::take(&mut self.gathering))
     }
 }

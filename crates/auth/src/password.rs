@@ -35,6 +35,7 @@ pub struct Passwords {
     tags: Arc<Tags>,
     verified: Arc<Mutex<Verified>>,
     turns: Turns,
+    threads: usize,
 }
 
 impl Passwords {
@@ -50,13 +51,20 @@ impl Passwords {
 
     fn with_turns(cost: u32, turns: usize) -> Result<Self> {
         let cost = if (4..=31).contains(&cost) { cost } else { DEFAULT_BCRYPT_COST };
-        Ok(Self { cost, tags: Arc::new(Tags::new()?), verified: Arc::default(), turns: Turns::new(turns) })
+        let tags = Arc::new(Tags::new()?);
+        Ok(Self { cost, tags, verified: Arc::default(), turns: Turns::new(turns), threads: turns })
     }
 
     /// The cost of new hashes.
     #[must_use]
     pub const fn cost(&self) -> u32 {
         self.cost
+    }
+
+    /// The number of passwords that are hashed or verified at the same time.
+    #[must_use]
+    pub const fn threads(&self) -> usize {
+        self.threads
     }
 
     /// Hashes a password with a new salt. Waits for its turn without a timeout.
@@ -78,13 +86,9 @@ impl Passwords {
     /// # Errors
     /// [`Error::TooManyRequests`] if too many callers wait.
     pub async fn verify(&self, username: &str, stored: Option<&[u8]>, password: &str) -> Result<bool> {
-        let stored = stored.and_then(|hash| str::from_utf8(hash).ok()).filter(|hash| !hash.is_empty());
-        let stored = stored.map_or_else(|| decoy(self.cost), str::to_owned);
+        let (stored, used, tag) = self.inputs(username, stored, password);
         // The caller keeps all of them in memory while it waits.
         let bytes = username.len() + stored.len() + password.len();
-        // bcrypt ignores the rest, too.
-        let password = password.as_bytes()[..password.len().min(PASSWORD_BYTES_MAX)].to_vec();
-        let tag = self.tags.tag(&[username.as_bytes(), stored.as_bytes(), &password]);
         if self.is_verified(&tag) {
             return Ok(true);
         }
@@ -95,13 +99,30 @@ impl Passwords {
         }
         let verified = Arc::clone(&self.verified);
         run(turn, move || {
-            let is_right = bcrypt::verify(&password, &stored).unwrap_or(false);
+            let is_right = bcrypt::verify(&used, &stored).unwrap_or(false);
             if is_right {
                 lock(&verified).insert(tag);
             }
             is_right
         })
         .await
+    }
+
+    /// Whether [`verify`](Self::verify) accepts this password from its cache, without a wait.
+    #[must_use]
+    pub fn is_cached(&self, username: &str, stored: Option<&[u8]>, password: &str) -> bool {
+        let (.., tag) = self.inputs(username, stored, password);
+        self.is_verified(&tag)
+    }
+
+    /// The hash and the password for bcrypt, and their tag for the cache.
+    fn inputs(&self, username: &str, stored: Option<&[u8]>, password: &str) -> (String, Vec<u8>, Tag) {
+        let stored = stored.and_then(|hash| str::from_utf8(hash).ok()).filter(|hash| !hash.is_empty());
+        let stored = stored.map_or_else(|| decoy(self.cost), str::to_owned);
+        // bcrypt ignores the rest, too.
+        let password = password.as_bytes()[..password.len().min(PASSWORD_BYTES_MAX)].to_vec();
+        let tag = self.tags.tag(&[username.as_bytes(), stored.as_bytes(), &password]);
+        (stored, password, tag)
     }
 
     fn is_verified(&self, tag: &Tag) -> bool {

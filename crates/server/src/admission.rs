@@ -8,6 +8,7 @@
 //! | memory of responses | [`Share`] | The request waits; [slow clients](ReadPace) are cut off. |
 //! | threads for reads | [`Admission::run`] | The request waits. |
 //! | snapshots | [`Admission::snapshots`] | The request waits. |
+//! | threads for passwords | a [`Pool`] of the authenticator | The request waits. |
 //! | queued proposals | [`FairQueue`] | The connection with the most bytes is refused. |
 //!
 //! Two rules keep one connection from delaying the others. Waiting connections [take turns](FairQueue) by bytes,

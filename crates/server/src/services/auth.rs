@@ -65,7 +65,7 @@ pub(super) async fn user_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &By
     // Hashing is slow, so the permissions are checked first.
     authorize_write(server, caller, Change::UserAdd(request.clone())).await?;
     let without = request.options.as_ref().is_some_and(|options| options.no_password);
-    request.hashed_password = if without { String::new() } else { hashed(server, &password).await? };
+    request.hashed_password = if without { String::new() } else { hashed(server, caller, &password).await? };
     change(server, caller, Change::UserAdd(request)).await
 }
 
@@ -75,13 +75,13 @@ pub(super) async fn user_change_password(server: &Arc<GrpcServer>, caller: &Call
     authorize_write(server, caller, Change::UserChangePassword(request.clone())).await?;
     // An empty password keeps the hash that the client sent. If that is empty, too, the user cannot log in.
     if !password.is_empty() {
-        request.hashed_password = hashed(server, &password).await?;
+        request.hashed_password = hashed(server, caller, &password).await?;
     }
     change(server, caller, Change::UserChangePassword(request)).await
 }
 
-async fn hashed(server: &GrpcServer, password: &str) -> Result<String, Failure> {
-    Ok(BASE64.encode(server.member.authenticator.hash(password).await?))
+async fn hashed(server: &GrpcServer, caller: &Caller, password: &str) -> Result<String, Failure> {
+    Ok(BASE64.encode(server.member.authenticator.hash(caller.connection, password).await?))
 }
 
 /// Reads the rules after a barrier, so that they include every acknowledged change. `judge` checks whether
@@ -155,7 +155,12 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
             return Err(status::AUTH_NO_PASSWORD_USER.into());
         }
         let stored = user.map(::auth::User::password_hash);
-        if !server.member.authenticator.verify(&request.name, stored, &request.password).await? {
+        if !server
+            .member
+            .authenticator
+            .verify(caller.connection, &request.name, stored, &request.password)
+            .await?
+        {
             server.member.refusals.failed_login(&request.name, caller.address);
             return Err(status::AUTH_FAILED.into());
         }

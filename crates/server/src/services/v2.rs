@@ -38,7 +38,7 @@ use crate::net::CommonName;
 
 /// The user that may do everything while authentication is enabled.
 const ROOT: &str = "root";
-/// How long to wait before expired directories are looked for again, after a failure.
+/// How long to wait before the watch of the v2 keys is opened again, after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses before a revocation is repeated that an overloaded member has refused.
 const REVOKE_BACKOFF: [Duration; 3] =
@@ -67,7 +67,7 @@ impl V2Client {
         {
             match v2::basic_credentials(credentials) {
                 Some((name, password)) => {
-                    user = verify(server, &name, &password).await?;
+                    user = verify(server, request, &name, &password).await?;
                     if user.is_none() {
                         count_failed_login(server, request, &name);
                     }
@@ -152,7 +152,7 @@ pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
-                tracing::warn!(%refusal, "cannot delete expired directories of the v2 API; trying again");
+                tracing::warn!(%refusal, "cannot watch the keys of the v2 API; trying again");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -164,10 +164,17 @@ pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
     }
 }
 
-async fn verify(server: &GrpcServer, name: &str, password: &str) -> Result<Option<CommonName>, Failure> {
+async fn verify(
+    server: &GrpcServer,
+    head: &Parts,
+    name: &str,
+    password: &str,
+) -> Result<Option<CommonName>, Failure> {
     let rules = Arc::clone(&server.member.users.rules());
     let stored = rules.user(name).filter(|user| !user.no_password()).map(::auth::User::password_hash);
-    Ok(server.member.authenticator.verify(name, stored, password).await?.then(|| CommonName(name.into())))
+    let connection = Origin::of(&head.extensions).connection;
+    let is_right = server.member.authenticator.verify(connection, name, stored, password).await?;
+    Ok(is_right.then(|| CommonName(name.into())))
 }
 
 fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
@@ -283,12 +290,12 @@ impl Member for V2Client {
     }
 
     async fn hash(&self, password: &str) -> Result<String, Refusal> {
-        self.server.member.authenticator.hash(password).await.map_err(refusal)
+        self.server.member.authenticator.hash(self.origin().connection, password).await.map_err(refusal)
     }
 
     async fn verify(&self, user: &str, hash: Option<&str>, password: &str) -> Result<bool, Refusal> {
-        let member = &self.server.member;
-        let is_right = member.authenticator.verify(user, hash.map(str::as_bytes), password).await;
+        let (member, connection) = (&self.server.member, self.origin().connection);
+        let is_right = member.authenticator.verify(connection, user, hash.map(str::as_bytes), password).await;
         // A password that is wrong for the v3 API, too, is counted already.
         if matches!(is_right, Ok(false)) && (!member.users.enabled() || self.certificate_user().is_some()) {
             count_failed_login(&self.server, &self.head, user);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ::auth::{Now, Passwords, Tokens};
 use api::status;
 
+use crate::admission::{ConnectionId, Pool};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::Error;
@@ -29,6 +30,9 @@ pub(crate) fn tokens(config: &Config) -> Result<Tokens, Error> {
 /// Hashes and verifies passwords, and supplies the time for tokens.
 pub(crate) struct Authenticator {
     passwords: Passwords,
+    /// Connections take turns for the threads of `passwords`. A login that times out during its run is not in vain,
+    /// because the next attempt finds the password in the cache.
+    threads: Pool,
     /// How long a request may wait for bcrypt.
     request_timeout: Duration,
     clock: Clock,
@@ -46,15 +50,16 @@ impl Authenticator {
                 "use default bcrypt cost instead of the invalid given cost"
             );
         }
-        Ok(Self { passwords, request_timeout: config.request_timeout(), clock })
+        let threads = Pool::new(passwords.threads());
+        Ok(Self { passwords, threads, request_timeout: config.request_timeout(), clock })
     }
 
     /// Hashes a password.
     ///
     /// # Errors
     /// As [`Passwords::hash`], and `TIMEOUT` if hashing does not finish within the request timeout.
-    pub(crate) async fn hash(&self, password: &str) -> Result<String, Failure> {
-        in_time(self.request_timeout, self.passwords.hash(password)).await
+    pub(crate) async fn hash(&self, connection: ConnectionId, password: &str) -> Result<String, Failure> {
+        self.in_turn(connection, self.passwords.hash(password)).await
     }
 
     /// Whether this is the user's password. `stored` is the hash in the user's record, `None` for an unknown
@@ -64,11 +69,30 @@ impl Authenticator {
     /// As [`Passwords::verify`], and `TIMEOUT` if the check does not finish within the request timeout.
     pub(crate) async fn verify(
         &self,
+        connection: ConnectionId,
         username: &str,
         stored: Option<&[u8]>,
         password: &str,
     ) -> Result<bool, Failure> {
-        in_time(self.request_timeout, self.passwords.verify(username, stored, password)).await
+        if self.passwords.is_cached(username, stored, password) {
+            return Ok(true);
+        }
+        self.in_turn(connection, self.passwords.verify(username, stored, password)).await
+    }
+
+    /// Runs `work` in the turn of the connection. On a timeout the caller gets the same status as from etcd, so that
+    /// clients retry.
+    async fn in_turn<T>(
+        &self,
+        connection: ConnectionId,
+        work: impl Future<Output = ::auth::Result<T>>,
+    ) -> Result<T, Failure> {
+        let run = async {
+            let _thread = self.threads.acquire(connection, 1).await;
+            work.await
+        };
+        // The box keeps the futures of the callers small.
+        Ok(Box::pin(tokio::time::timeout(self.request_timeout, run)).await.map_err(|_| status::TIMEOUT)??)
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -86,19 +110,65 @@ impl Authenticator {
     }
 }
 
-/// Waits for `answer` for at most `limit`. On a timeout the caller gets the same status as from etcd, so that
-/// clients retry.
-async fn in_time<T>(limit: Duration, answer: impl Future<Output = ::auth::Result<T>>) -> Result<T, Failure> {
-    Ok(tokio::time::timeout(limit, answer).await.map_err(|_| status::TIMEOUT)??)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
+    use futures_util::FutureExt as _;
+    use futures_util::future::join_all;
+
     use super::*;
 
-    #[tokio::test]
+    const GREEDY: ConnectionId = ConnectionId::new(1);
+    const MODEST: ConnectionId = ConnectionId::new(2);
+
+    fn authenticator(threads: usize) -> Authenticator {
+        let config = Config { bcrypt_cost: 4, ..Config::default() };
+        let authenticator = Authenticator::new(&config, Clock::start(host::Host::REAL)).unwrap();
+        Authenticator {
+            threads: Pool::new(threads),
+            request_timeout: Duration::from_secs(3600),
+            ..authenticator
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn waiting_too_long_for_bcrypt_returns_a_timeout() {
         let never = std::future::pending::<::auth::Result<()>>();
-        assert_eq!(in_time(Duration::ZERO, never).await, Err(status::TIMEOUT.into()));
+        assert_eq!(authenticator(1).in_turn(MODEST, never).await, Err(status::TIMEOUT.into()));
+    }
+
+    /// Regression: the logins of one connection delayed the logins of all others.
+    #[tokio::test]
+    async fn a_login_passes_the_logins_of_another_connection() {
+        for (threads, arrival) in [1, 2, 8].into_iter().flat_map(|threads| [(threads, 15), (threads, 29)]) {
+            let (authenticator, begun) = (authenticator(threads), &RefCell::new(Vec::new()));
+            let login = |number| {
+                let connection = if number == arrival { MODEST } else { GREEDY };
+                authenticator.in_turn(connection, async move {
+                    begun.borrow_mut().push(connection);
+                    tokio::task::yield_now().await;
+                    Ok(())
+                })
+            };
+            join_all((0..30).map(login)).await;
+            let before = begun.borrow().iter().position(|connection| *connection == MODEST).unwrap();
+            assert!(before <= threads + 1, "{threads} threads: {before} logins came first");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_cached_password_needs_no_turn() {
+        let authenticator = authenticator(1);
+        let stored = authenticator.hash(MODEST, "right").await.unwrap();
+        let verify = |password| authenticator.verify(MODEST, "ann", Some(stored.as_bytes()), password);
+        assert_eq!(verify("right").await, Ok(true));
+        let thread = authenticator.threads.acquire(GREEDY, 1).await;
+        assert_eq!(verify("right").now_or_never(), Some(Ok(true)));
+        let mut wrong = Box::pin(verify("wrong"));
+        assert!(wrong.as_mut().now_or_never().is_none());
+        assert!(authenticator.threads.delayed_since(GREEDY).is_some());
+        drop(thread);
+        assert_eq!(wrong.await, Ok(false));
     }
 }

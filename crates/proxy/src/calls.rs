@@ -159,14 +159,15 @@ impl Calls {
             // The member may be behind: a linearizable read waits for it.
             None => {
                 range.serializable = false;
-                self.read(caller.clone(), range.encode_to_vec().into()).await?
+                counted(&caller.memory, self.read(caller.clone(), range.encode_to_vec().into()).await?)
             }
         };
         self.revision.fetch_max(revision(&response), Ordering::Relaxed);
         Ok(single(response))
     }
 
-    /// The response to a serializable range; `None` if the request or the response is too large to share.
+    /// The response to a serializable range; `None` if the request or the response is too large to share. Each client
+    /// counts the whole response for itself, because it may be the last to read it.
     async fn shared_range(&self, caller: &Caller, request: &Bytes) -> Result<Option<Bytes>, Status> {
         let identity = Identity::of(&caller.headers);
         if identity.bytes() + request.len() > QUESTION_BYTES_MAX {
@@ -179,17 +180,21 @@ impl Calls {
         counter.fetch_add(1, Ordering::Relaxed);
         match response {
             Err(status) if lacked_memory(&status) => Ok(None),
-            response => response.map(Some),
+            response => {
+                let (response, mut reservation) = (response?, caller.memory.reserve(0));
+                let has_room = reservation.try_grow(response.len().min(COUNTED_MAX));
+                Ok(has_room.then(|| reservation.hold(response)))
+            }
         }
     }
 
-    /// Reads a whole response, however fast the client reads.
+    /// Reads a whole response, however fast the client reads. The result is not counted yet.
     fn read(&self, caller: Caller, request: Bytes) -> impl Future<Output = Result<Bytes, Status>> + use<> {
         let (upstream, namespace) = (self.upstream.clone(), self.namespace.clone());
         async move {
             let lane = upstream.lane(&caller, Purpose::Shared).await?;
             let response = upstream.unary(&lane, &caller, RANGE, namespace.request(RANGE, request)?).await?;
-            translate(&namespace, &caller.memory, RANGE, response)
+            namespace.response(RANGE, response)
         }
     }
 }
@@ -204,8 +209,12 @@ fn translate(
     if namespace.is_empty() {
         return Ok(response);
     }
-    let translated = namespace.response(path, response)?;
-    Ok(memory.reserve(translated.len().min(COUNTED_MAX)).hold(translated))
+    Ok(counted(memory, namespace.response(path, response)?))
+}
+
+/// Counts a response as memory of a client until it is dropped.
+fn counted(memory: &ClientMemory, response: Bytes) -> Bytes {
+    memory.reserve(response.len().min(COUNTED_MAX)).hold(response)
 }
 
 fn single(response: Bytes) -> Response<Body> {
@@ -222,4 +231,68 @@ struct Headed {
 /// The revision in the header of a response; zero without one.
 fn revision(response: &Bytes) -> i64 {
     Headed::decode(response.clone()).ok().and_then(|headed| headed.header).map_or(0, |header| header.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use client::{Client, ConnectOptions};
+    use hyper::server::conn::http2;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use serve::{ConnectionId, MemoryLimit};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const MIB: usize = 1024 * 1024;
+
+    /// A proxy whose member responds to each call with 1 MiB.
+    async fn proxy() -> Calls {
+        let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = ConnectOptions::new([member.local_addr().unwrap().to_string()]);
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = member.accept().await {
+                let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| async {
+                    request.into_body().collect().await.map(|_| single(vec![0; MIB].into()))
+                });
+                let builder = http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(builder.serve_connection(TokioIo::new(socket), service));
+            }
+        });
+        let upstream = Upstream::new(Client::connect(options).await.unwrap(), usize::MAX, usize::MAX);
+        Calls {
+            hub: Arc::new(Hub::new(upstream.clone(), Namespace::default())),
+            renewals: Arc::new(Renewals::new(upstream.clone())),
+            upstream,
+            namespace: Namespace::default(),
+            members: Members::new(String::new(), None),
+            is_ordered: false,
+            is_logged: false,
+            ranges: Shared::cache(),
+            changes: AtomicU64::default(),
+            revision: AtomicI64::default(),
+            cache_hits: AtomicU64::default(),
+            cache_misses: AtomicU64::default(),
+        }
+    }
+
+    /// Regression: a shared response counted for the client that had asked first, until the last client had read it.
+    #[tokio::test]
+    async fn a_shared_response_counts_for_each_client_until_that_client_has_it() {
+        let (calls, request) = (proxy().await, Bytes::new());
+        let [first, paused, full] = [1, 2, 3].map(|id| Caller {
+            connection: ConnectionId::new(id),
+            memory: ClientMemory::new(MemoryLimit::default()),
+            headers: http::HeaderMap::new(),
+        });
+        let _unread = full.memory.reserve(219 * MIB);
+        let get = async |caller| calls.shared_range(caller, &request).await.unwrap();
+        let (read, unread, unshared) = tokio::join!(biased; get(&first), get(&paused), get(&full));
+        assert_eq!(calls.cache_misses.load(Ordering::Relaxed), 1);
+        assert!(unshared.is_none(), "a client without memory reads on its own");
+        assert_eq!((first.memory.bytes(), paused.memory.bytes()), (MIB, MIB));
+        drop(read);
+        assert_eq!((first.memory.bytes(), paused.memory.bytes()), (0, MIB));
+        drop(unread);
+        assert_eq!(paused.memory.bytes(), 0);
+    }
 }

@@ -72,6 +72,11 @@ impl Messages {
 
     /// The next message, or `None` at the end. Dropping the future loses a part of the message.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        Ok(self.next_apart().await?.map(|(message, reservation)| reservation.hold(message)))
+    }
+
+    /// Like [`next`](Self::next), but the message counts only until its reservation is dropped.
+    pub(crate) async fn next_apart(&mut self) -> Result<Option<(Bytes, Reservation)>, Status> {
         if !self.has_data().await? {
             return Ok(None);
         }
@@ -120,7 +125,7 @@ impl Messages {
         Ok(true)
     }
 
-    async fn message(&mut self) -> Result<Bytes, Status> {
+    async fn message(&mut self) -> Result<(Bytes, Reservation), Status> {
         let mut prefix = [0; PREFIX_BYTES];
         for byte in &mut prefix {
             self.needs_data().await?;
@@ -156,7 +161,7 @@ impl Messages {
                 return Err(Status::internal(format!("grpc: received unexpected payload format {other}")));
             }
         }
-        Ok(reservation.hold(message.into()))
+        Ok((message.into(), reservation))
     }
 
     async fn needs_data(&mut self) -> Result<(), Status> {

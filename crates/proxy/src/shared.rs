@@ -89,7 +89,7 @@ impl<K: Clone + Eq + Hash> Shared<K> {
         // After a long call, the entry may be that of the next one.
         if !is_shared && let Some(entry) = entries.get_mut(&key).filter(|entry| entry.since == now) {
             match &answer {
-                // A copy does not count as memory of the client that asked first.
+                // A copy has no spare capacity.
                 Ok(bytes) if self.keeps && bytes.len() <= BYTES_MAX => {
                     entry.answer = Some(Bytes::copy_from_slice(bytes));
                 }

@@ -126,7 +126,8 @@ impl Upstream {
         Messages::of_member(response.into_body(), self.recv_bytes_max, caller.memory.clone())
     }
 
-    /// Sends a single message to a member, and returns its only response.
+    /// Sends a single message to a member, and returns its only response. The response counts as memory of the
+    /// caller only while it is received, because other clients may share it.
     pub(crate) async fn unary(
         &self,
         lane: &Arc<Lane>,
@@ -136,10 +137,10 @@ impl Upstream {
     ) -> Result<Bytes, Status> {
         self.check_size(message.len())?;
         let mut responses = self.messages(caller, call(lane, caller, path, join([message])).await?);
-        let response = responses.next().await?;
+        let response = responses.next_apart().await?;
         // The status follows the response.
         responses.next().await?;
-        response.ok_or_else(|| Status::internal("the member sent no response"))
+        response.map(|(response, _)| response).ok_or_else(|| Status::internal("the member sent no response"))
     }
 }
 

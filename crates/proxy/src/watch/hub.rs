@@ -261,6 +261,11 @@ impl State {
         self.sources_of(topic).find_map(|(_, source)| Some((source, source.clients.get(&key)?)))
     }
 
+    /// The id of the source that has this watch of a client.
+    pub(super) fn source_id(&self, topic: &Topic, key: (u64, i64)) -> Option<i64> {
+        self.sources_of(topic).find(|(_, source)| source.clients.contains_key(&key)).map(|(id, _)| id)
+    }
+
     /// Whether another source has the same topic.
     pub(super) fn has_sibling(&self, id: i64) -> bool {
         self.sources.get(&id).is_some_and(|source| self.sources_of(&source.topic).nth(1).is_some())
@@ -304,8 +309,7 @@ impl State {
     }
 
     fn unsubscribe(&mut self, topic: &Topic, key: (u64, i64)) {
-        let found = self.sources_of(topic).find(|(_, source)| source.clients.contains_key(&key));
-        let Some(id) = found.map(|(id, _)| id) else { return };
+        let Some(id) = self.source_id(topic, key) else { return };
         let Some(source) = self.sources.get_mut(&id) else { return };
         source.clients.remove(&key);
         if source.clients.is_empty() {

@@ -4,6 +4,9 @@
 //! in flight for all its clients, and repeats it. The answer for a client is computed from the state of its
 //! sources under the hub's lock, so it is true however late a response arrives and whatever the client has
 //! created meanwhile.
+//!
+//! An answer is applied only to the sources of the clients that wait for it, so that its cost does not grow with the
+//! watches of other clients. Only the timer has an answer applied to all sources of a link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +32,8 @@ pub(super) struct Inquiry {
     /// At least this many of the first requests were answered or dropped.
     settled: u64,
     is_in_flight: bool,
+    /// Whether the next answer is applied to all sources.
+    is_for_all: bool,
     /// By the id of the client.
     waiting: BTreeMap<u64, Waiter>,
 }
@@ -89,6 +94,7 @@ impl State {
             waiter.attempts < ATTEMPTS_MAX
         });
         if may_join || !link.inquiry.waiting.is_empty() {
+            link.inquiry.is_for_all = true;
             link.ask_progress();
         }
     }
@@ -96,10 +102,21 @@ impl State {
     /// The member has answered a request on this link. Returns the sources that the answer applies to.
     pub(super) fn progressed(&mut self, id: u64, header: ResponseHeader) -> Vec<i64> {
         let Some(link) = self.links.get_mut(&id) else { return Vec::new() };
+        let (due, later): (BTreeMap<_, _>, _) = std::mem::take(&mut link.inquiry.waiting)
+            .into_iter()
+            .partition(|(_, waiter)| waiter.asked_before < link.inquiry.asked);
+        link.inquiry.waiting = later;
+        let sources: BTreeSet<i64> = if std::mem::take(&mut link.inquiry.is_for_all) {
+            link.sources.clone()
+        } else {
+            due.values().flat_map(|waiter| self.source_ids(&waiter.client)).collect()
+        };
+        let Some(link) = self.links.get_mut(&id) else { return Vec::new() };
         let (inquiry, revision) = (&mut link.inquiry, header.revision);
         let mut reached = Vec::new();
-        for source_id in &link.sources {
-            let Some(source) = self.sources.get_mut(source_id) else { continue };
+        for source_id in &sources {
+            let source = self.sources.get_mut(source_id);
+            let Some(source) = source.filter(|source| source.link == id) else { continue };
             let Some(created_at) = source.attempt.created_at else { continue };
             // etcd may confirm a watch before it sends the answer to an earlier request. That answer says nothing
             // about the history which the new watch needs. Its revision is at most that of the confirmation.
@@ -114,10 +131,6 @@ impl State {
         }
         inquiry.settled += 1;
         inquiry.is_in_flight = false;
-        let (due, later): (BTreeMap<_, _>, _) = std::mem::take(&mut inquiry.waiting)
-            .into_iter()
-            .partition(|(_, waiter)| waiter.asked_before < inquiry.asked);
-        inquiry.waiting = later;
         let mut again = Vec::new();
         for Waiter { client, attempts, .. } in due.into_values() {
             if !self.answer(&client, header) && attempts < ATTEMPTS_MAX {
@@ -133,6 +146,12 @@ impl State {
             link.ask_progress();
         }
         reached
+    }
+
+    /// The ids of the sources of all watches of a client.
+    fn source_ids(&self, client: &Subscriber) -> Vec<i64> {
+        let watches = client.watches();
+        watches.iter().filter_map(|(watch_id, topic)| self.source_id(topic, (client.id, *watch_id))).collect()
     }
 
     /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.

@@ -188,6 +188,7 @@ async fn a_watch_from_the_past_is_not_joined_before_the_member_has_sent_somethin
 
     let past = world.open(16);
     world.created(&past, 21);
+    world.hub.tick(past.link);
     world.progress(&past, 21);
     assert_eq!(world.hub.watches_shared(), 1);
 }
@@ -320,6 +321,21 @@ async fn progress_is_asked_for_again_and_never_goes_behind_an_event() {
     world.progress(&watch, 12);
     world.hub.tick(watch.link);
     assert_eq!((watch.progress(), asked()), (vec![12], 3));
+}
+
+/// Regression: each answer visited all watches of the link, while the hub was locked.
+#[tokio::test]
+async fn progress_for_one_client_leaves_the_watches_of_others_alone() {
+    let world = World::new().await;
+    let (asking, other) = (world.open_on("a", 0), world.open_on("b", 0));
+    world.created(&asking, 10);
+    world.created(&other, 10);
+    world.hub.request_progress(&asking.client);
+    world.progress(&asking, 20);
+    assert_eq!((asking.progress(), world.hub.state().sources[&other.id].progress), (vec![20], 0));
+    world.hub.request_progress(&other.client);
+    world.progress(&other, 21);
+    assert_eq!((asking.progress(), other.progress()), (vec![], vec![21]));
 }
 
 /// Regression: a restart of a member invalidates simple tokens, and the proxy then cancelled the watches for good.

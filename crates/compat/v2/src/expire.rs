@@ -5,6 +5,7 @@
 //! then the directory is deleted in one transaction.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
 use tokio::sync::mpsc;
@@ -16,11 +17,25 @@ use crate::path::{NodePath, Place, keys, place};
 use crate::view::{Consistency, RANGE, View, page};
 use crate::write::{commit, delete, put, unchanged};
 
-/// Deletes the directories whose lease has ended, and then those that it receives, until the member refuses a
-/// call. Several members may do this at the same time.
+/// The pause after the member has refused a call.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Deletes expired directories until the channel is closed. Several members may do this at the same time.
 pub(crate) async fn expire_directories<M: Member>(
     member: &M,
     mut expired: mpsc::UnboundedReceiver<NodePath>,
+) {
+    // Each attempt begins with a search, which finds the directory of the failed attempt again.
+    while let Err(refusal) = expire_all(member, &mut expired).await {
+        tracing::warn!(%refusal, "cannot delete expired directories of the v2 API; trying again");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Deletes the directories whose lease has ended, and then those that it receives, until the member refuses a call.
+async fn expire_all<M: Member>(
+    member: &M,
+    expired: &mut mpsc::UnboundedReceiver<NodePath>,
 ) -> Result<(), Refusal> {
     for directory in leaseless(member).await? {
         expire(member, &directory).await?;

@@ -15,7 +15,7 @@ use crate::path::{keys, leased_directory};
 use crate::service::Service;
 use crate::view::revision;
 
-/// Follows the changes until the member refuses a call or ends the watch.
+/// Follows the changes until the member refuses or ends the watch.
 pub(crate) async fn follow_changes<M: Member>(service: &Service, member: &M) -> Result<(), Refusal> {
     let (key, range_end) = keys();
     let from = revision(member).await? + 1;
@@ -35,7 +35,7 @@ pub(crate) async fn follow_changes<M: Member>(service: &Service, member: &M) -> 
                 drop(sender.send(directory));
             }
         }
-        Ok(())
     };
-    select(pin!(following), pin!(expire_directories(member, expired))).await.factor_first().0
+    select(pin!(following), pin!(expire_directories(member, expired))).await;
+    Ok(())
 }

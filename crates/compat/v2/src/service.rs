@@ -74,7 +74,7 @@ impl Service {
     /// member that serves this API must run this, with all permissions, and start it again when it returns.
     ///
     /// # Errors
-    /// The member refused a call, for example because there is no leader.
+    /// The member refused to begin the watch. A refused deletion is repeated, while the waiters get their changes.
     pub async fn expire_directories<M: Member>(&self, member: &M) -> Result<(), Refusal> {
         follow_changes(self, member).await
     }

@@ -337,6 +337,22 @@ async fn nodes_disappear_with_their_lease() {
     assert!(client.tree("").await.is_empty());
 }
 
+/// Regression: a refused deletion ended the watch that serves all waiters.
+#[tokio::test(start_paused = true)]
+async fn waiters_get_their_changes_while_a_refused_expiry_is_repeated() {
+    let client = Client::default();
+    let mut events = client.watch("/", "stream=true&recursive=true").await;
+    client.ask("PUT /d dir=true&ttl=5").await;
+    assert_eq!(next(&mut events).await, "set /d");
+    client.member.refuse_next_write(fake::refusal(api::status::REQUEST_TOO_MANY_REQUESTS), false);
+    client.member.end_lease(client.member.last_lease());
+    while client.member.will_refuse() {
+        tokio::task::yield_now().await;
+    }
+    client.ask("PUT /a value=1").await;
+    assert_eq!([next(&mut events).await, next(&mut events).await], ["set /a", "expire /d"]);
+}
+
 /// A directory must also disappear if no member watched when its lease ended.
 #[tokio::test]
 async fn directories_without_their_lease_are_found_at_the_start() {

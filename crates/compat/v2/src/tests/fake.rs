@@ -41,6 +41,8 @@ struct State {
     refusal: Option<(Refusal, bool)>,
     /// The reservation of the client; `None` if memory is not limited.
     reserved: Option<usize>,
+    /// The revision of each range, and the reservation at that time.
+    reads: Vec<(i64, usize)>,
     calls: usize,
     /// The changes of each revision.
     history: BTreeMap<i64, Vec<Event>>,
@@ -57,6 +59,7 @@ impl Default for State {
             is_full: false,
             refusal: None,
             reserved: None,
+            reads: Vec::new(),
             calls: 0,
             history: BTreeMap::new(),
             leases: 0,
@@ -93,6 +96,15 @@ impl Fake {
 
     pub(super) fn refuse_next_write(&self, refusal: Refusal, takes_effect: bool) {
         self.state().refusal = Some((refusal, takes_effect));
+    }
+
+    pub(super) fn will_refuse(&self) -> bool {
+        self.state().refusal.is_some()
+    }
+
+    /// The reservations of the client during its reads at this revision.
+    pub(super) fn reserved_at(&self, revision: i64) -> Vec<usize> {
+        self.state().reads.iter().filter(|(at, _)| *at == revision).map(|(_, reserved)| *reserved).collect()
     }
 
     /// Limits the memory, and returns the last reservation.
@@ -179,7 +191,9 @@ impl Keyspace for Fake {
                 self.state().txn(request).encode_to_vec()
             }
             "/etcdserverpb.KV/Range" => {
-                let (state, request) = (self.state(), RangeRequest::decode(&*request).unwrap());
+                let (mut state, request) = (self.state(), RangeRequest::decode(&*request).unwrap());
+                let read = (request.revision, state.reserved.unwrap_or(0));
+                state.reads.push(read);
                 if request.revision != 0 && request.revision < state.compacted {
                     return Err(refusal(COMPACTED));
                 }

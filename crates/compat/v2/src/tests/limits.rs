@@ -105,6 +105,19 @@ async fn each_response_with_values_has_a_reservation_for_its_size() {
     }
 }
 
+/// Regression: a waiter held the previous value without a reservation while it waited for the new value.
+#[tokio::test]
+async fn a_waiter_counts_the_previous_value_before_it_reads_the_new_one() {
+    let client = Client::default();
+    client.ask(&format!("PUT /a value={}", "x".repeat(100_000))).await;
+    client.ask("PUT /a value=new").await;
+    client.member.release_memory();
+    let event = client.watch("/a", "waitIndex=3").await.next().await.unwrap();
+    let reserved = client.member.reserved_at(3);
+    assert!(event.len() > 100_000 && reserved.last().is_some());
+    assert!(reserved.iter().all(|bytes| *bytes >= 100_000), "{reserved:?}");
+}
+
 /// A listing reads its first page again after it has reserved memory, but no other page.
 #[tokio::test]
 async fn a_listing_estimates_its_memory_from_its_first_page() {

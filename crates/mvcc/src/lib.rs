@@ -119,7 +119,7 @@ pub use options::{KeyMeta, Order, RangeOptions, RangeResult, Target};
 pub use preview::Preview;
 pub use read::{ReadTxn, Reader};
 pub use revision::Revision;
-pub use space::{HistoryGrowth, KeySpace};
+pub use space::{HistoryGrowth, KeySpace, SpaceCursor};
 pub use store::Store;
 pub use stream::{Chunk, RangeStream};
 pub use usage::{Child, Usage, end_of_level};

@@ -55,64 +55,99 @@ pub(crate) fn tombstone_bytes(key: &[u8]) -> u64 {
     record::accounted(KeyValue { key, ..KeyValue::default() }.encoded_len())
 }
 
-impl ReadTxn {
-    /// Visits the keys with a prefix in ascending order, beginning at `from`, until `visit` returns false. Deleted
-    /// keys are visited while they have records. It reads one `index` entry for each change of these keys.
-    ///
-    /// # Errors
-    /// The backend failed or is corrupt.
-    pub fn key_spaces(&self, prefix: &[u8], from: &[u8], visit: impl FnMut(&KeySpace) -> bool) -> Result<()> {
-        let scan = SpaceScan { prefix, from, compacted: self.compact_revision(), revision: self.revision() };
-        scan.run(&*self.shared.backend, |_| {}, visit)
+/// The position of a scan by [`ReadTxn::key_spaces`], which may be within the revisions of a key.
+#[derive(Debug)]
+pub struct SpaceCursor {
+    /// The `index` entries that remain to be read.
+    start: Vec<u8>,
+    end: Option<Vec<u8>>,
+    /// The encoded key of the last entry, and the space of that key so far.
+    place: Vec<u8>,
+    space: KeySpace,
+    /// The revision of the last entry, if that change supersedes the next entry and is not compacted.
+    superseded_at: Option<i64>,
+}
+
+impl SpaceCursor {
+    /// A scan of the keys with a prefix that begins at `from`.
+    #[must_use]
+    pub fn new(prefix: &[u8], from: &[u8]) -> Self {
+        let range = RangeOptions::prefix(prefix.to_vec());
+        let start = encoded(from.max(prefix));
+        let end = if let Span::Between(_, end) = range.span() { Some(encoded(end)) } else { None };
+        Self { start, end, place: Vec::new(), space: KeySpace::default(), superseded_at: None }
     }
 }
 
-/// A scan of the `index` entries of a prefix.
-pub(crate) struct SpaceScan<'a> {
-    pub(crate) prefix: &'a [u8],
-    pub(crate) from: &'a [u8],
+impl ReadTxn {
+    /// Visits the keys of a scan in ascending order, until `visit` returns false. Deleted keys are visited while
+    /// they have records. It reads one `index` entry for each change of these keys.
+    ///
+    /// Returns true if the scan has paused after `entries_max` entries. A further call, also of a later transaction,
+    /// then continues it. Otherwise the cursor is used up.
+    ///
+    /// # Errors
+    /// The backend failed or is corrupt.
+    pub fn key_spaces(
+        &self,
+        cursor: &mut SpaceCursor,
+        entries_max: u64,
+        visit: impl FnMut(&KeySpace) -> bool,
+    ) -> Result<bool> {
+        let scan = SpaceScan { compacted: self.compact_revision(), revision: self.revision(), entries_max };
+        scan.run(&*self.shared.backend, cursor, |_| {}, visit)
+    }
+}
+
+/// A scan of `index` entries.
+pub(crate) struct SpaceScan {
     /// Changes up to this revision add nothing.
     pub(crate) compacted: i64,
     /// Changes after this revision are ignored.
     pub(crate) revision: i64,
+    /// The scan pauses after this many entries, or after one if this is zero.
+    pub(crate) entries_max: u64,
 }
 
-impl SpaceScan<'_> {
-    /// Calls `grew` for each record of the history, and `visit` after the last entry of each key.
+impl SpaceScan {
+    /// Calls `grew` for each record of the history, and `visit` after the last entry of each key. Returns whether
+    /// the scan has paused.
     pub(crate) fn run(
         &self,
         backend: &dyn Backend,
+        cursor: &mut SpaceCursor,
         mut grew: impl FnMut(HistoryGrowth<'_>),
         mut visit: impl FnMut(&KeySpace) -> bool,
-    ) -> Result<()> {
-        let range = RangeOptions::prefix(self.prefix.to_vec());
-        let start = encoded(self.from.max(self.prefix));
-        let end = if let Span::Between(_, end) = range.span() { Some(encoded(end)) } else { None };
-        if end.as_ref().is_some_and(|end| *end <= start) {
-            return Ok(());
+    ) -> Result<bool> {
+        let SpaceCursor { start, end, place, space, superseded_at } = cursor;
+        let first = std::mem::take(start);
+        if end.as_ref().is_some_and(|end| *end <= first) {
+            return Ok(false);
         }
-        let mut entries = backend.scan(Table::Index, &start, end.as_deref())?;
-        let (mut place, mut space) = (Vec::new(), KeySpace::default());
-        // The revision of the entry before, if that change supersedes this one and is not compacted.
-        let mut superseded_at = None;
+        let (mut entries, mut read) = (backend.scan(Table::Index, &first, end.as_deref())?, 0);
         while let Some((entry, value)) = entries.next()? {
+            if read >= self.entries_max.max(1) {
+                *start = entry.to_vec();
+                return Ok(true);
+            }
+            read += 1;
             let corrupt = || Error::corrupt(Table::Index, entry, "the entry does not decode");
             let (encoded_key, at) = index_entry::split(entry).ok_or_else(corrupt)?;
             if at.main() > self.revision {
                 continue;
             }
             let meta = index_entry::decode_value(value, at).ok_or_else(corrupt)?;
-            if encoded_key != place {
-                if space.entries > 0 && !visit(&space) {
-                    return Ok(());
+            if encoded_key != *place {
+                if space.entries > 0 && !visit(space) {
+                    return Ok(false);
                 }
-                encoded_key.clone_into(&mut place);
+                encoded_key.clone_into(place);
                 space.key.clear();
                 index_entry::decode_key(encoded_key, &mut space.key).ok_or_else(corrupt)?;
                 let live =
                     |meta: KeyMeta| Usage { keys: 1, bytes: (space.key.len() + meta.value_size) as u64 };
                 space.usage = meta.map(live).unwrap_or_default();
-                (space.history_bytes, space.entries, superseded_at) = (0, 0, None);
+                (space.history_bytes, space.entries, *superseded_at) = (0, 0, None);
             }
             space.entries += 1;
             let kept = Some(at.main()).filter(|main| *main > self.compacted);
@@ -124,12 +159,12 @@ impl SpaceScan<'_> {
                 space.history_bytes += bytes;
                 grew(HistoryGrowth { key: &space.key, revision, bytes });
             }
-            superseded_at = kept.filter(|_| meta.is_none_or(|meta| meta.version > 1));
+            *superseded_at = kept.filter(|_| meta.is_none_or(|meta| meta.version > 1));
         }
         if space.entries > 0 {
-            visit(&space);
+            visit(space);
         }
-        Ok(())
+        Ok(false)
     }
 }
 
@@ -148,23 +183,36 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
-    use crate::{LeaseId, RangeOptions, Store, Usage};
+    use crate::{LeaseId, RangeOptions, SpaceCursor, Store, Usage};
 
     fn text(lengths: std::ops::Range<usize>) -> impl Strategy<Value = Vec<u8>> {
         vec(prop::sample::select(b"\0a\xff".to_vec()), lengths)
     }
 
-    /// The current size and the history of a prefix.
-    fn space(store: &Store, prefix: &[u8]) -> (Usage, u64) {
-        let (mut usage, mut history) = (Usage::default(), 0);
-        let visited = store.reader().read().key_spaces(prefix, b"", |space| {
+    /// The current size and the history of a prefix. The scan pauses after each `entries_max` entries.
+    fn space_in_parts(store: &Store, prefix: &[u8], entries_max: u64) -> (Usage, u64) {
+        let (mut usage, mut history, mut entries) = (Usage::default(), 0, 0);
+        let mut visit = |space: &super::KeySpace| {
             assert!(space.key.starts_with(prefix));
             usage = Usage { keys: usage.keys + space.usage.keys, bytes: usage.bytes + space.usage.bytes };
             history += space.history_bytes;
+            entries += space.entries;
             true
-        });
-        visited.unwrap();
+        };
+        let (mut cursor, mut parts) = (SpaceCursor::new(prefix, b""), 1);
+        while store.reader().read().key_spaces(&mut cursor, entries_max, &mut visit).unwrap() {
+            parts += 1;
+        }
+        assert_eq!(parts, entries.div_ceil(entries_max).max(1));
         (usage, history)
+    }
+
+    fn space(store: &Store, prefix: &[u8]) -> (Usage, u64) {
+        let whole = space_in_parts(store, prefix, u64::MAX);
+        for entries_max in 1..4 {
+            assert_eq!(space_in_parts(store, prefix, entries_max), whole);
+        }
+        whole
     }
 
     proptest! {

@@ -16,7 +16,7 @@ use crate::options::Span;
 use crate::range::{self, Messages};
 use crate::read::{self, missing};
 use crate::record::{self, Predecessor};
-use crate::space::{self, HistoryGrowth, SpaceScan};
+use crate::space::{self, HistoryGrowth, SpaceCursor, SpaceScan};
 use crate::store::Store;
 use crate::tree::{KEY_BYTES_MAX, Tree};
 use crate::view::{Shared, View, lock};
@@ -192,8 +192,8 @@ impl<'a> WriteTxn<'a> {
     /// The backend failed or is corrupt.
     pub fn history(&self, prefix: &[u8], mut visit: impl FnMut(HistoryGrowth<'_>)) -> Result<()> {
         let compacted = self.state.scheduled;
-        let scan = SpaceScan { prefix, from: b"", compacted, revision: self.base.revision };
-        scan.run(&*self.store.shared.backend, &mut visit, |_| true)?;
+        let scan = SpaceScan { compacted, revision: self.base.revision, entries_max: u64::MAX };
+        scan.run(&*self.store.shared.backend, &mut SpaceCursor::new(prefix, b""), &mut visit, |_| true)?;
         self.history_growth(compacted).filter(|growth| growth.key.starts_with(prefix)).for_each(visit);
         Ok(())
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use api::etcdrs::v1::{Space, SpaceResponse, UsageRequest};
 use bytes::Bytes;
-use mvcc::{KeySpace, ReadTxn};
+use mvcc::{KeySpace, ReadTxn, SpaceCursor};
 
 use super::caller::Caller;
 use super::usage::{CHILDREN_MAX, PREFIX_BYTES_MAX, authorize, limit};
 use super::{GrpcServer, decode};
 use crate::grpc::{Failure, Framed, frame};
 
-/// A page ends with the key at which it has read this many revisions, so that other clients get their turns.
+/// One turn reads at most this many revisions. A page ends with the key at which it has read as many.
 const ENTRIES_MAX: u64 = 50_000;
 
 pub(super) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
@@ -49,9 +49,16 @@ async fn read(
     request: UsageRequest,
     limit: usize,
 ) -> Result<SpacePage, Failure> {
-    let reader = server.member.reader.clone();
-    let work = move || page(&reader.read(), &request, limit, ENTRIES_MAX);
-    Ok(server.admission.compute(caller.connection, work).await??)
+    let mut scan = PageScan::new(request, limit, ENTRIES_MAX);
+    loop {
+        let reader = server.member.reader.clone();
+        let work = move || (scan.advance(&reader.read()), scan);
+        let (has_more, advanced) = server.admission.compute(caller.connection, work).await?;
+        if !has_more? {
+            return Ok(advanced.page);
+        }
+        scan = advanced;
+    }
 }
 
 /// Reads all pages and keeps the largest children. The memory follows their number, not that of all children.
@@ -84,40 +91,62 @@ fn keep_largest(children: &mut Vec<Space>, limit: usize) {
     children.truncate(fitting.clamp(1, limit));
 }
 
-fn page(view: &ReadTxn, request: &UsageRequest, limit: usize, entries_max: u64) -> mvcc::Result<SpacePage> {
-    let depth = usize::try_from(request.depth).unwrap_or_default().max(1);
-    let mut page = SpacePage::default();
-    let (mut entries, mut prefix_bytes) = (0, 0);
-    view.key_spaces(&request.prefix, &request.from, |found| {
-        let key = &found.key[..];
-        let level = (0..depth)
-            .try_fold(request.prefix.len(), |start, _| mvcc::end_of_level(key, start, &request.separator));
-        let prefix = &key[..level.unwrap_or(key.len())];
-        // A compacted key may still have records.
-        let is_listed = !request.separator.is_empty() && (found.usage.keys > 0 || found.history_bytes > 0);
-        let is_new = is_listed && page.children.last().is_none_or(|last| last.prefix != prefix);
-        let is_full = page.children.len() >= limit || prefix_bytes + prefix.len() > PREFIX_BYTES_MAX;
-        if is_new && is_full && !page.children.is_empty() {
-            page.next = Bytes::copy_from_slice(key);
-            return false;
-        }
-        entries += found.entries;
-        if is_new {
-            prefix_bytes += prefix.len();
-            let prefix = Bytes::copy_from_slice(prefix);
-            page.children.push(Space { prefix, is_key: level.is_none(), ..Space::default() });
-        }
-        let sizes = sizes(found);
-        add(&mut page.total, &sizes);
-        if let Some(child) = page.children.last_mut() {
-            add(child, &sizes);
-        }
-        if entries >= entries_max {
-            page.next = [key, &[0]].concat().into();
-        }
-        page.next.is_empty()
-    })?;
-    Ok(page)
+/// A page while it is read. One key may have so many revisions that this takes several turns.
+struct PageScan {
+    request: UsageRequest,
+    /// The maximum number of children.
+    limit: usize,
+    entries_max: u64,
+    cursor: SpaceCursor,
+    page: SpacePage,
+    /// The revisions that the page has counted.
+    entries: u64,
+    /// The size of the children's prefixes.
+    prefix_bytes: usize,
+}
+
+impl PageScan {
+    fn new(request: UsageRequest, limit: usize, entries_max: u64) -> Self {
+        let cursor = SpaceCursor::new(&request.prefix, &request.from);
+        Self { request, limit, entries_max, cursor, page: SpacePage::default(), entries: 0, prefix_bytes: 0 }
+    }
+
+    /// Reads for one turn. Returns whether the page needs another.
+    fn advance(&mut self, view: &ReadTxn) -> mvcc::Result<bool> {
+        let Self { request, limit, entries_max, cursor, page, entries, prefix_bytes } = self;
+        let depth = usize::try_from(request.depth).unwrap_or_default().max(1);
+        view.key_spaces(cursor, *entries_max, |found| {
+            let key = &found.key[..];
+            let level = (0..depth).try_fold(request.prefix.len(), |start, _| {
+                mvcc::end_of_level(key, start, &request.separator)
+            });
+            let prefix = &key[..level.unwrap_or(key.len())];
+            // A compacted key may still have records.
+            let is_listed =
+                !request.separator.is_empty() && (found.usage.keys > 0 || found.history_bytes > 0);
+            let is_new = is_listed && page.children.last().is_none_or(|last| last.prefix != prefix);
+            let is_full = page.children.len() >= *limit || *prefix_bytes + prefix.len() > PREFIX_BYTES_MAX;
+            if is_new && is_full && !page.children.is_empty() {
+                page.next = Bytes::copy_from_slice(key);
+                return false;
+            }
+            *entries += found.entries;
+            if is_new {
+                *prefix_bytes += prefix.len();
+                let prefix = Bytes::copy_from_slice(prefix);
+                page.children.push(Space { prefix, is_key: level.is_none(), ..Space::default() });
+            }
+            let sizes = sizes(found);
+            add(&mut page.total, &sizes);
+            if let Some(child) = page.children.last_mut() {
+                add(child, &sizes);
+            }
+            if *entries >= *entries_max {
+                page.next = [key, &[0]].concat().into();
+            }
+            page.next.is_empty()
+        })
+    }
 }
 
 fn sizes(found: &KeySpace) -> Space {
@@ -165,7 +194,12 @@ mod tests {
             let mut request = UsageRequest { separator: "/".into(), ..UsageRequest::default() };
             let mut children = Vec::new();
             loop {
-                let page = page(&view, &request, limit, entries_max).unwrap();
+                let (mut scan, mut turns) = (PageScan::new(request.clone(), limit, entries_max), 1);
+                while scan.advance(&view).unwrap() {
+                    turns += 1;
+                }
+                assert!(scan.entries <= turns * entries_max, "a turn also ends within a key");
+                let page = scan.page;
                 assert!(page.children.len() <= limit);
                 page.children.into_iter().for_each(|child| append(&mut children, child));
                 request.from = page.next;

@@ -1,6 +1,7 @@
 // Calls the member's JSON gateway with the rights of the user who has logged in.
 
 import { fromBase64, toBase64 } from "./bytes.js";
+import { settings } from "./settings.js";
 
 /** The token lives as long as the page. It is not stored. */
 const session = { token: "", user: "" };
@@ -26,9 +27,14 @@ export class ApiError extends Error {
     }
 }
 
-/** The name of the user who has logged in; empty without one. */
+/** The name of the user who has logged in with a password, or else with the certificate; empty without one. */
 export function user() {
-    return session.user;
+    return session.user || settings.user;
+}
+
+/** Whether the user has logged in with a password. */
+export function hasToken() {
+    return session.token !== "";
 }
 
 /**

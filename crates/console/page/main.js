@@ -1,6 +1,6 @@
 // Shows the view that the address names, and asks for a login when the member wants one.
 
-import { login, logout, user } from "./api.js";
+import { hasToken, login, logout, user } from "./api.js";
 import { field, notify } from "./dialog.js";
 import { h, problem } from "./dom.js";
 import { keys } from "./keys.js";
@@ -8,6 +8,7 @@ import { leases } from "./leases.js";
 import { overview } from "./overview.js";
 import { quotas } from "./quotas.js";
 import { link, parse } from "./route.js";
+import { settings } from "./settings.js";
 import { space } from "./space.js";
 import { users } from "./users.js";
 import { watch } from "./watch.js";
@@ -65,9 +66,10 @@ function start(name) {
             h("a", { href: link(view), "aria-current": view === name && "page" }, title),
         ),
     );
-    session.replaceChildren(
-        ...(user() ? [h("bdi", {}, user()), h("button", { type: "button", click: leave }, "Log out")] : []),
-    );
+    const button = hasToken()
+        ? h("button", { type: "button", click: leave }, "Log out")
+        : h("button", { type: "button", click: askForLogin }, "Change user");
+    session.replaceChildren(...(user() ? [h("bdi", {}, user()), button] : []));
     if (isOther) {
         window.scrollTo(0, 0);
     }
@@ -75,7 +77,12 @@ function start(name) {
 
 function leave() {
     logout();
-    askForLogin();
+    if (settings.user) {
+        update = undefined;
+        show();
+    } else {
+        askForLogin();
+    }
 }
 
 function askForLogin() {

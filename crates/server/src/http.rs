@@ -91,7 +91,7 @@ async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<
     } else if server.gateway && gateway::path(request.uri().path()).is_some() {
         gateway::serve(&server, request).await
     } else if let Some(name) = console::name(request.uri().path()).filter(|_| server.console) {
-        console::serve(server.console_write, request.method(), name)
+        console::serve(&server, &request, name)
     } else if let Some(name) = profile::name(request.uri().path()).filter(|_| server.pprof) {
         profile::serve(name, request.uri().query().unwrap_or_default()).await
     } else {

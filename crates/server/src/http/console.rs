@@ -1,14 +1,16 @@
 //! `/console/`: a web page that shows the cluster. Its scripts call the JSON gateway with the rights of the
-//! user, so there is nothing to protect here.
+//! user, who logs in with a password or a client certificate.
 
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     X_FRAME_OPTIONS,
 };
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 
 use super::{moved, not_found, only_get, respond};
 use crate::grpc::Body;
+use crate::net::CommonName;
+use crate::services::GrpcServer;
 
 /// The page loads only its own files, and no text can become markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -24,13 +26,32 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (CACHE_CONTROL, "no-cache"),
 ];
 
+/// The headers that proxies add to a request.
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+
 /// Whether a request to the gateway is a call of the console, which may use a connection with a client
-/// certificate. The name in the certificate gives such a call no rights.
+/// certificate.
 ///
 /// A page of another origin cannot borrow the browser's certificate in this way: the CORS headers never allow
 /// this header, whatever `--cors` says.
 pub(super) fn is_call(headers: &HeaderMap) -> bool {
     headers.contains_key("etcd-rs-console")
+}
+
+/// The user whom the client certificate logs in to the console, if authentication is enabled and that user exists.
+///
+/// The browser must confirm that the page is the member's own; scripts cannot set `Sec-Fetch-Site`. A request that
+/// has passed a proxy has the certificate of the proxy, which is not that of the user.
+pub(super) fn certificate_user<'a>(
+    server: &GrpcServer,
+    headers: &HeaderMap,
+    extensions: &'a Extensions,
+) -> Option<&'a str> {
+    let CommonName(name) = extensions.get()?;
+    let is_own_page = headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin");
+    let is_direct = PROXY_HEADERS.iter().all(|header| !headers.contains_key(*header));
+    let rules = server.member.users.rules();
+    (is_own_page && is_direct && rules.enabled() && rules.user(name).is_some()).then_some(&**name)
 }
 
 /// Returns the name of the requested file; it is empty for the page itself, and `None` if the path is not one
@@ -40,16 +61,19 @@ pub(super) fn name(path: &str) -> Option<&str> {
     (name.is_empty() || name.starts_with('/')).then_some(name)
 }
 
-/// Serves a file of the console. `name` begins with a slash or is empty; `write` is whether the page offers
-/// changes.
-pub(super) fn serve(write: bool, method: &Method, name: &str) -> Response<Body> {
-    if !matches!(*method, Method::GET | Method::HEAD) {
+/// Serves a file of the console. `name` begins with a slash or is empty.
+pub(super) fn serve<B>(server: &GrpcServer, request: &Request<B>, name: &str) -> Response<Body> {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return only_get();
     }
     let mut response = match name {
         // The links in the page are relative to the directory.
         "" => return moved(HeaderValue::from_static("/console/")),
-        "/settings.json" => respond(StatusCode::OK, "application/json", format!("{{\"write\":{write}}}\n")),
+        "/settings.json" => {
+            let user = certificate_user(server, request.headers(), request.extensions()).unwrap_or_default();
+            let settings = serde_json::json!({ "write": server.console_write, "user": user });
+            respond(StatusCode::OK, "application/json", format!("{settings}\n"))
+        }
         "/" => file("index.html"),
         name => file(name.trim_start_matches('/')),
     };

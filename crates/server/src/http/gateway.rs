@@ -28,9 +28,9 @@ use hyper::body::Incoming;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use self::requests::Requests;
-use super::{respond, text};
+use super::{console, respond, text};
 use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
-use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, pieces};
+use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
 use crate::net::CommonName;
 use crate::services::{GrpcResponse, GrpcServer, reserves_memory};
 
@@ -126,11 +126,8 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     if head.method != Method::POST {
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
-    if server.console && super::console::is_call(&head.headers) {
-        // The console's user logs in with a password; the certificate only admits the connection.
-        head.extensions.remove::<CommonName>();
-    }
-    if server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
+    let is_console = server.console && console::is_call(&head.headers);
+    if !is_console && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return text(StatusCode::BAD_REQUEST, why);
     }
@@ -138,7 +135,13 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
     let partial = Partial::new(&server.admission, connection).take();
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
+    let uses_certificate =
+        is_console && console::certificate_user(server, &head.headers, &head.extensions).is_some();
     head.headers = metadata(&head.headers);
+    if uses_certificate {
+        // Without the mark of the gateway, the certificate counts as in a gRPC call.
+        head.headers.remove(&header::GATEWAY);
+    }
     let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
     match server.call(&call, &head, &mut messages).await {
         Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {

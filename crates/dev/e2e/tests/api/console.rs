@@ -1,6 +1,7 @@
 //! The console in a browser.
 
 mod browser;
+mod certificate;
 mod diagnosis;
 
 use std::fs;

@@ -5,7 +5,7 @@
 
 use std::env;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use e2e::{Member, eventually, free_port};
@@ -72,9 +72,16 @@ impl Browser {
 
     /// Opens a view of the console at a client URL.
     pub(super) async fn open_at(client_url: &str, view: &str) -> Self {
+        Self::open_with(client_url, view, None).await
+    }
+
+    /// As [`open_at`](Self::open_at). With a `home`, the browser uses the certificates in that home directory, and
+    /// presents its client certificate without a question.
+    pub(super) async fn open_with(client_url: &str, view: &str, home: Option<&Path>) -> Self {
         let profile = TempDir::with_prefix("etcd-e2e-").unwrap();
         let port = free_port();
         let driver = Command::new(program("CHROMEDRIVER", &["chromedriver"]))
+            .envs(home.map(|home| ("HOME", home)))
             .arg(format!("--port={port}"))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -96,7 +103,9 @@ impl Browser {
             flags.push("--no-sandbox".to_owned());
         }
         let binary = program("CHROMIUM", &["chromium", "chromium-browser", "google-chrome"]);
-        let options = json!({ "binary": binary, "args": flags });
+        let any_certificate = json!({ "*,*": { "setting": { "filters": [{}] } } });
+        let prefs = json!({ "profile.content_settings.exceptions.auto_select_certificate": any_certificate });
+        let options = json!({ "binary": binary, "args": flags, "prefs": prefs });
         let wanted = json!({ "goog:chromeOptions": options, "goog:loggingPrefs": { "browser": "ALL" } });
         let body = json!({ "capabilities": { "alwaysMatch": wanted } });
         let session = browser.send("POST", "/session", &body).await.unwrap();
@@ -108,8 +117,13 @@ impl Browser {
 
     /// Opens another view as if its address was typed. The login is lost.
     pub(super) async fn visit(&self, view: &str) {
-        self.call("POST", "/url", json!({ "url": "about:blank" })).await.unwrap();
-        self.call("POST", "/url", json!({ "url": format!("{}{view}", self.url) })).await.unwrap();
+        self.go_to("about:blank").await;
+        self.go_to(&format!("{}{view}", self.url)).await;
+    }
+
+    /// Opens any address.
+    pub(super) async fn go_to(&self, url: &str) {
+        self.call("POST", "/url", json!({ "url": url })).await.unwrap();
     }
 
     /// Sets the size of the page, which can be that of a phone.

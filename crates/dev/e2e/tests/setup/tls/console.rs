@@ -9,11 +9,13 @@ use super::server::{Server, ours};
 
 /// The header that the page adds to its calls.
 const CONSOLE: &str = "Etcd-Rs-Console: 1\r\n";
+/// The header with which a browser confirms that the page has the origin of the member.
+const OWN_PAGE: &str = "Sec-Fetch-Site: same-origin\r\n";
 const REFUSED: &str = "CommonName of client sending a request against gateway will be ignored";
 
 /// Regression: the gateway refused every call with a client certificate, so the console had no login.
 #[tokio::test]
-async fn the_console_logs_in_with_a_password_and_never_with_the_certificate() {
+async fn only_the_page_of_the_console_logs_in_with_the_certificate() {
     let certificates = Certificates::make();
     let root = certificates.named("root");
     for has_console in [true, false] {
@@ -29,11 +31,20 @@ async fn the_console_logs_in_with_a_password_and_never_with_the_certificate() {
         };
         let list_users = |headers: &str| send("POST", "auth/user/list", headers, "{}");
         assert!(list_users("").contains(REFUSED));
+        assert!(list_users(OWN_PAGE).contains(REFUSED));
+        let page = format!("{CONSOLE}{OWN_PAGE}");
         if !has_console {
-            assert!(list_users(CONSOLE).contains(REFUSED));
+            assert!(list_users(&page).contains(REFUSED));
             continue;
         }
-        assert!(list_users(CONSOLE).contains("etcdserver: user name is empty"));
+        assert!(list_users(&page).contains(r#""users":["root"]"#));
+        let sites = ["cross-site", "same-site", "none"].map(|site| format!("Sec-Fetch-Site: {site}\r\n"));
+        let proxies = ["Forwarded", "Via", "X-Forwarded-For", "X-Real-IP"];
+        let proxied = proxies.map(|name| format!("{OWN_PAGE}{name}: x\r\n"));
+        for headers in sites.into_iter().chain(proxied).chain([String::new()]) {
+            let response = list_users(&format!("{CONSOLE}{headers}"));
+            assert!(response.contains("etcdserver: user name is empty"), "{headers}{response}");
+        }
 
         let login = send("POST", "auth/authenticate", CONSOLE, r#"{"name":"root","password":"secret"}"#);
         let login: serde_json::Value = serde_json::from_str(login.split_once("\r\n\r\n").unwrap().1).unwrap();

@@ -17,16 +17,50 @@ async fn put(client: &Client, key: String, bytes: usize) {
     client.call::<pb::PutResponse>("/etcdserverpb.KV/Put", &request).await.expect("a put");
 }
 
-/// Returns the size of a successful response of the JSON gateway for one key, given in base64.
-async fn json_get(server: &Server, key: &str) -> usize {
+/// Sends a plain HTTP request. `line` has its method and its path.
+async fn send(server: &Server, line: &str, body: &str) -> TcpStream {
     let mut socket = TcpStream::connect(server.client_addresses()[0]).await.expect("the server listens");
-    let body = format!(r#"{{"key":"{key}"}}"#);
-    let request = format!("POST /v3/kv/range HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let form = "content-type: application/x-www-form-urlencoded";
+    let request = format!("{line} HTTP/1.0\r\n{form}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     socket.write_all(request.as_bytes()).await.expect("the server reads the request");
+    socket
+}
+
+/// Returns the size of a successful response with JSON.
+async fn receive(mut socket: TcpStream) -> usize {
     let mut response = String::new();
     socket.read_to_string(&mut response).await.expect("text");
-    assert!(response.starts_with("HTTP/1.0 200") && response.trim_end().ends_with('}'));
+    assert!(response.starts_with("HTTP/1.0 20") && response.trim_end().ends_with('}'), "{response:.300}");
     response.len()
+}
+
+/// Returns the size of the response of the JSON gateway for one key, given in base64.
+async fn json_get(server: &Server, key: &str) -> usize {
+    receive(send(server, "POST /v3/kv/range", &format!(r#"{{"key":"{key}"}}"#)).await).await
+}
+
+/// Regression: the reads of a v2 request were not counted until it had reserved memory for its response.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_v2_request_with_a_small_response_waits_for_the_memory_of_its_reads() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config { answer_bytes_max: MIB, enable_v2: true, ..config(dir.path()) };
+    let server = Server::start(config).await.unwrap();
+    // A listing reads a hidden node, and leaves it out.
+    receive(send(&server, "PUT /v2/keys/d/_hidden", &format!("value={}", "x".repeat(200_000))).await).await;
+    let paused = Client::connect(&server).await;
+    put(&paused, "k".into(), MIB).await;
+    let (response, mut request) = paused.open(common::post(RANGE)).await;
+    let get = pb::RangeRequest { key: "k".into(), ..Default::default() };
+    request.send_data(common::frame(&get.encode_to_vec()), true).unwrap();
+    let unread = response.await.unwrap();
+    let listing = tokio::spawn(receive(send(&server, "GET /v2/keys/d", "").await));
+    for _ in 0..20 {
+        receive(send(&server, "PUT /v2/keys/small", "value=1").await).await;
+    }
+    assert!(!listing.is_finished());
+    assert_eq!(common::finish(unread).await.0.code, Some(0));
+    assert!(listing.await.unwrap() < 1000);
+    server.shutdown().await.unwrap();
 }
 
 /// Regression: an update of 40 kB waited until all paused readers were cut off.

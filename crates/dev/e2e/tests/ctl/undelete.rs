@@ -1,5 +1,6 @@
 //! `undelete --prefix`, against members of both kinds.
 
+use api::etcdserverpb as pb;
 use e2e::IntoOp as _;
 use e2e::{Member, Said, Shell, Target, each_target, pairs, put, range, run_alone};
 use serde_json::{Value, json};
@@ -91,6 +92,18 @@ each_target! {
         let said = ctl.run(&["undelete", "p/", "--prefix", "--rev=4"]);
         assert_eq!(said.err, "Left out \"p/a\": was deleted again later\n");
         assert_eq!(below(&member).await, ["p/b=v"]);
+    }
+
+    /// Regression: a key without a value before the deletion was reported as compacted, which ended the command.
+    async fn a_key_that_the_deleting_transaction_had_created_is_left_out(member) {
+        let ctl = Shell::ours(&member);
+        member.put("p/b", "v").await;
+        let nested = |op| pb::TxnRequest { success: vec![op], ..Default::default() }.op();
+        let delete = pb::DeleteRangeRequest { key: "p/".into(), range_end: "p0".into(), prev_kv: false };
+        member.txn(Vec::new(), vec![nested(put("p/a", "v").op()), nested(delete.op())], Vec::new()).await;
+        let said = ctl.run(&["undelete", "p/", "--prefix"]);
+        assert_eq!(said.err, "Left out \"p/a\": did not exist before the deletion\n");
+        assert_eq!((said.code, below(&member).await), (Some(0), vec!["p/b=v".to_owned()]));
     }
 
     /// The values are there until the revision of the deletion is compacted.

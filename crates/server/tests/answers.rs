@@ -18,6 +18,8 @@ const MIB: usize = 1024 * 1024;
 /// The size of a response with all keys.
 const LIST_BYTES: usize = 8 * MIB;
 const CLIENTS: usize = 40;
+/// How long a client reads slowly at most. The member may abort a slow response once a request has waited 20 s.
+const SLOW_MAX: Duration = Duration::from_secs(5);
 
 /// The peak resident memory of this process, in bytes.
 fn memory_peak() -> usize {
@@ -55,14 +57,14 @@ async fn many_concurrent_full_lists_complete_in_bounded_memory() {
     }
     let before = memory_peak();
 
-    let mut lists = Vec::new();
+    let (mut lists, begun) = (Vec::new(), tokio::time::Instant::now());
     for _ in 0..CLIENTS {
         let client = Client::connect(&server).await;
         let (response, mut send) = client.open(post("/etcdserverpb.KV/Range")).await;
         send.send_data(list(), true).expect("the request is sent");
         lists.push((client, response));
     }
-    // All requests are sent. One client reads slowly until the others are done.
+    // All requests are sent. One client reads slowly while the others read.
     let slow = lists.remove(0);
     let others = futures_util::future::join_all(lists.into_iter().map(|(client, response)| async move {
         let mut body = response.await.expect("a response").into_body();
@@ -73,28 +75,20 @@ async fn many_concurrent_full_lists_complete_in_bounded_memory() {
         drop(client);
         received
     }));
-    let mut others =
-        tokio::spawn(async { assert!(others.await.iter().all(|received| *received > LIST_BYTES)) });
+    let others = tokio::spawn(async { assert!(others.await.iter().all(|received| *received > LIST_BYTES)) });
     let (_slow_client, response) = slow;
     let mut body = response.await.expect("a response").into_body();
     let mut interval = tokio::time::interval(Duration::from_millis(50));
     let mut received = 0;
-    while !others.is_finished() {
-        interval.tick().await;
-        received += read(&mut body).await.unwrap_or_default();
-    }
-    tokio::time::timeout(Duration::from_secs(60), &mut others)
-        .await
-        .expect("all clients finish")
-        .expect("each reads the whole response");
     while let Some(bytes) = read(&mut body).await {
         received += bytes;
+        if !others.is_finished() && begun.elapsed() < SLOW_MAX {
+            interval.tick().await;
+        }
     }
-    // The member aborts the slow response if another list has waited 20 s for memory, as on a busy machine.
     let trailers = body.trailers().await.expect("the response ends").expect("a status");
-    assert!(
-        received > LIST_BYTES || trailers["grpc-message"] == api::status::REQUEST_TOO_MANY_REQUESTS.text()
-    );
+    assert!(received > LIST_BYTES && trailers["grpc-status"] == "0", "{received} bytes, {trailers:?}");
+    others.await.expect("each reads the whole response");
     let grown = memory_peak() - before;
     assert!(grown < CLIENTS * LIST_BYTES / 2, "{} MiB more", grown / MIB);
     server.shutdown().await.unwrap();

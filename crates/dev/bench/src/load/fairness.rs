@@ -63,7 +63,7 @@ impl CallTimes {
     }
 }
 
-/// Runs each greedy load alone, and then beside the modest client.
+/// Runs each greedy load alone, beside the modest client, and alone again.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     fill(bench).await?;
     let list = pb::RangeRequest { count_only: false, ..messages::count(messages::PREFIX) };
@@ -89,10 +89,24 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
         RepeatedCall::new("renewal", LEASE_KEEP_ALIVE, &pb::LeaseKeepAliveRequest { id: LEASE }),
     ];
     for greedy in &greedy {
+        // The first run fills caches and write buffers, which would favour or hinder the next one.
         measure(bench, greedy, &[]).await?;
-        measure(bench, greedy, &modest).await?;
+        let before = measure(bench, greedy, &[]).await?;
+        let beside = measure(bench, greedy, &modest).await?;
+        let after = measure(bench, greedy, &[]).await?;
+        bench.add(&format!("greedy {}, alone", greedy.name), Unit::PerSecond, mean(before, after));
+        bench.add(&format!("greedy {}, beside a modest client", greedy.name), Unit::PerSecond, beside);
     }
     Ok(())
+}
+
+/// The mean of two rates. A drift, as by a growing store, then affects it as much as the run in between. The note
+/// gives their difference, because a smaller loss is noise.
+fn mean(before: Figure, after: Figure) -> Figure {
+    let value = f64::midpoint(before.value, after.value);
+    let noise = 100.0 * (before.value - after.value).abs() / value;
+    let note = before.note.or(after.note).unwrap_or_else(|| format!("two runs differ by {noise:.0} %"));
+    Figure { value, note: Some(note), ..after }
 }
 
 async fn fill(bench: &Bench<'_>) -> Result<()> {
@@ -106,8 +120,8 @@ async fn fill(bench: &Bench<'_>) -> Result<()> {
     bench.server.settle().await
 }
 
-/// Adds the rate of the greedy client, and the longest wait of each modest call.
-async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
+/// Adds the longest wait of each modest call, and returns the rate of the greedy client.
+async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<Figure> {
     let (address, window, repeated) = (bench.server.address(), bench.flags.window(), greedy.clone());
     let (meter, is_over) = (Meter::start(bench.server)?, Cell::new(false));
     let flooding = async {
@@ -121,16 +135,15 @@ async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[Repeate
     };
     let probing = try_join_all(modest.iter().map(|modest| probe(address, modest, &is_over)));
     let ((times, elapsed), waits) = tokio::try_join!(flooding, probing).context(greedy.name)?;
-    let company = if modest.is_empty() { "alone" } else { "beside a modest client" };
     let outcome = Outcome { latencies: times.latencies, elapsed };
-    let figure = Figure { note: times.note, ..meter.outcome(bench.server, &outcome)? };
-    bench.add(&format!("greedy {}, {company}", greedy.name), Unit::PerSecond, figure);
+    let rate = Figure { note: times.note, ..meter.outcome(bench.server, &outcome)? };
     for (modest, CallTimes { latencies, note }) in modest.iter().zip(waits) {
         let (p50, max) = (Some(latencies.quantile(0.5)), latencies.max());
         let figure = Figure { value: max.as_secs_f64(), p50, max: Some(max), note, ..Figure::default() };
         bench.add(&format!("longest {} beside greedy {}", modest.name, greedy.name), Unit::Seconds, figure);
     }
-    bench.server.settle().await
+    bench.server.settle().await?;
+    Ok(rate)
 }
 
 /// Repeats a call of the modest client until the greedy client has its last response. A failed call counts with the

@@ -104,6 +104,13 @@ pub struct Config {
     pub discovery: Discovery,
     /// Whether to remove all other members from the cluster, whatever the membership was.
     pub force_new_cluster: bool,
+    /// Whether a member without data founds the cluster, joins it or replaces its lost self, according to what the
+    /// members in `initial_cluster` report.
+    pub auto_join: bool,
+    /// Whether this member serves all calls while it is a learner. With `auto_join` it adds itself as a learner.
+    pub observer: bool,
+    /// A leader transfers its leadership to a voter with a higher priority.
+    pub leader_priority: u32,
     /// The TLS settings for client connections.
     pub client_tls: ClientTls,
     /// The TLS settings for peer connections.
@@ -244,6 +251,9 @@ impl Default for Config {
             initial_cluster_token: "etcd-cluster".to_owned(),
             discovery: Discovery::default(),
             force_new_cluster: false,
+            auto_join: false,
+            observer: false,
+            leader_priority: 0,
             client_tls: ClientTls::default(),
             peer_tls: PeerTls::default(),
             self_signed_cert_validity: 1,
@@ -318,6 +328,11 @@ impl Config {
         }
         self.check_urls()?;
         self.discovery.check(!self.initial_cluster.is_empty())?;
+        if self.auto_join && self.discovery.is_set() {
+            return Err(Error::config(
+                "--auto-join needs --initial-cluster instead of discovery, whose list of members may be incomplete",
+            ));
+        }
         self.client_tls.check()?;
         self.peer_tls.check()?;
         self.auto_compaction.retention()?;

@@ -1,6 +1,7 @@
 //! Entry points for the fuzz targets. Each passes bytes to a parser of requests, user input or files, and
 //! panics if the result violates an invariant.
 
+pub use crate::cluster::join_call::join_call;
 pub use crate::config::flags::fuzzing::{config_file, flags};
 pub use crate::http::fuzzing::gateway;
 pub use crate::services::fuzzing::{frame, request, timeout};
@@ -17,5 +18,6 @@ mod tests {
         smoke::run("server_gateway", gateway);
         smoke::run("server_config_file", config_file);
         smoke::run("server_timeout", timeout);
+        smoke::run("server_join_call", join_call);
     }
 }

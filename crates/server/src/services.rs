@@ -292,7 +292,7 @@ impl GrpcServer {
     /// Checks that apply to all calls, before the request is read.
     fn admit(&self, method: Option<&Method>, headers: &HeaderMap) -> Result<(), Failure> {
         // A range may be serializable, so its handler checks whether a learner can serve it.
-        if self.member.members.is_learner() && !method.is_some_and(|method| method.on_learner) {
+        if self.member.refuses_as_learner() && !method.is_some_and(|method| method.on_learner) {
             return Err(texts::NOT_SUPPORTED_FOR_LEARNER.into());
         }
         if let Some(version) = headers.get(&header::CLIENT_API_VERSION) {

@@ -72,6 +72,10 @@ pub(crate) struct MemberState {
     pub(crate) refusals: Refusals,
     /// The enabled feature gates.
     pub(crate) features: Vec<Feature>,
+    /// `--observer`.
+    is_observer: bool,
+    /// `--leader-priority`.
+    pub(crate) leader_priority: u32,
 }
 
 impl Deref for MemberState {
@@ -199,6 +203,11 @@ impl AppliedPosition {
 }
 
 impl MemberState {
+    /// Whether this member refuses most calls, as a learner of etcd does. An observer serves them.
+    pub(crate) fn refuses_as_learner(&self) -> bool {
+        !self.is_observer && self.members.is_learner()
+    }
+
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
         let (watches, reader, leader) = (&self.watches, &self.reader, &self.signals.leader);

@@ -346,6 +346,9 @@ pub struct MemberStatus {
     pub etcd_rs_version: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub git_sha: ::prost::alloc::string::String,
+    /// The value of --leader-priority; 0 from older versions.
+    #[prost(uint32, tag = "7")]
+    pub leader_priority: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppliedHash {

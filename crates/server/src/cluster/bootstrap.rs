@@ -5,22 +5,25 @@
 //! no data, state "new" ──────► initial_cluster ─► founders ─► ids from the URLs and the token
 //!                                  └► srv, registry: members from DNS, or from a discovery cluster
 //! no data, state "existing" ─► initial_cluster ─► join ─────► ids from the running cluster
+//! no data, --auto-join ──────► initial_cluster ─► auto_join ► a random id, in a new or a running cluster
 //! ```
 //!
 //! A new cluster is refused if the other initial members already know this member: then it has lost its data.
 //!
-//! The rules, their order and the messages are etcd's (`server/etcdserver/bootstrap.go`).
+//! Without `--auto-join`, the rules, their order and the messages are etcd's (`server/etcdserver/bootstrap.go`).
 
+mod auto_join;
 mod founders;
 mod initial_cluster;
 mod join;
 mod registry;
-mod remote;
+pub(crate) mod remote;
 mod resolve;
 mod srv;
 
 use ::migrate::{DataDir, MemberRecord, Origin};
 use api::{ClusterId, MemberId};
+use host::Host;
 use raftlog::Dial;
 
 pub(crate) use initial_cluster::{InitialCluster, member_id};
@@ -38,6 +41,7 @@ use crate::state::Identity;
 pub(crate) async fn identity(
     config: &Config,
     data_dir: &DataDir,
+    host: Host,
     dial: &dyn Dial,
     peers: &PeerPort,
 ) -> Result<(Identity, Origin)> {
@@ -47,14 +51,22 @@ pub(crate) async fn identity(
                 "discovery token is ignored since cluster already initialized; valid logs are found"
             );
         }
+        auto_join::JoiningFile::remove(data_dir)?;
         return Ok((identity, data_dir.origin()?));
     }
-    let cluster = InitialCluster::of(config).await?;
     let (identity, origin) = match config.initial_cluster_state {
-        ClusterState::New => found(config, cluster, dial, peers).await?,
-        ClusterState::Existing => join::join(config, cluster, dial).await?,
+        _ if config.auto_join => auto_join::identity(config, data_dir, host, dial, peers.empty()).await?,
+        ClusterState::New if config.observer => {
+            return Err(Error::config(
+                "an observer cannot found a cluster: start it with --auto-join, or with \
+                 --initial-cluster-state=existing after `member add --learner`",
+            ));
+        }
+        ClusterState::New => found(config, InitialCluster::of(config).await?, dial, peers).await?,
+        ClusterState::Existing => join::join(config, InitialCluster::of(config).await?, dial).await?,
     };
     data_dir.remember(identity, &origin)?;
+    auto_join::JoiningFile::remove(data_dir)?;
     Ok((identity, origin))
 }
 

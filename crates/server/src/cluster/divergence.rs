@@ -11,6 +11,8 @@
 //! These hashes cover the applied entries and their effects, but not values that changed on disk later. As in
 //! etcd, flags enable comparisons of the members' HashKV, which reads the whole history: before a restarted
 //! member serves clients, periodically, and after compactions. A difference raises the CORRUPT alarm.
+//!
+//! Only voters form the majority. A learner is compared with them, but never causes an alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +20,10 @@ use std::time::Duration;
 
 use ::state::{Command, Hashes};
 use api::etcdserverpb::alarm_request::AlarmAction;
-use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest};
+use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest, Member};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
-use api::internal::{Diverged, Fenced, MemberStatusRequest};
+use api::internal::{Diverged, Fenced};
 use bytes::Bytes;
 use mvcc::KvHash;
 use raftlog::Node;
@@ -103,13 +105,10 @@ impl Checker {
             }
             let members = self.member.members.list();
             let asked = members.iter().map(|peer| async {
-                match self.peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
-                    Ok(Response::MemberStatus(status)) => Some((peer.id, Hashes::of(&status.hashes))),
-                    _ => None,
-                }
+                Some((peer.id, Hashes::of(&self.peer_client.status(peer).await?.hashes)))
             });
             let known = futures_util::future::join_all(asked).await.into_iter().flatten().collect();
-            match judge(&known, members.len()) {
+            match judge(&known, &voters(&members)) {
                 Verdict::Same => no_majority_since = None,
                 Verdict::Diverged(members) => {
                     no_majority_since = None;
@@ -156,12 +155,12 @@ impl Checker {
         self.member.host.blocking(move || reader.hash_kv(0)).await.unwrap_or(Err(mvcc::Error::Compacted))
     }
 
-    /// The hashes of all members at the revision of this member's hash. Those that cannot be compared are
-    /// missing.
-    async fn all(&self, own: &KvHash) -> BTreeMap<u64, u32> {
+    /// The hashes of this member and of `members` at the revision of this member's hash. Those that cannot be
+    /// compared are missing.
+    async fn all(&self, own: &KvHash, members: Vec<Member>) -> BTreeMap<u64, u32> {
         let own_id = self.member.member_id.get();
         let revision = own.hash_revision;
-        let others = self.member.members.list().into_iter().filter(|peer| peer.id != own_id);
+        let others = members.into_iter().filter(|peer| peer.id != own_id);
         let asked = others.map(|peer| async move {
             match self.peer_client.ask(peer.id, Request::HashKv(HashKvRequest { revision })).await {
                 Ok(Response::HashKv(other)) => ((other.hash_revision, other.compact_revision)
@@ -179,13 +178,15 @@ impl Checker {
         others.chain([(own_id, own.hash)]).collect()
     }
 
-    /// Compares the hash of a restarted member with the others before it serves clients.
+    /// Compares the hash of a restarted member with the voters before it serves clients.
     ///
     /// # Errors
-    /// Fails if another member has a different hash.
+    /// Fails if a voter has a different hash.
     pub(crate) async fn check_initially(&self) -> Result<()> {
         let Ok(own) = self.own().await else { return Ok(()) };
-        let (local, hashes) = (self.member.member_id, self.all(&own).await);
+        let mut voters = self.member.members.list();
+        voters.retain(|voter| !voter.is_learner);
+        let (local, hashes) = (self.member.member_id, self.all(&own, voters).await);
         if let Some((id, hash)) = hashes.iter().find(|(_, hash)| **hash != own.hash) {
             tracing::warn!(
                 local_member_id = local.to_string(),
@@ -221,20 +222,27 @@ impl Checker {
         tracing::info!(number_of_hashes_checked, "finished compaction hash check");
     }
 
-    /// Compares all members, and raises the alarm for those that differ. Returns true if all members could be
+    /// Compares all members, and raises the alarm for the voters that differ. Returns true if all voters could be
     /// compared, or at least one differs.
     async fn compare(&self, own: &KvHash) -> bool {
-        let (hashes, members) = (self.all(own).await, self.member.members.list().len());
-        let (corrupt, revision) = (minority(&hashes, members), own.hash_revision);
-        if corrupt.is_empty() && hashes.len() == members {
+        let members = self.member.members.list();
+        let voters = voters(&members);
+        let (hashes, learners): (BTreeMap<u64, u32>, BTreeMap<u64, u32>) =
+            self.all(own, members).await.into_iter().partition(|(id, _)| voters.contains(id));
+        let (corrupt, revision) = (minority(&hashes, voters.len()), own.hash_revision);
+        if corrupt.is_empty() && hashes.len() == voters.len() {
             tracing::info!(revision, "successfully checked hash on whole cluster");
+        }
+        for (id, _) in learners.iter().filter(|(_, hash)| corrupt.is_empty() && **hash != own.hash) {
+            let corrupted_member_id = format!("{id:x}");
+            tracing::error!(revision, corrupted_member_id, "the hash of a learner differs; replace it");
         }
         for id in &corrupt {
             let corrupted_member_id = format!("{id:x}");
             tracing::error!(revision, corrupted_member_id, "the hash of a member differs");
             self.raise_corrupt(*id).await;
         }
-        !corrupt.is_empty() || hashes.len() == members
+        !corrupt.is_empty() || hashes.len() == voters.len()
     }
 
     /// Raises the CORRUPT alarm for a member, unless it is already raised.
@@ -250,29 +258,32 @@ impl Checker {
     }
 }
 
+fn voters(members: &[Member]) -> BTreeSet<u64> {
+    members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect()
+}
+
 /// The result of comparing the members' hashes.
 #[derive(Debug, PartialEq)]
 enum Verdict {
     /// There are no differences.
     Same,
-    /// These members differ from a majority of all members.
+    /// These members differ from a majority of all voters.
     Diverged(BTreeMap<u64, Diverged>),
-    /// There are differences, but no majority has the same hash.
+    /// There are differences between voters, but no majority has the same hash.
     NoMajority,
 }
 
 /// Compares each member with the majority, at the newest index at which there is a majority and the member
 /// has a hash.
-fn judge(known: &BTreeMap<u64, Hashes>, members: usize) -> Verdict {
-    let indexes: BTreeSet<u64> =
-        known.values().flat_map(|hashes| hashes.iter().map(|(index, _)| index)).collect();
+fn judge(known: &BTreeMap<u64, Hashes>, voters: &BTreeSet<u64>) -> Verdict {
+    let counted = || known.iter().filter(|(id, _)| voters.contains(id)).map(|(_, hashes)| hashes);
+    let indexes: BTreeSet<u64> = counted().flat_map(|hashes| hashes.iter().map(|(index, _)| index)).collect();
     let majority = |index: u64| {
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-        known
-            .values()
+        counted()
             .filter_map(|hashes| hashes.at(index))
             .for_each(|hash| *counts.entry(hash).or_default() += 1);
-        counts.into_iter().find(|(_, count)| *count > members / 2).map(|(hash, _)| (index, hash))
+        counts.into_iter().find(|(_, count)| *count > voters.len() / 2).map(|(hash, _)| (index, hash))
     };
     let majorities: Vec<(u64, u64)> = indexes.into_iter().rev().filter_map(majority).collect();
     let newest = |hashes: &Hashes| {
@@ -284,7 +295,7 @@ fn judge(known: &BTreeMap<u64, Hashes>, members: usize) -> Verdict {
     if !diverged.is_empty() {
         return Verdict::Diverged(diverged);
     }
-    let mut pairs = known.values().flat_map(|one| known.values().map(move |other| (one, other)));
+    let mut pairs = counted().flat_map(|one| counted().map(move |other| (one, other)));
     if pairs.any(|(one, other)| one.difference(other).is_some()) {
         Verdict::NoMajority
     } else {
@@ -331,13 +342,14 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
 mod tests {
     use super::*;
 
-    fn judged(members: usize, known: &[&[(u64, u64)]]) -> Verdict {
+    /// The members are numbered from 1, and the first `voters` of them vote.
+    fn judged(voters: u64, known: &[&[(u64, u64)]]) -> Verdict {
         let hashes = |known: &&[(u64, u64)]| {
             let mut hashes = Hashes::default();
             known.iter().for_each(|(index, hash)| hashes.push(*index, *hash));
             hashes
         };
-        judge(&(1..).zip(known.iter().map(hashes)).collect(), members)
+        judge(&(1..).zip(known.iter().map(hashes)).collect(), &(1..=voters).collect())
     }
 
     fn diverged(member: u64, index: u64, hash: u64, majority: u64) -> Verdict {
@@ -353,6 +365,15 @@ mod tests {
         let lagging: [&[_]; 3] = [&[(64, 1), (128, 2)], &[(64, 9)], &[(64, 1), (128, 2)]];
         assert_eq!(judged(3, &lagging), diverged(2, 64, 9, 1));
         assert_eq!(judged(5, &[&[(64, 1)], &[(64, 1)], &[(64, 1)], &[(64, 2)]]), diverged(4, 64, 2, 1));
+    }
+
+    #[test]
+    fn learners_are_compared_with_the_voters_but_form_no_majority() {
+        assert_eq!(judged(1, &[&[(64, 1)], &[(64, 9)]]), diverged(2, 64, 9, 1));
+        let outnumbered = judged(1, &[&[(64, 1)], &[(64, 9)], &[(64, 9)]]);
+        assert!(matches!(outnumbered, Verdict::Diverged(members) if members.keys().eq(&[2, 3])));
+        assert_eq!(judged(3, &[&[(64, 1)], &[], &[], &[(64, 9)]]), Verdict::Same);
+        assert_eq!(judged(2, &[&[(64, 1)], &[(64, 2)], &[(64, 2)]]), Verdict::NoMajority);
     }
 
     #[test]

@@ -2,13 +2,12 @@
 //!
 //! A member stops at a command that it does not know, and would apply others differently if their result
 //! depends on such a command. Members that join later are covered, too: the [position](::state::AppliedMeta)
-//! of a state says which features it has, and versions that do not know them refuse it.
+//! of a state says which features it has, and versions that do not know them refuse it. A learner
+//! that does not respond is treated like a member that joins later, so that a dead observer blocks nothing.
 
 use api::MemberId;
 use api::etcdserverpb::Member;
-use api::internal::peer_request::Request;
-use api::internal::peer_response::Response;
-use api::internal::{MemberStatus, MemberStatusRequest};
+use api::internal::MemberStatus;
 
 use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
@@ -17,7 +16,7 @@ use crate::state::MemberState;
 /// Checks that every member knows these features, which the error calls `what`.
 ///
 /// # Errors
-/// A member does not know them, or does not respond.
+/// A member does not know them, or a voter does not respond.
 pub(crate) async fn require(
     member: &MemberState,
     peer_client: &PeerClient,
@@ -25,13 +24,8 @@ pub(crate) async fn require(
     what: &str,
 ) -> Result<(), Failure> {
     let members = member.members.list();
-    let asked = members.iter().map(async |peer| {
-        let status = match peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
-            Ok(Response::MemberStatus(status)) => Some(status),
-            _ => None,
-        };
-        check(peer, status.as_ref(), features, what)
-    });
+    let asked =
+        members.iter().map(async |peer| check(peer, peer_client.status(peer).await.as_ref(), features, what));
     futures_util::future::try_join_all(asked).await.map(drop)
 }
 
@@ -39,6 +33,7 @@ fn check(member: &Member, status: Option<&MemberStatus>, features: u64, what: &s
     let problem = match status {
         Some(status) if status.features & features == features => return Ok(()),
         Some(_) => "runs an older version; upgrade it first",
+        None if member.is_learner => return Ok(()),
         None => "does not respond",
     };
     let (id, name) = (MemberId::new(member.id), &member.name);

@@ -6,6 +6,7 @@
 //! its removal. The leader's [`reconciler`] then makes the remaining changes of the raft membership.
 
 mod checks;
+pub(crate) mod joining;
 mod reconciler;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,11 @@ impl Membership {
         let urls = peer_urls(&request.peer_ur_ls)?;
         let id = bootstrap::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
         let peer_ur_ls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
-        let new = Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() };
+        self.insert(Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() }).await
+    }
+
+    async fn insert(&self, new: Member) -> Result<MembersChanged, Failure> {
+        let id = new.id;
         let record = Command::member_add(&MemberAdd { member: Some(new.clone()) });
         let check = |cluster: ClusterView| {
             cluster.may_add(&new)?;

@@ -2,9 +2,10 @@
 //!
 //! It accepts requests from the moment its address is bound. Until the member knows its cluster, the response
 //! is "503 Service Unavailable". An initial member without data then returns the list of initial members, so
-//! that the others can see that the cluster is new. Once the log is open, the port serves the raft calls and
-//! the plain HTTP paths of etcd's peers.
+//! that the others can see that the cluster is new; with `--auto-join` it reports its [id](EmptyPort) instead.
+//! Once the log is open, the port serves the raft calls and the plain HTTP paths of etcd's peers.
 
+mod empty_port;
 mod http;
 
 use std::sync::{Arc, OnceLock};
@@ -17,8 +18,10 @@ use tls::Acceptor;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+pub(crate) use empty_port::EmptyPort;
 pub(crate) use http::CLUSTER_ID;
 
+use crate::cluster::membership::joining::JoinHandler;
 use crate::error::Result;
 use crate::net::listener::{Binding, Listener};
 use crate::net::serve::{MemoryLimit, Port};
@@ -40,6 +43,7 @@ pub(crate) struct PeerSource {
     pub(crate) node: Node,
     /// Handles the raft calls of other members.
     pub(crate) log: PeerService,
+    pub(crate) join_handler: JoinHandler,
     /// The index of the last entry that was known to be committed when the log was opened.
     pub(crate) replayed: Option<u64>,
     /// The initial members, for a cluster whose state does not contain them yet.
@@ -58,6 +62,7 @@ impl std::fmt::Debug for PeerSource {
 struct PortState {
     /// The id and the initial members of a new cluster. Not used once `serving` is set.
     founding: OnceLock<(ClusterId, Vec<MemberRecord>)>,
+    empty: EmptyPort,
     serving: OnceLock<ServedMember>,
 }
 
@@ -110,6 +115,11 @@ impl PeerPort {
     pub(crate) fn found(&self, id: ClusterId, members: Vec<MemberRecord>) {
         // This is only called once.
         self.port_state.founding.set((id, members)).ok();
+    }
+
+    /// What the port tells and hears until [`serve`](Self::serve) is called.
+    pub(crate) fn empty(&self) -> &EmptyPort {
+        &self.port_state.empty
     }
 
     /// Starts to serve the log and the state.

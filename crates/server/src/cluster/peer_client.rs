@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use api::etcdserverpb::{HashKvRequest, HashKvResponse};
+use api::etcdserverpb::{HashKvRequest, HashKvResponse, Member};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
-use api::internal::{PeerRequest, PeerResponse, Refusal};
+use api::internal::{MemberStatus, MemberStatusRequest, PeerRequest, PeerResponse, Refusal};
 use api::status;
 use prost::Message as _;
 use raftlog::{CallError, Node};
@@ -18,6 +18,8 @@ use crate::state::MemberState;
 
 /// The pause before the same leader is called again.
 const RETRY: Duration = Duration::from_millis(50);
+/// The timeout for the status of a learner, so that a dead one delays little.
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client for calls to other members.
 #[derive(Clone, Debug)]
@@ -40,6 +42,20 @@ impl PeerClient {
         let answer = self.node.call(member, request.into(), self.timeout).await?;
         let decoded = PeerResponse::decode(answer).ok().and_then(|answer| answer.response);
         decoded.ok_or_else(|| CallError::Refused("cannot decode the response".to_owned()))
+    }
+
+    /// The status of a member; `None` if it does not respond.
+    pub(crate) async fn status(&self, member: &Member) -> Option<MemberStatus> {
+        self.status_within(member.id, if member.is_learner { LEARNER_TIMEOUT } else { self.timeout }).await
+    }
+
+    /// Like [`status`](Self::status), with this timeout.
+    pub(crate) async fn status_within(&self, member: u64, timeout: Duration) -> Option<MemberStatus> {
+        let asked = self.ask(member, Request::MemberStatus(MemberStatusRequest {}));
+        match tokio::time::timeout(timeout, asked).await {
+            Ok(Ok(Response::MemberStatus(status))) => Some(status),
+            _ => None,
+        }
     }
 
     /// Calls the leader, which may be this member. Retries as long as there is no leader, or the called

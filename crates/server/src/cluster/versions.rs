@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::state::Command;
-use api::internal::peer_request::Request;
-use api::internal::peer_response::Response;
-use api::internal::{ClusterVersionSet, MemberStatusRequest};
+use api::internal::ClusterVersionSet;
 use raftlog::Node;
 
 use crate::cluster::peer_client::PeerClient;
@@ -38,16 +36,14 @@ async fn poll_versions(member: &Arc<MemberState>, peer_client: &PeerClient) {
     agree(member, &ask(member, peer_client).await).await;
 }
 
-/// The version of each member; `None` if it does not respond.
+/// The version of each member; `None` for a voter that does not respond. Such a learner is left out.
 pub(crate) async fn ask(member: &MemberState, peer_client: &PeerClient) -> Vec<Option<String>> {
     let members = member.members.list();
     let asked = members.iter().map(|peer| async {
-        match peer_client.ask(peer.id, Request::MemberStatus(MemberStatusRequest {})).await {
-            Ok(Response::MemberStatus(status)) => Some(status.version),
-            _ => None,
-        }
+        let version = peer_client.status(peer).await.map(|status| status.version);
+        (version.is_some() || !peer.is_learner).then_some(version)
     });
-    futures_util::future::join_all(asked).await
+    futures_util::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// The body of `/version`.

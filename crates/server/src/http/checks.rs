@@ -28,7 +28,7 @@ enum CheckKind {
     SerializableRead,
     /// The member can serve a linearizable read.
     LinearizableRead,
-    /// The member is not a learner.
+    /// The member is a voter or an observer.
     NonLearner,
 }
 
@@ -72,7 +72,7 @@ impl Check {
                 server.barrier().await.err().map(|failure| failure.text.into_owned())
             }
             CheckKind::NonLearner => {
-                member.members.is_learner().then(|| "not supported for learner".to_owned())
+                member.refuses_as_learner().then(|| "not supported for learner".to_owned())
             }
         }
     }

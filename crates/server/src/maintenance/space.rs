@@ -9,16 +9,14 @@
 //!
 //! A member with a full disk stops, and the others continue without it. So the alarm is only raised for a
 //! full disk if they would have no quorum. Before that, the member gives up the entries that its log keeps for
-//! other members.
+//! other members. A learner raises no alarm, because the cluster does not depend on it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::state::Command;
 use api::etcdserverpb::AlarmType;
-use api::internal::peer_request::Request;
-use api::internal::peer_response::Response;
-use api::internal::{MemberStatusRequest, QuotaAlarm};
+use api::internal::QuotaAlarm;
 use raftlog::Node;
 
 use crate::cluster::peer_client::PeerClient;
@@ -117,14 +115,14 @@ impl Space {
     /// Whether the members with enough disk space are no majority without this one. A member that does not
     /// respond does not count.
     async fn is_indispensable(&self) -> bool {
+        if self.member.members.is_learner() {
+            return false;
+        }
         let voters: Vec<_> =
             self.member.members.list().into_iter().filter(|voter| !voter.is_learner).collect();
         let own = self.member.member_id.get();
         let asked = voters.iter().filter(|voter| voter.id != own).map(|voter| async {
-            match self.peer_client.ask(voter.id, Request::MemberStatus(MemberStatusRequest {})).await {
-                Ok(Response::MemberStatus(status)) => !status.disk_scarce,
-                _ => false,
-            }
+            self.peer_client.status(voter).await.is_some_and(|status| !status.disk_scarce)
         });
         let roomy = futures_util::future::join_all(asked).await.into_iter().filter(|roomy| *roomy).count();
         roomy < voters.len() / 2 + 1
@@ -158,10 +156,10 @@ impl Space {
     }
 }
 
-/// Raises NOSPACE because of this member's quota, unless it is already raised.
+/// Raises NOSPACE because of this member's quota, unless it is already raised or this member is a learner.
 pub(crate) async fn raise_no_space(member: &MemberState) {
     let _raising = member.raising_alarm.lock().await;
-    if member.alarms.is_raised(AlarmType::Nospace) {
+    if member.alarms.is_raised(AlarmType::Nospace) || member.members.is_learner() {
         return;
     }
     tracing::warn!("message exceeded backend quota; raising alarm");

@@ -55,7 +55,7 @@ pub(super) async fn answer_range(
     in_parts: bool,
 ) -> Result<GrpcResponse, Failure> {
     let request: RangeRequest = decode(&raw)?;
-    if !request.serializable && server.member.members.is_learner() {
+    if !request.serializable && server.member.refuses_as_learner() {
         return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
     }
     check::range(&request)?;

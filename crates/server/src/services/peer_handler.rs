@@ -146,6 +146,7 @@ fn member_status(member: &MemberState) -> MemberStatus {
         features: FEATURES,
         etcd_rs_version: env!("CARGO_PKG_VERSION").to_owned(),
         git_sha: crate::config::flags::commit().to_owned(),
+        leader_priority: member.leader_priority,
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn authorize(
     request: &UsageRequest,
 ) -> Result<ReadRight, Failure> {
     if !request.serializable {
-        if server.member.members.is_learner() {
+        if server.member.refuses_as_learner() {
             return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
         }
         server.barrier().await?;

@@ -24,8 +24,11 @@ use crate::cluster::bootstrap;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
+use crate::cluster::leader_priority;
 use crate::cluster::leaderless::Leaderless;
+use crate::cluster::learner;
 use crate::cluster::membership::Membership;
+use crate::cluster::membership::joining::JoinHandler;
 use crate::cluster::peer::{self, PeerPort};
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
@@ -126,7 +129,7 @@ pub(super) async fn start(
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
-    let known = Box::pin(bootstrap::identity(&config, &data_dir, &*dial, &ports.peers));
+    let known = Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers));
     // Waiting for other members may take long. Serve metrics and health meanwhile, so that a supervisor does not
     // restart this member.
     let (identity, origin) =
@@ -193,7 +196,7 @@ async fn open_log(
     if !log.bootstrap.is_empty() {
         member.life.found();
     }
-    log.dial = dial;
+    log.dial = Arc::clone(&dial);
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
     let node = match given_log {
         None => Node::open(log, applier).await?,
@@ -228,6 +231,7 @@ async fn open_log(
         member: Arc::clone(&member),
         node: node.clone(),
         log: node.peer_service(),
+        join_handler: JoinHandler::new(&config, Arc::clone(&membership), dial),
         replayed: node.status().committed.map(|committed| committed.index),
         initial: origin.members,
         request_timeout: config.request_timeout(),
@@ -444,6 +448,13 @@ impl Joined {
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
         server.background.spawn(Arc::clone(membership).reconcile());
+        let calls = learner::call_voters(
+            Arc::clone(member),
+            node.clone(),
+            peer_client.clone(),
+            config.election_timeout,
+        );
+        server.background.spawn(calls);
         let ready = async {
             publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {
@@ -468,6 +479,8 @@ impl Joined {
         tasks.spawn(async move { swept.authenticator.sweep(&swept.users.tokens).await });
         tasks.spawn(publish::repeat_after_upgrades(Arc::clone(member)));
         tasks.spawn(versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
+        let (timeout, client) = (config.election_timeout, peer_client.clone());
+        tasks.spawn(leader_priority::watch(Arc::clone(member), node.clone(), client, timeout));
         if let Some(retention) = config.auto_compaction.retention()? {
             tasks.spawn(auto_compaction::run(Arc::clone(member), node.clone(), retention));
         } else if config.enable_v2 && config.compact_v2_history {

@@ -88,6 +88,8 @@ impl Parts {
             client_sampler: AccessSampler::new(clock),
             refusals: Refusals::new(clock),
             features: flags::features(config),
+            is_observer: config.observer,
+            leader_priority: config.leader_priority,
             backend: CurrentBackend::new(backend),
         });
         Ok(Self { machine, member, compactor })

@@ -20,7 +20,7 @@ pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct InitialCluster(BTreeMap<String, Vec<Url>>);
 
 /// The first eight bytes of the SHA-1 hash, as in etcd.
-fn id_of(bytes: &[u8]) -> u64 {
+pub(super) fn id_of(bytes: &[u8]) -> u64 {
     let digest = Sha1::digest(bytes);
     u64::from_be_bytes(digest[..8].try_into().expect("a digest has twenty bytes"))
 }
@@ -49,6 +49,18 @@ impl InitialCluster {
     /// # Errors
     /// Fails if a URL is invalid, or this member's name is missing or cannot be in a list.
     pub(crate) async fn of(config: &Config) -> Result<Self> {
+        let cluster = Self::listed(config).await?;
+        if !cluster.0.contains_key(&config.name) {
+            return Err(Error::config(format!(
+                "couldn't find local name {:?} in the initial cluster configuration",
+                config.name
+            )));
+        }
+        Ok(cluster)
+    }
+
+    /// Like [`of`](Self::of), for a member that need not be listed.
+    pub(super) async fn listed(config: &Config) -> Result<Self> {
         if config.name.contains([',', '=']) {
             return Err(Error::config(format!(
                 "--name={} must not contain \",\" or \"=\", which separate the members in --initial-cluster",
@@ -63,15 +75,7 @@ impl InitialCluster {
         } else {
             srv::cluster(config).await?
         };
-        let cluster = Self::parse(&listed)
-            .map_err(|why| Error::config(format!("error setting up initial cluster: {why}")))?;
-        if !cluster.0.contains_key(&config.name) {
-            return Err(Error::config(format!(
-                "couldn't find local name {:?} in the initial cluster configuration",
-                config.name
-            )));
-        }
-        Ok(cluster)
+        Self::parse(&listed).map_err(|why| Error::config(format!("error setting up initial cluster: {why}")))
     }
 
     /// Parses a comma-separated list of `name=url` pairs. Spaces are ignored. A name may occur several times,
@@ -87,7 +91,8 @@ impl InitialCluster {
         Ok(Self(urls.collect::<std::result::Result<_, String>>()?))
     }
 
-    fn own(&self, config: &Config) -> &[Url] {
+    /// The URLs of this member; none if it is not listed.
+    pub(super) fn own(&self, config: &Config) -> &[Url] {
         self.0.get(&config.name).map(Vec::as_slice).unwrap_or_default()
     }
 

@@ -108,7 +108,7 @@ fn printed(cluster: &RemoteCluster) -> String {
 
 /// Whether the cluster versions reported by the members are all compatible with this version. At least one
 /// member must report its version.
-async fn compatible(dial: &dyn Dial, others: &[MemberRecord], timeout: Duration) -> bool {
+pub(super) async fn compatible(dial: &dyn Dial, others: &[MemberRecord], timeout: Duration) -> bool {
     let mut versions = Vec::new();
     for member in others {
         if let Some(version) = remote::cluster_version(dial, member, timeout).await {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use api::ClusterId;
 use bytes::Bytes;
 use http::response::Parts;
-use http::{HeaderMap, Request, StatusCode};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http::{HeaderMap, Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use raftlog::{Dial, Io};
 use serde::Deserialize;
@@ -65,7 +65,7 @@ pub(super) async fn ask(dial: &dyn Dial, url: &Url, timeout: Duration) -> Result
 /// Whether the member at this URL runs etcd. etcd accepts raft messages at `/raft` by POST, so it rejects a
 /// GET. etcd-rs does not have this path.
 async fn is_etcd(dial: &dyn Dial, url: &Url, timeout: Duration) -> bool {
-    let answer = fetch(dial, url, "/raft", timeout).await;
+    let answer = fetch(dial, url, Method::GET, "/raft", Bytes::new(), timeout).await;
     answer.is_ok_and(|(head, _)| head.status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
@@ -114,18 +114,28 @@ async fn get(
     path: &str,
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), String> {
-    let (head, body) = fetch(dial, url, path, timeout).await?;
+    let (head, body) = fetch(dial, url, Method::GET, path, Bytes::new(), timeout).await?;
     match head.status {
         StatusCode::OK => Ok((head.headers, body)),
         status => Err(format!("status code {status}")),
     }
 }
 
-/// Sends a GET request and reads the whole response, whatever its status.
-async fn fetch(dial: &dyn Dial, url: &Url, path: &str, timeout: Duration) -> Result<(Parts, Bytes), String> {
+/// Sends a request and reads the whole response, whatever its status.
+pub(crate) async fn fetch(
+    dial: &dyn Dial,
+    url: &Url,
+    method: Method,
+    path: &str,
+    body: Bytes,
+    timeout: Duration,
+) -> Result<(Parts, Bytes), String> {
+    let (_, authority) = url.as_str().split_once("://").unwrap_or_default();
+    let request = Request::builder().method(method).uri(path).header(http::header::HOST, authority);
+    let request = request.body(Full::new(body)).map_err(|error| error.to_string())?;
     let answer = async {
         let io = dial.dial(url.to_string()).await.map_err(|error| error.to_string())?;
-        exchange(TokioIo::new(io), url, path).await
+        exchange(TokioIo::new(io), request).await
     };
     match tokio::time::timeout(timeout, answer).await {
         Ok(answer) => answer,
@@ -133,14 +143,9 @@ async fn fetch(dial: &dyn Dial, url: &Url, path: &str, timeout: Duration) -> Res
     }
 }
 
-async fn exchange(io: TokioIo<Box<dyn Io>>, url: &Url, path: &str) -> Result<(Parts, Bytes), String> {
+async fn exchange(io: TokioIo<Box<dyn Io>>, request: Request<Full<Bytes>>) -> Result<(Parts, Bytes), String> {
     let refused = |error: hyper::Error| error.to_string();
     let (mut requests, connection) = hyper::client::conn::http1::handshake(io).await.map_err(refused)?;
-    let (_, authority) = url.as_str().split_once("://").unwrap_or_default();
-    let request = Request::get(path)
-        .header(http::header::HOST, authority)
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| error.to_string())?;
     let exchange = async {
         let response = requests.send_request(request).await.map_err(refused)?;
         let (head, body) = response.into_parts();

@@ -12,29 +12,27 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use raftlog::PeerService;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::{PeerSource, PortState, ServedMember};
+use crate::cluster::join_call;
+use crate::cluster::membership::joining::JoinError;
 use crate::net::serve::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
 /// The response header with the cluster id.
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
-/// The maximum size of a request body, which only contains a revision as JSON.
+/// The maximum size of a request body, which only contains a revision or one member as JSON.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles a request from another member.
 pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming>) -> Response<PeerBody> {
     let Some(ServedMember { source, .. }) = port_state.serving.get() else {
-        if let Some((id, members)) = port_state.founding.get()
-            && request.uri().path() == "/members"
-        {
-            return of_cluster(*id, json_line(members));
-        }
-        return text(StatusCode::SERVICE_UNAVAILABLE, "this member is starting\n");
+        return starting(&port_state, &request);
     };
     let path = request.uri().path();
     if path.starts_with(PeerService::PREFIX) {
@@ -43,6 +41,25 @@ pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming
     let about_cluster = path.starts_with("/members") || path.starts_with("/downgrade/");
     let response = route(source, request).await;
     if about_cluster { of_cluster(source.member.cluster_id, response) } else { response }
+}
+
+/// Handles a request before the log is open.
+fn starting(port_state: &PortState, request: &Request<Incoming>) -> Response<PeerBody> {
+    let path = request.uri().path();
+    if let Some((id, members)) = port_state.founding.get()
+        && path == "/members"
+    {
+        return of_cluster(*id, json_line(members));
+    }
+    if let Some(empty) = port_state.empty.reported()
+        && (request.method(), path) == (&Method::GET, join_call::PATH)
+    {
+        return json_line(&empty);
+    }
+    if path.starts_with(PeerService::PREFIX) {
+        port_state.empty.record_call(request.headers());
+    }
+    text(StatusCode::SERVICE_UNAVAILABLE, "this member is starting\n")
 }
 
 /// Adds the cluster id to a response.
@@ -55,6 +72,9 @@ fn of_cluster(id: ClusterId, mut response: Response<PeerBody>) -> Response<PeerB
 
 async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<PeerBody> {
     let path = request.uri().path();
+    if (request.method(), path) == (&Method::POST, join_call::PATH) {
+        return Box::pin(join(source, request.into_body())).await;
+    }
     if !matches!(path, "/members" | "/members/hashkv" | "/version" | "/raft/probing" | "/downgrade/enabled") {
         return text(StatusCode::NOT_FOUND, "404 page not found\n");
     }
@@ -87,6 +107,28 @@ async fn members(source: &PeerSource) -> Response<PeerBody> {
     json_line(members)
 }
 
+async fn join(source: &PeerSource, body: Incoming) -> Response<PeerBody> {
+    let request = match read_json(body).await {
+        Ok(request) => request,
+        Err(why) => return text(StatusCode::BAD_REQUEST, why),
+    };
+    match source.join_handler.admit(request).await {
+        Ok(()) => text(StatusCode::OK, "the cluster has this member\n"),
+        Err(JoinError::NotLeader) => text(StatusCode::SERVICE_UNAVAILABLE, "this member is not the leader\n"),
+        Err(JoinError::Removed) => text(StatusCode::GONE, "this id was removed\n"),
+        Err(JoinError::Refused(why)) => text(StatusCode::CONFLICT, why + "\n"),
+    }
+}
+
+/// Reads the body of a request. The errors are etcd's.
+async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, &'static str> {
+    let body = Limited::new(body, BODY_BYTES_MAX).collect();
+    let Ok(Ok(body)) = tokio::time::timeout(HEAD_TIMEOUT, body).await else {
+        return Err("error reading body\n");
+    };
+    serde_json::from_slice(&body.to_bytes()).map_err(|_| "error unmarshalling request\n")
+}
+
 #[derive(Deserialize)]
 struct HashKvRequest {
     #[serde(default)]
@@ -112,12 +154,9 @@ async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Pe
     if head.headers.get(CLUSTER_ID).is_some_and(|asked| asked.as_bytes() != cluster.as_bytes()) {
         return text(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n");
     }
-    let body = Limited::new(body, BODY_BYTES_MAX).collect();
-    let Ok(Ok(body)) = tokio::time::timeout(HEAD_TIMEOUT, body).await else {
-        return text(StatusCode::BAD_REQUEST, "error reading body\n");
-    };
-    let Ok(request) = serde_json::from_slice::<HashKvRequest>(&body.to_bytes()) else {
-        return text(StatusCode::BAD_REQUEST, "error unmarshalling request\n");
+    let request: HashKvRequest = match read_json(body).await {
+        Ok(request) => request,
+        Err(why) => return text(StatusCode::BAD_REQUEST, why),
     };
     let reader = source.member.reader.clone();
     match source.member.host.blocking(move || reader.hash_kv(request.revision)).await {

@@ -17,6 +17,13 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Whether the first start creates a new cluster or joins an existing one.";
     "initial-cluster-token", Kind::Text, "etcd-cluster", [initial_cluster_token: text],
         "Token that keeps clusters with equal URLs apart; the same on all initial members.";
+    "auto-join", Kind::Switch, "false", [auto_join: boolean],
+        "Without data, ask the members in --initial-cluster, and then found the cluster, join it, or replace this \
+         member's lost self (only in etcd-rs).";
+    "observer", Kind::Switch, "false", [observer: boolean],
+        "Serve all calls as a learner; with --auto-join, join as a learner (only in etcd-rs).";
+    "leader-priority", Kind::Number("NUMBER"), "0", [leader_priority: number],
+        "A leader hands over to a voter with a higher number that has kept up for ten seconds (only in etcd-rs).";
     "strict-reconfig-check", Kind::Switch, "true", [strict_reconfig_check: boolean],
         "Reject membership changes that would lose the quorum.";
     "pre-vote", Kind::Switch, "true", [pre_vote: boolean],

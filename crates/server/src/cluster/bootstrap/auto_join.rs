@@ -1,0 +1,418 @@
+//! `--auto-join`: a member without data founds its cluster, joins it, or replaces its lost self.
+//!
+//! The member first draws a random id and [stores](JoiningFile) it. Then it asks the listed members in rounds:
+//!
+//! ```text
+//! a cluster has this id ─────────► stores its identity, and starts
+//! a cluster lacks this id ───────► asks the leader to add it, in place of the member that has its URLs
+//! all listed members are empty ──► reports their ids as its view; the first member founds if all views are equal
+//! anything else ─────────────────► waits
+//! ```
+//!
+//! # Why this is safe
+//!
+//! **An id belongs to one data directory.** The member takes no id from flags or from a cluster, not even as a
+//! founder. So a member that has voted or acknowledged entries and lost its disk cannot return under its old id. A
+//! directory stores one identity, before its log exists, so it takes part in one cluster. A crash before that leaves
+//! the drawn id, and the next start continues with it.
+//!
+//! **Joining is two ordinary changes of the membership**, which need a quorum without the empty member. The
+//! [leader's part](crate::cluster::membership::joining) explains why late and repeated requests do no harm.
+//!
+//! **There is one founding.** Only the member with the first name founds, and the others follow when they find their
+//! ids in its cluster. It needs the same view from every listed member: a majority would let two lost disks found an
+//! empty cluster. A view is a hash of the token and of the ids of all listed directories. A member reports it after a
+//! round that found no cluster, and its rounds do not overlap. So equal views show, however late they arrive, that each
+//! of these directories was still empty after all of them existed. By then every earlier directory at these URLs was
+//! gone, and no listed member was left from which one of them could learn of an earlier cluster. Members with
+//! different lists have different views, so they wait until a rolling update has reached all of them.
+//!
+//! **The limit:** all listed members may have lost their disks while unlisted ones survive, as when a sole founder's
+//! cluster has grown. The survivors keep calling the lost members. So a member asks its callers, too, and never
+//! founds once it has seen an unlisted member. It reports no view until it has had no call for [`QUIET_TIMEOUTS`]
+//! election timeouts. Only this rests on time. If no survivor reaches the members meanwhile, they found a second
+//! cluster. It has another cluster id, so the two never mix. A complete list or `--initial-cluster-state=existing`
+//! excludes this case.
+
+mod joining_file;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ::migrate::{DataDir, MemberRecord, Origin};
+use api::{ClusterId, MemberId};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use host::Host;
+use http::StatusCode;
+use raftlog::Dial;
+
+pub(super) use self::joining_file::JoiningFile;
+use super::initial_cluster::{cluster_id, id_of};
+use super::remote::{self, RemoteCluster};
+use super::{InitialCluster, join, served_by_etcd};
+use crate::cluster::join_call::{self, EmptyMember, JoinRequest};
+use crate::cluster::peer::EmptyPort;
+use crate::config::url::Url;
+use crate::config::{ClusterState, Config};
+use crate::error::{Error, Result};
+use crate::state::{Identity, life};
+
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a cluster has not added this member.
+const REFUSED_PAUSE: Duration = Duration::from_millis(500);
+/// The shortest timeout for the response of a member.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// A member of a cluster calls the others at least once in this many election timeouts, also without a leader.
+const QUIET_TIMEOUTS: u32 = 3;
+/// The same reason to wait is logged again after this many rounds.
+const REMINDER_ROUNDS: u32 = 100;
+
+/// What responds at the URLs of a member.
+enum Found {
+    /// Nothing, or a member that is opening its data. The text is the error.
+    Silence(String),
+    Empty(EmptyMember),
+    /// A member of a cluster, at this URL.
+    Cluster(Url, RemoteCluster),
+}
+
+/// The result of a round.
+enum Round {
+    Done(Identity, Origin),
+    /// The member must wait for the other listed members, for this reason.
+    Waiting(String),
+    /// A cluster exists, and has not added the member for this reason.
+    Refused(String),
+}
+
+/// A member without data.
+struct Newcomer<'a> {
+    config: &'a Config,
+    data_dir: &'a DataDir,
+    host: Host,
+    dial: &'a dyn Dial,
+    port: &'a EmptyPort,
+    listed: InitialCluster,
+    urls: Vec<Url>,
+    stored: JoiningFile,
+}
+
+/// Waits until this member has a place in a cluster.
+///
+/// # Errors
+/// Fails if the flags are inconsistent, or the listed members run etcd.
+pub(super) async fn identity(
+    config: &Config,
+    data_dir: &DataDir,
+    host: Host,
+    dial: &dyn Dial,
+    port: &EmptyPort,
+) -> Result<(Identity, Origin)> {
+    let listed = InitialCluster::listed(config).await?;
+    let urls = own_urls(config, &listed).await?;
+    let drawn = || JoiningFile { id: life::random(host), unlisted: BTreeSet::new() };
+    let stored = JoiningFile::read(data_dir)?.unwrap_or_else(drawn);
+    stored.write(data_dir)?;
+    let mut newcomer = Newcomer { config, data_dir, host, dial, port, listed, urls, stored };
+    newcomer.report(None);
+    let (mut logged, mut repeats) = (String::new(), 0);
+    loop {
+        let (reason, pause) = match newcomer.round().await? {
+            Round::Done(identity, origin) => return Ok((identity, origin)),
+            Round::Waiting(reason) => (reason, PAUSE),
+            Round::Refused(reason) => (reason, REFUSED_PAUSE),
+        };
+        repeats += 1;
+        if reason != logged || repeats == REMINDER_ROUNDS {
+            tracing::warn!(reason, "waiting to found or join a cluster");
+            (logged, repeats) = (reason, 0);
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Checks the flags, and returns the peer URLs for the record of this member.
+async fn own_urls(config: &Config, listed: &InitialCluster) -> Result<Vec<Url>> {
+    if config.force_new_cluster {
+        // The member would join, and split the cluster at its next start.
+        return Err(Error::config("--force-new-cluster needs data, and this member has none"));
+    }
+    listed.check_duplicates()?;
+    let may_found = !config.observer && config.initial_cluster_state == ClusterState::New;
+    let own = listed.own(config);
+    if listed.others(&config.name).is_empty() && (own.is_empty() || !may_found) {
+        return Err(Error::config("--initial-cluster must list a member of the cluster that this one joins"));
+    }
+    if !own.is_empty() {
+        listed.check_advertised(config).await?;
+        return Ok(own.to_vec());
+    }
+    let advertised = config.initial_advertise_peer_urls.iter().map(String::as_str);
+    let advertised = Url::parse_list(advertised).map_err(Error::Config)?;
+    if let Some((name, _)) =
+        listed.by_name().find(|(_, urls)| urls.iter().any(|url| advertised.contains(url)))
+    {
+        return Err(Error::config(format!(
+            "--initial-cluster lists the peer URL of this member under the name {name:?}, but --name is {:?}",
+            config.name
+        )));
+    }
+    Ok(advertised)
+}
+
+impl Newcomer<'_> {
+    fn report(&self, view: Option<u64>) {
+        self.port.report(EmptyMember { id: self.stored.id, view });
+    }
+
+    fn timeout(&self) -> Duration {
+        TIMEOUT_MIN.max(2 * self.config.election_timeout)
+    }
+
+    async fn round(&mut self) -> Result<Round> {
+        let others = self.listed.by_name().filter(|(name, _)| *name != self.config.name);
+        let remembered = self.stored.unlisted.iter().filter_map(|url| Url::parse(url).ok());
+        let unlisted: BTreeSet<[Url; 1]> = remembered.chain(self.port.callers()).map(|url| [url]).collect();
+        let this = &*self;
+        let (listed, unlisted) = tokio::join!(
+            join_all(others.map(|(name, urls)| async move { (name.to_owned(), this.ask(urls).await) })),
+            join_all(unlisted.iter().map(|urls| this.ask(urls))),
+        );
+        // A caller may belong to another cluster, whose member had this address.
+        let unlisted = unlisted.iter().filter(|found| match found {
+            Found::Cluster(url, cluster) => {
+                self.stored.unlisted.contains(url.as_str())
+                    || peer_urls(cluster).any(|url| self.is_listed(url))
+            }
+            Found::Silence(_) | Found::Empty(_) => false,
+        });
+        let clusters: Vec<(&Url, &RemoteCluster)> = (listed.iter().map(|(_, found)| found).chain(unlisted))
+            .filter_map(
+                |found| if let Found::Cluster(url, cluster) = found { Some((url, cluster)) } else { None },
+            )
+            .collect();
+        if clusters.is_empty() {
+            return Ok(self.found(&listed));
+        }
+        self.report(None);
+        self.join(&clusters).await
+    }
+
+    /// Asks a member at its URLs, until one responds.
+    async fn ask(&self, urls: &[Url]) -> Found {
+        let mut error = String::new();
+        for url in urls {
+            error = match join_call::ask_empty(self.dial, url, self.timeout()).await {
+                Ok(Some(empty)) => return Found::Empty(empty),
+                Ok(None) => match remote::ask(self.dial, url, self.timeout()).await {
+                    Ok(cluster) => return Found::Cluster(url.clone(), cluster),
+                    Err(error) => error,
+                },
+                Err(error) => error,
+            };
+        }
+        Found::Silence(error)
+    }
+
+    /// Whether the URL is in `--initial-cluster`, or belongs to this member.
+    fn is_listed(&self, url: &str) -> bool {
+        self.listed.by_name().flat_map(|(_, urls)| urls).chain(&self.urls).any(|known| known.as_str() == url)
+    }
+
+    /// Takes a step towards a new cluster, after a round that found none.
+    fn found(&self, others: &[(String, Found)]) -> Round {
+        let members = self.founders(others);
+        let view = members.as_ref().ok().map(|members| view(members, &self.config.initial_cluster_token));
+        self.report(view);
+        let members = match members {
+            Ok(members) => members,
+            Err(reason) => return Round::Waiting(reason),
+        };
+        let differs = |found: &Found| !matches!(found, Found::Empty(empty) if empty.view == view);
+        if let Some((name, _)) = others.iter().find(|(_, found)| differs(found)) {
+            return Round::Waiting(format!(
+                "{name} is not ready to found a cluster; its log says why. All listed members need the same \
+                 --initial-cluster and --initial-cluster-token"
+            ));
+        }
+        if let Some((first, _)) = others.first().filter(|(first, _)| *first < self.config.name) {
+            return Round::Waiting(format!("{first} is about to found the cluster"));
+        }
+        tracing::info!("all listed members are new; founding a cluster");
+        Round::Done(
+            Identity::new(MemberId::new(self.stored.id), cluster_id(&members)),
+            Origin::founded(members),
+        )
+    }
+
+    /// The records of the listed members, if all of them may found a cluster. Otherwise the reason to wait.
+    fn founders(&self, others: &[(String, Found)]) -> std::result::Result<Vec<MemberRecord>, String> {
+        let mut members = Vec::new();
+        for (name, urls) in self.listed.by_name() {
+            let id = match others.iter().find(|(other, _)| other == name) {
+                None => self.stored.id,
+                Some((_, Found::Empty(empty))) => empty.id,
+                Some((_, Found::Silence(error))) => return Err(format!("{name} does not respond: {error}")),
+                Some((_, Found::Cluster(..))) => return Err(format!("{name} belongs to a cluster")),
+            };
+            members.push(MemberRecord {
+                id,
+                name: name.to_owned(),
+                peer_urls: texts(urls),
+                ..MemberRecord::default()
+            });
+        }
+        members.sort_by_key(|member| member.id);
+        if members.windows(2).any(|pair| pair[0].id == pair[1].id) {
+            return Err(
+                "two URLs in --initial-cluster lead to one member, or to copies of its data directory"
+                    .to_owned(),
+            );
+        }
+        let only_joins =
+            |why: &str| Err(format!("no listed member has a cluster, and this one founds none: {why}"));
+        if self.config.observer {
+            return only_joins("it is an observer, which --initial-cluster must not list");
+        }
+        if self.config.initial_cluster_state == ClusterState::Existing {
+            return only_joins("--initial-cluster-state is existing");
+        }
+        if self.listed.own(self.config).is_empty() {
+            return only_joins("--initial-cluster does not list it");
+        }
+        if let Some(url) = self.stored.unlisted.first() {
+            return only_joins(&format!(
+                "it has seen a cluster with a member at {url}, which does not respond"
+            ));
+        }
+        if self.port.quiet_for() < QUIET_TIMEOUTS * self.config.election_timeout {
+            return Err(match &texts(&self.port.callers())[..] {
+                [] => "listening for calls from an existing cluster".to_owned(),
+                callers => format!("an existing cluster calls this member, from {}", callers.join(",")),
+            });
+        }
+        Ok(members)
+    }
+
+    /// Takes a step into the cluster that these members have reported.
+    async fn join(&mut self, clusters: &[(&Url, &RemoteCluster)]) -> Result<Round> {
+        if let Some((_, cluster)) = clusters.iter().find(|(_, cluster)| cluster.is_etcd) {
+            return Err(served_by_etcd(cluster.id));
+        }
+        for (_, cluster) in clusters {
+            if let Some(round) = self.take_place(cluster)? {
+                return Ok(round);
+            }
+        }
+        let (url, cluster) = clusters[0];
+        if let Some((other_url, other)) = clusters.iter().find(|(_, other)| other.id != cluster.id) {
+            return Ok(Round::Refused(format!(
+                "{url} belongs to cluster {}, but {other_url} to cluster {}",
+                cluster.id, other.id
+            )));
+        }
+        // Once the leader has removed the old member, the cluster no longer calls this one.
+        let unlisted = peer_urls(cluster).filter(|url| !self.is_listed(url)).cloned();
+        let unlisted: BTreeSet<String> = unlisted.collect();
+        if !unlisted.is_subset(&self.stored.unlisted) {
+            self.stored.unlisted.extend(unlisted);
+            self.stored.write(self.data_dir)?;
+        }
+        let responding = clusters
+            .iter()
+            .map(|(url, _)| MemberRecord { peer_urls: vec![url.to_string()], ..MemberRecord::default() });
+        if !join::compatible(self.dial, &responding.collect::<Vec<_>>(), self.timeout()).await {
+            return Ok(Round::Refused(format!(
+                "cluster {} at {url} has no version yet, or a newer one than this member",
+                cluster.id
+            )));
+        }
+        let members = clusters.iter().flat_map(|(_, cluster)| &cluster.members);
+        let members =
+            members.filter_map(|member| Url::parse_list(member.peer_urls.iter().map(String::as_str)).ok());
+        self.ask_leader(cluster.id, members.filter(|urls| *urls != self.urls).collect()).await
+    }
+
+    /// Returns `None` if the cluster lacks the id of this member.
+    fn take_place(&mut self, cluster: &RemoteCluster) -> Result<Option<Round>> {
+        let Some(own) = cluster.members.iter().find(|member| member.id == self.stored.id) else {
+            return Ok(None);
+        };
+        if !own.client_urls.is_empty() {
+            return self.draw_again("a copy of this data directory has run with its id").map(Some);
+        }
+        // Until a member has published itself, the log may lack the initial members, so each founder brings them.
+        let is_founding = cluster_id(&cluster.members) == cluster.id
+            && cluster.members.iter().all(|member| member.client_urls.is_empty());
+        let origin = if is_founding { Origin::founded } else { Origin::joined };
+        Ok(Some(Round::Done(
+            Identity::new(MemberId::new(self.stored.id), cluster.id),
+            origin(cluster.members.clone()),
+        )))
+    }
+
+    fn draw_again(&mut self, reason: &str) -> Result<Round> {
+        self.stored.id = life::random(self.host);
+        self.stored.write(self.data_dir)?;
+        self.report(None);
+        Ok(Round::Refused(format!("{reason}; the member has drawn another id")))
+    }
+
+    /// Sends the request to all members, because only the leader knows for certain that it leads.
+    async fn ask_leader(&mut self, cluster: ClusterId, members: BTreeSet<Vec<Url>>) -> Result<Round> {
+        let request = JoinRequest {
+            cluster_id: cluster.get(),
+            token: self.config.initial_cluster_token.clone(),
+            id: self.stored.id,
+            name: self.config.name.clone(),
+            peer_urls: texts(&self.urls),
+            is_learner: self.config.observer,
+        };
+        let (dial, timeout) = (self.dial, self.config.request_timeout());
+        let mut responses: FuturesUnordered<_> =
+            members.iter().map(|urls| join_call::ask_to_join(dial, urls, &request, timeout)).collect();
+        let mut reason = format!(
+            "cluster {cluster} has no leader that responds. A majority of its voters must run with their data; see \
+             docs/recovery.md"
+        );
+        while let Some(response) = responses.next().await {
+            match response {
+                Some((url, StatusCode::OK, _)) => {
+                    let listed = remote::ask(dial, url, timeout).await.ok();
+                    let round = listed.map(|listed| self.take_place(&listed)).transpose()?.flatten();
+                    return Ok(round
+                        .unwrap_or_else(|| Round::Waiting("the leader has added this member".to_owned())));
+                }
+                Some((_, StatusCode::GONE, _)) => {
+                    return self.draw_again("its id was removed before it started");
+                }
+                Some((url, StatusCode::CONFLICT, why)) => {
+                    return Ok(Round::Refused(format!("the leader at {url} refuses: {why}")));
+                }
+                Some((url, StatusCode::NOT_FOUND, _)) => {
+                    reason = format!(
+                        "cluster {cluster} has no leader that knows --auto-join; upgrade the member at {url}"
+                    );
+                }
+                _ => {}
+            }
+        }
+        Ok(Round::Refused(reason))
+    }
+}
+
+fn peer_urls(cluster: &RemoteCluster) -> impl Iterator<Item = &String> {
+    cluster.members.iter().flat_map(|member| &member.peer_urls)
+}
+
+fn texts(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(Url::to_string).collect()
+}
+
+/// A hash of everything on which the founders must agree.
+fn view(members: &[MemberRecord], token: &str) -> u64 {
+    id_of(format!("{} {token}", cluster_id(members)).as_bytes())
+}

@@ -1,0 +1,72 @@
+//! What the peer port tells and hears while a member with `--auto-join` has no data.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::HeaderMap;
+use raftlog::PeerService;
+use tokio::time::Instant;
+
+use crate::cluster::join_call::EmptyMember;
+use crate::config::url::Url;
+
+/// The number of URLs of callers that are kept.
+const CALLERS_MAX: usize = 8;
+
+/// The lock is only held to copy or change the values.
+#[derive(Debug)]
+pub(crate) struct EmptyPort(Mutex<Heard>);
+
+#[derive(Debug)]
+struct Heard {
+    own: Option<EmptyMember>,
+    /// The time of the last call from a cluster, or else of the opening of the port.
+    called: Instant,
+    /// The URLs that callers have reported, the newest last.
+    callers: VecDeque<Url>,
+}
+
+impl Default for EmptyPort {
+    fn default() -> Self {
+        Self(Mutex::new(Heard { own: None, called: Instant::now(), callers: VecDeque::new() }))
+    }
+}
+
+impl EmptyPort {
+    fn heard(&self) -> MutexGuard<'_, Heard> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets what the port tells other members.
+    pub(crate) fn report(&self, own: EmptyMember) {
+        self.heard().own = Some(own);
+    }
+
+    pub(super) fn reported(&self) -> Option<EmptyMember> {
+        self.heard().own
+    }
+
+    /// Records a raft call, which shows that a cluster counts on a member at this address.
+    pub(super) fn record_call(&self, headers: &HeaderMap) {
+        let heard = &mut *self.heard();
+        heard.called = Instant::now();
+        for url in PeerService::caller_urls(headers).filter_map(|url| Url::parse(url).ok()) {
+            if !heard.callers.contains(&url) {
+                heard.callers.push_back(url);
+            }
+            if heard.callers.len() > CALLERS_MAX {
+                heard.callers.pop_front();
+            }
+        }
+    }
+
+    pub(crate) fn callers(&self) -> Vec<Url> {
+        self.heard().callers.iter().cloned().collect()
+    }
+
+    /// The time for which the port has been open without a call from a cluster.
+    pub(crate) fn quiet_for(&self) -> Duration {
+        self.heard().called.elapsed()
+    }
+}

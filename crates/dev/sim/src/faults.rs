@@ -1,7 +1,9 @@
 //! The faults of a run. Each ends by itself; several are active at a time.
 
+pub(crate) mod auto_join;
 mod links;
 mod members;
+mod observers;
 mod restore;
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse};
@@ -54,8 +56,12 @@ faults! {
     MoveLeader,
     AddMember,
     RemoveMember,
-    /// A member loses its disks, tries to start without them, and is replaced.
+    /// A member loses its disks, tries to start without them, and is replaced. With `--auto-join` it replaces itself.
     LoseDisks,
+    /// So many members with `--auto-join` lose their disks that no quorum is left. They must wait for the disks.
+    LoseMajority,
+    /// All observers of a healthy cluster lose their power, which must delay nothing.
+    LoseObservers,
     /// A follower returns with an older copy of its disks.
     RollBack,
     /// All members are lost but one, which forces a new cluster.
@@ -85,6 +91,9 @@ impl Injector {
     /// Returns when the last fault has ended and all members serve.
     pub(crate) async fn run(mut self) {
         let world = self.world;
+        if world.scenario.observers > 0 {
+            self.change.spawn(observers::add_initial(world));
+        }
         let end = system::now() + world.scenario.duration;
         while system::now() < end {
             sleep(world.number(1..=world.scenario.fault_interval)).await;
@@ -98,6 +107,7 @@ impl Injector {
             trace::count("fault: TimedFailover");
         }
         self.calm().await;
+        Operator(world).wait_for_highest_priority().await;
     }
 
     /// Waits until no fault is active and all members serve.
@@ -121,8 +131,10 @@ impl Injector {
             Fault::AddMember
             | Fault::RemoveMember
             | Fault::LoseDisks
+            | Fault::LoseMajority
             | Fault::ForceNewCluster
             | Fault::Restore => self.change_members(fault, target).await,
+            Fault::LoseObservers => self.lose_observers().await,
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,
             _ => {

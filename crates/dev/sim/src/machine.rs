@@ -16,7 +16,7 @@ use crate::disk::{Disks, StateDisk};
 use crate::network::{Adapter, PEER_PORT, url};
 use crate::trace::{self, check, note};
 use crate::world::{self, Shared, World, until};
-use crate::{network, system};
+use crate::{ids, network, system};
 
 /// A machine. Faults change its state; its [`Process`] follows at the next step.
 #[derive(Debug)]
@@ -82,6 +82,7 @@ impl Machine {
             initial_advertise_peer_urls: peer,
             listen_client_urls: client.clone(),
             advertise_client_urls: client,
+            leader_priority: if world.scenario.has_priorities { world.pick(&[0, 1, 2, 3]) } else { 0 },
             ..world.scenario.config()
         };
         let state = MachineState {
@@ -130,6 +131,24 @@ impl Machine {
         self.state.get().is_leaving
     }
 
+    pub(crate) fn is_observer(&self) -> bool {
+        self.state.get().config.observer
+    }
+
+    pub(crate) fn priority(&self) -> u32 {
+        self.state.get().config.leader_priority
+    }
+
+    /// Whether `--initial-cluster` of this machine has the other one.
+    pub(crate) fn lists(&self, other: &Self) -> bool {
+        self.state.get().config.initial_cluster.contains(&other.peer_url())
+    }
+
+    /// Whether the member has stored its ids.
+    pub(crate) fn has_ids(&self) -> bool {
+        ids::stored(&self.state.get().config.data_dir).is_some()
+    }
+
     pub(crate) fn is_retired(&self) -> bool {
         self.state.get().is_retired
     }
@@ -163,9 +182,28 @@ impl Machine {
 
     /// Replaces the disks of a machine that is down by empty ones.
     pub(crate) fn lose_disks(&self) {
+        let volume = self.detach_disks();
+        self.world.ids.get().loses(&volume.files);
+        fs::remove_dir_all(volume.files).expect("the directory exists");
+    }
+
+    /// Like [`lose_disks`](Self::lose_disks), but the disks can be put back.
+    pub(crate) fn detach_disks(&self) -> Volume {
         let mut state = self.state.get();
-        state.disks = Disks { log: MemoryLog::default(), state: StateDisk::new(self.world) };
-        fs::remove_dir_all(&state.config.data_dir).expect("the member has run");
+        let empty = Disks { log: MemoryLog::default(), state: StateDisk::new(self.world) };
+        let files = PathBuf::from(format!("{self}-detached-{}", system::now()));
+        // The member may not have run yet.
+        fs::create_dir_all(&state.config.data_dir).expect("a directory can be created");
+        fs::rename(&state.config.data_dir, &files).expect("the directory exists");
+        Volume { disks: std::mem::replace(&mut state.disks, empty), files }
+    }
+
+    /// Puts the disks back into a machine that is down. Those that it had meanwhile are lost.
+    pub(crate) fn attach_disks(&self, volume: Volume) {
+        self.lose_disks();
+        let mut state = self.state.get();
+        fs::rename(volume.files, &state.config.data_dir).expect("the directory exists");
+        state.disks = volume.disks;
     }
 
     /// Runs the member as the program does.
@@ -182,6 +220,7 @@ impl Machine {
             started = Box::pin(Server::start_in(config, environment)) => started?,
             _ = &mut stop => return Ok(()),
         };
+        self.world.ids.get().serves(&self.state.get().config.data_dir);
         self.state.get().status = Status::Serving;
         self.state.get().config.force_new_cluster = false;
         let failed = tokio::select! {
@@ -248,6 +287,13 @@ impl Simulation for Machine {
         let mut random = fastrand::Rng::with_seed(xxh3_64_with_seed(name.as_bytes(), seed));
         if seed == 0 || random.u8(..3) == 0 { real } else { real.min(1 << random.u32(..13)) }
     }
+}
+
+/// The disks of a machine while they are detached.
+pub(crate) struct Volume {
+    disks: Disks,
+    /// The small files of the data directory.
+    files: PathBuf,
 }
 
 /// Keeps a member from starting.

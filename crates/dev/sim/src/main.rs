@@ -16,6 +16,7 @@ mod disk;
 mod faults;
 mod grpc;
 mod history;
+mod ids;
 mod machine;
 mod network;
 mod operator;

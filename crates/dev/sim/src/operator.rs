@@ -93,6 +93,22 @@ impl Operator {
         note!("all members serve");
     }
 
+    /// Waits until a voter with the highest priority leads. No fault may be active.
+    pub(crate) async fn wait_for_highest_priority(self) {
+        if !self.0.scenario.has_priorities {
+            return;
+        }
+        let highest = self.0.voters().iter().map(|voter| voter.priority()).max();
+        let reached = async {
+            while self.leader().await.map(Machine::priority) != highest {
+                sleep(self.0.scenario.election).await;
+            }
+        };
+        // A voter must keep up for ten seconds, and for up to 32 times as long after failed transfers.
+        let limit = 32 * 11_000 + self.recovery_time();
+        check!(timeout(limit, reached).await.is_some(), "no progress: the leader lacks the highest priority");
+    }
+
     /// Compares the hashes of all members. No client may write or compact any more.
     pub(crate) async fn compare_hashes(self) {
         loop {

@@ -5,7 +5,7 @@ use tokio::task::JoinSet;
 
 use crate::clients::watches::Watcher;
 use crate::clients::{Caller, keys, leases};
-use crate::faults::Injector;
+use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
 use crate::system;
 use crate::trace::{self, check, note};
@@ -25,6 +25,9 @@ async fn plan(world: &'static World) {
     let (scenario, operator) = (&world.scenario, Operator(world));
     let founders: Vec<_> = (0..scenario.founders).map(|_| world.add_machine()).collect();
     founders.iter().for_each(|machine| machine.enable(&founders, ClusterState::New));
+    if scenario.auto_join && founders.len() >= 3 && world.chance(30) {
+        operator.in_time("the founding", auto_join::lose_founder(world)).await;
+    }
     // Some clusters are founded under faults.
     if world.chance(80) {
         operator.settle().await;

@@ -3,6 +3,8 @@ use server::Config;
 
 use crate::faults::Fault;
 
+pub(crate) const OBSERVERS_MAX: usize = 2;
+
 /// What a seed draws before its run. Times are in milliseconds.
 ///
 /// Each seed has only some kinds of faults and clients. With all of them the cluster would rarely make progress,
@@ -44,6 +46,14 @@ pub(crate) struct Scenario {
     pub(crate) impatience: u64,
     pub(crate) compacts: bool,
     pub(crate) sets_quotas: bool,
+    /// Whether all members have `--auto-join`.
+    pub(crate) auto_join: bool,
+    /// Whether `--initial-cluster` then lists all voters instead of the founders.
+    pub(crate) lists_all: bool,
+    /// The number of observers that join at the beginning.
+    pub(crate) observers: usize,
+    /// Whether the members have different values of `--leader-priority`.
+    pub(crate) has_priorities: bool,
 }
 
 impl Scenario {
@@ -58,7 +68,7 @@ impl Scenario {
         let share = pick(random, &[10, 25, 50]);
         faults.extend(Fault::ALL.iter().filter(|_| random.u32(..100) < share));
         let request_bytes = pick(random, &[300, 1 << 20, 1 << 20, 1 << 20]);
-        Self {
+        let mut scenario = Self {
             founders: pick(random, &[1, 3, 3, 3, 3, 5]),
             heartbeat,
             election,
@@ -85,7 +95,16 @@ impl Scenario {
             impatience: pick(random, &[0, 5, 30]),
             compacts: random.bool(),
             sets_quotas: random.u8(..3) == 0,
+            auto_join: random.u8(..5) < 2,
+            lists_all: random.bool(),
+            observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
+            has_priorities: random.u8(..4) == 0,
+        };
+        if scenario.auto_join {
+            scenario.faults.push(pick(random, &[Fault::LoseDisks, Fault::LoseMajority, Fault::AddMember]));
         }
+        scenario.faults.extend((scenario.observers > 0).then_some(Fault::LoseObservers));
+        scenario
     }
 
     /// The settings that all members share.
@@ -101,6 +120,9 @@ impl Scenario {
             initial_election_tick_advance: self.early_election,
             immediate_failover: self.immediate_failover,
             watch_progress_notify_interval: millis(500),
+            auto_join: self.auto_join,
+            // A new voter may begin as a learner.
+            max_learners: OBSERVERS_MAX + 1,
             compaction_batch_limit: 20,
             // The free space of the real disk must not matter.
             disk_reserve_bytes: 0,

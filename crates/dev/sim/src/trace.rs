@@ -32,11 +32,14 @@ fn trace() -> MutexGuard<'static, Trace> {
 
 /// Log messages of members that show what a run has reached.
 const COUNTED: &[&str] = &[
+    "a member has returned without data; replacing it",
+    "all listed members are new; founding a cluster",
     "applied snapshot",
     "finished scheduled compaction",
     "membership changed",
     "replaying committed entries",
     "the process of the leader has ended; starting an election",
+    "transferring the leadership to a higher priority",
 ];
 
 /// Adds a line to the trace.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::history::History;
+use crate::ids::Ids;
 use crate::machine::{Machine, Process};
 use crate::network::Network;
 use crate::scenario::Scenario;
@@ -40,6 +41,7 @@ pub(crate) struct World {
     pub(crate) scenario: Scenario,
     pub(crate) network: Shared<Network>,
     pub(crate) history: Shared<History>,
+    pub(crate) ids: Shared<Ids>,
     machines: Shared<Vec<&'static Machine>>,
     random: Shared<fastrand::Rng>,
 }
@@ -51,6 +53,7 @@ impl World {
         Box::leak(Box::new(Self {
             network: Shared::new(Network::new(&scenario, random.fork())),
             history: Shared::new(History::new(scenario.drift)),
+            ids: Shared::default(),
             machines: Shared::default(),
             random: Shared::new(random),
             scenario,
@@ -73,6 +76,15 @@ impl World {
     /// The machines whose members belong to the cluster, or are joining it.
     pub(crate) fn members(&self) -> Vec<&'static Machine> {
         self.machines().into_iter().filter(|machine| !machine.is_leaving()).collect()
+    }
+
+    /// The members that have a vote, or will get one.
+    pub(crate) fn voters(&self) -> Vec<&'static Machine> {
+        self.members().into_iter().filter(|machine| !machine.is_observer()).collect()
+    }
+
+    pub(crate) fn observers(&self) -> Vec<&'static Machine> {
+        self.members().into_iter().filter(|machine| machine.is_observer()).collect()
     }
 
     pub(crate) fn number(&self, range: RangeInclusive<u64>) -> u64 {

@@ -8,9 +8,10 @@ use futures_util::future::join_all;
 use prost::Message;
 use server::ClusterState;
 
-use super::{Fault, Injector};
+use super::{Fault, Injector, auto_join};
 use crate::machine::{End, Machine};
 use crate::operator::Operator;
+use crate::scenario::OBSERVERS_MAX;
 use crate::system;
 use crate::trace::{check, note};
 use crate::world::{World, sleep, until};
@@ -18,11 +19,12 @@ use crate::world::{World, sleep, until};
 impl Injector {
     /// Starts a change of the membership, unless one is in progress. Returns whether it did.
     pub(super) async fn change_members(&mut self, fault: Fault, target: &'static Machine) -> bool {
-        let (world, count) = (self.world, self.world.members().len());
+        let (world, count) = (self.world, self.world.voters().len());
         let is_possible = match fault {
             Fault::AddMember => count < 5,
-            Fault::RemoveMember => count > 1,
-            Fault::LoseDisks => count > 2,
+            Fault::RemoveMember => count > 1 || target.is_observer(),
+            Fault::LoseDisks => count > 2 || target.is_observer(),
+            Fault::LoseMajority => count > 1 && world.scenario.auto_join,
             _ => true,
         };
         if !is_possible || !self.change.is_empty() || target.is_leaving() {
@@ -31,12 +33,25 @@ impl Injector {
         self.backup = None;
         note!("FAULT {fault:?} of {target}");
         match fault {
-            Fault::AddMember => self.change.spawn(add(world)),
+            Fault::AddMember => {
+                let has_room = world.scenario.observers > 0 && world.observers().len() < OBSERVERS_MAX;
+                self.change.spawn(add(world, has_room && world.chance(40)))
+            }
             Fault::RemoveMember => self.change.spawn(remove(world, target)),
             Fault::LoseDisks => {
                 // A new member gets its vote a moment after it serves. Until then the cluster has one copy less.
                 self.calm_with_all_voters().await;
-                self.change.spawn(replace(world, target))
+                if !world.scenario.auto_join {
+                    self.change.spawn(replace(world, target))
+                } else if auto_join::replace_sole_founder(world, target).await {
+                    return true;
+                } else {
+                    self.change.spawn(auto_join::replace(world, target))
+                }
+            }
+            Fault::LoseMajority => {
+                self.calm_with_all_voters().await;
+                self.change.spawn(auto_join::lose_majority(world))
             }
             Fault::Restore => {
                 // The snapshot needs a state that has run.
@@ -48,9 +63,11 @@ impl Injector {
         true
     }
 
-    async fn calm_with_all_voters(&mut self) {
+    /// Also waits until the leadership stays where it is.
+    pub(super) async fn calm_with_all_voters(&mut self) {
         self.calm().await;
         sleep(self.world.scenario.election).await;
+        Operator(self.world).wait_for_highest_priority().await;
     }
 
     /// Copies the disks of a member, or puts an earlier copy back. Returns whether it put one back.
@@ -59,7 +76,7 @@ impl Injector {
     /// caught up.
     pub(super) async fn roll_back(&mut self) -> bool {
         let (world, operator) = (self.world, Operator(self.world));
-        if world.members().len() < 3 || !self.change.is_empty() {
+        if world.voters().len() < 3 || !self.change.is_empty() {
             return false;
         }
         self.calm_with_all_voters().await;
@@ -84,7 +101,7 @@ impl Injector {
     pub(super) async fn time_failover(&mut self) -> bool {
         let (world, operator) = (self.world, Operator(self.world));
         self.calm_with_all_voters().await;
-        let can_fail_over = world.scenario.immediate_failover && world.members().len() >= 3;
+        let can_fail_over = world.scenario.immediate_failover && world.voters().len() >= 3;
         let Some(leader) = operator.leader().await.filter(|_| can_fail_over) else { return false };
         note!("FAULT TimedFailover of {leader}");
         let (_outage, killed) = (leader.take_down(End::Kill).await, system::now());
@@ -112,15 +129,21 @@ async fn attempt<R: Message + Default>(world: &'static World, method: &str, requ
     }
 }
 
-async fn add(world: &'static World) {
+pub(super) async fn add(world: &'static World, is_observer: bool) {
     let (operator, machine) = (Operator(world), world.add_machine());
-    let request = MemberAddRequest { peer_ur_ls: vec![machine.peer_url()], is_learner: world.chance(50) };
+    machine.state.get().config.observer = is_observer;
+    if world.scenario.auto_join {
+        return auto_join::add(world, machine).await;
+    }
+    let is_learner = is_observer || world.chance(50);
+    let request = MemberAddRequest { peer_ur_ls: vec![machine.peer_url()], is_learner };
     while operator.find(machine).await.is_none() {
         attempt::<MemberAddResponse>(world, "Cluster/MemberAdd", &request).await;
     }
     machine.enable(&world.members(), ClusterState::Existing);
     until(|| machine.is_serving()).await;
-    while let Some(learner) = operator.find(machine).await.filter(|member| member.is_learner) {
+    while let Some(learner) = operator.find(machine).await.filter(|member| member.is_learner && !is_observer)
+    {
         attempt::<MemberPromoteResponse>(
             world,
             "Cluster/MemberPromote",
@@ -131,6 +154,8 @@ async fn add(world: &'static World) {
 }
 
 async fn remove(world: &'static World, machine: &'static Machine) {
+    // Without ids, a member with --auto-join would add itself again.
+    until(|| !world.scenario.auto_join || machine.has_ids()).await;
     machine.state.get().is_leaving = true;
     while let Some(member) = Operator(world).find(machine).await {
         attempt::<MemberRemoveResponse>(
@@ -157,7 +182,7 @@ async fn replace(world: &'static World, machine: &'static Machine) {
     sleep(world.number(0..=3 * world.scenario.election)).await;
     check!(!machine.is_serving(), "{machine} serves although it has lost its data");
     remove(world, machine).await;
-    add(world).await;
+    add(world, machine.is_observer()).await;
 }
 
 async fn force_new_cluster(world: &'static World) {
@@ -172,11 +197,12 @@ async fn force_new_cluster(world: &'static World) {
     }
     note!("{survivor} forces a new cluster");
     survivor.state.get().config.force_new_cluster = true;
+    survivor.state.get().config.observer = false;
     join_all(machines.iter().filter(|machine| machine.number != survivor.number).map(|lost| lost.retire()))
         .await;
     drop(outages);
     until(|| survivor.is_serving()).await;
     for _ in 1..machines.len().min(3) {
-        add(world).await;
+        add(world, false).await;
     }
 }

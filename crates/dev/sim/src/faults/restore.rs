@@ -8,6 +8,7 @@ use boltdb::Writer;
 use futures_util::future::join_all;
 use server::{ClusterState, Restore};
 
+use crate::ids::Ids;
 use crate::machine::{End, Machine};
 use crate::trace::{check, note};
 use crate::world::{self, World, sleep, until};
@@ -16,6 +17,8 @@ const SNAPSHOT: &str = "snapshot.db";
 
 /// The snapshot has all that was applied, so the history continues.
 pub(super) async fn restore_cluster(world: &'static World) {
+    // A restored cluster has only voters.
+    join_all(world.observers().into_iter().map(Machine::retire)).await;
     let machines = world.members();
     let outages = join_all(machines.iter().map(|machine| machine.take_down(End::PowerLoss))).await;
     save(world);
@@ -35,6 +38,10 @@ pub(super) async fn restore_cluster(world: &'static World) {
     }
     drop(outages);
     for machine in forgotten {
+        if world.scenario.auto_join && !machine.has_ids() {
+            // It replaces the member that was never restored.
+            continue;
+        }
         sleep(world.number(1..=4 * world.scenario.election)).await;
         check!(!machine.is_serving(), "{machine} serves although it was not restored");
         let _outage = machine.take_down(End::Kill).await;
@@ -57,6 +64,7 @@ fn save(world: &World) {
 fn restore(world: &'static World, machine: &Machine) {
     note!("{machine} is restored");
     machine.lose_disks();
+    *world.ids.get() = Ids::default();
     let config = machine.state.get().config.clone();
     let state = machine.state.get().disks.state.clone();
     let restore = Restore {

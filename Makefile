@@ -4,6 +4,8 @@
 ARGS ?=
 # What the benchmark is started with: make bench ARGS="--quick --only put,get"
 CARGO ?= cargo
+# The commit that `etcd-rs --version` prints.
+COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare build run cluster test lint doc bench sim sim-planted chaos fuzz install dist clean
 
@@ -21,8 +23,7 @@ build: prepare ## Build the server and the tools, optimised, into target/release
 	elif ! make -q -f target/release/etcd-rs-ctl.d >/dev/null 2>&1; then \
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
-	@ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)" \
-	$(CARGO) build --release --locked --package etcd-rs-ctl --bin etcd-rs-ctl
+	@$(COMMIT) $(CARGO) build --release --locked --package etcd-rs-ctl --bin etcd-rs-ctl
 	@ln -sf etcd-rs-ctl target/release/etcd-rs
 	@ln -sf etcd-rs-ctl target/release/etcd-rs-utl
 
@@ -76,8 +77,10 @@ install: build ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bi
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-ctl"
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-utl"
 
-dist: build ## Make packages of the built programs in dist/: tarball, Debian packages, image, checksums.
-	$(CARGO) xtask dist
+dist: ## Make a static program and its packages in dist/: tarball, deb, RPM, image; ARCH=arm64 in dist/arm64/.
+	@scripts/prepare dist
+	@$(COMMIT) CARGO="$(CARGO)" scripts/build-static target/static/$(ARCH:%=%/)etcd-rs "$(ARCH)" --release
+	@$(CARGO) xtask dist target/static/$(ARCH:%=%/)etcd-rs dist/$(ARCH)
 
 clean: ## Remove everything that was built.
 	$(CARGO) clean

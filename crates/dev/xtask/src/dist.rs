@@ -1,11 +1,15 @@
-//! `cargo xtask dist`: packages built programs as a tarball, Debian packages and an image.
+//! `cargo xtask dist`: packages the program of `scripts/build-static` as a tarball, Debian packages, an RPM package
+//! and an image.
 //!
-//! The same programs at the same commit give the same bytes: archives are sorted, belong to root, and carry
+//! The same program at the same commit gives the same bytes: archives are sorted, belong to root, and carry
 //! the time of the commit, or that of the variable `SOURCE_DATE_EPOCH`.
 
 mod deb;
 mod image;
+mod licenses;
 mod man;
+mod program;
+mod rpm;
 mod tree;
 
 use std::fs;
@@ -14,10 +18,19 @@ use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
-use tree::Tree;
+use program::Program;
+use tree::{Tree, gzip};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMMARY: &str = "etcd v3 server in Rust, with its command line tools";
+const DESCRIPTION: [&str; 2] = [
+    "It serves the gRPC and JSON API of etcd 3.7, so that etcd's clients, etcdctl",
+    "and Kubernetes use it without changes.",
+];
+
+/// The names of etcd's programs, and ours.
+const NAMES: [(&str, &str); 3] =
+    [("etcd", "etcd-rs"), ("etcdctl", "etcd-rs-ctl"), ("etcdutl", "etcd-rs-utl")];
 
 /// What all packages are made from.
 struct Input {
@@ -25,64 +38,106 @@ struct Input {
     root: PathBuf,
     /// The time of all files, in seconds since 1970.
     time: u64,
-    /// The stripped program that is the server and the tools, by its name.
-    program: Vec<u8>,
-    /// Directory of the programs as they were built.
-    programs: PathBuf,
-    /// Directory for the files of the tools that are called.
-    scratch: PathBuf,
+    program: Program,
+    /// The manual page of each name of the program.
+    pages: Vec<(&'static str, Vec<u8>)>,
+    /// The licences of the code of others in the program.
+    licenses: String,
 }
 
-/// Packages the programs in `programs` into the directory `out`.
-pub(crate) fn run(root: &Path, programs: &Path, out: &Path) -> Result<(), String> {
-    let scratch = out.join("scratch");
-    fs::create_dir_all(&scratch).map_err(|error| format!("{}: {error}", scratch.display()))?;
-    let done = make(root, programs, out, &scratch);
-    let removed = fs::remove_dir_all(&scratch).map_err(|error| format!("{}: {error}", scratch.display()));
-    done.and(removed)
+impl Input {
+    fn contrib(&self, name: &str) -> Result<Vec<u8>, String> {
+        read(&self.root.join("contrib").join(name))
+    }
+
+    /// The commit's time in a format of `date`.
+    fn date(&self, format: &str) -> Result<String, String> {
+        let date = text(Command::new("date").args(["-u", format, "-d", &format!("@{}", self.time)]))?;
+        Ok(date.trim().to_owned())
+    }
 }
 
-fn make(root: &Path, programs: &Path, out: &Path, scratch: &Path) -> Result<(), String> {
+/// Packages `program` into the directory `out`, and lists the files.
+#[expect(clippy::print_stdout, reason = "the list is the result of the task")]
+pub(crate) fn run(root: &Path, program: &Path, out: &Path) -> Result<(), String> {
+    fs::create_dir_all(out).map_err(|error| format!("{}: {error}", out.display()))?;
+    let program = Program::read(program, out)?;
     let input = Input {
         root: root.to_owned(),
         time: time(root)?,
-        program: stripped(&programs.join("etcd-rs-ctl"), scratch)?,
-        programs: programs.canonicalize().map_err(|error| format!("{}: {error}", programs.display()))?,
-        scratch: scratch.to_owned(),
+        pages: man::pages(&program)?,
+        licenses: licenses::of_program(root, program.arch)?,
+        program,
     };
-    let arch = std::env::consts::ARCH;
+    let (arch, debian_arch) = (input.program.arch, input.program.debian_arch);
     let name = format!("etcd-rs-{VERSION}-linux-{arch}");
+    let tarball = gzip(&tarball(&input)?.tar(&format!("{name}/"), input.time)?)?;
+    let tags = image::tags(&input)?;
+    let image = format!("container image etcd-rs, tagged {}", tags.join(", "));
     let packages = [
-        (format!("{name}.tar.gz"), tree::gzip(&tarball(&input)?.tar(&format!("{name}/"), input.time)?)?),
-        (format!("etcd-rs_{VERSION}_{}.deb", deb::architecture()), deb::main_package(&input)?),
-        (format!("etcd-rs-as-etcd_{VERSION}_all.deb"), deb::names_package(&input)?),
-        (format!("{name}.oci.tar"), image::archive(&input)?),
+        (format!("{name}.tar.gz"), "tarball for /usr/local", tarball),
+        (format!("etcd-rs_{VERSION}_{debian_arch}.deb"), "Debian package", deb::main_package(&input)?),
+        (format!("etcd-rs-as-etcd_{VERSION}_all.deb"), "etcd's names for it", deb::names_package(&input)?),
+        (format!("etcd-rs-{VERSION}-{}.{arch}.rpm", rpm::RELEASE), "RPM package", rpm::package(&input)?),
+        (format!("{name}.oci.tar"), &image, image::archive(&input, &tags)?),
     ];
 
-    let mut sums = String::new();
-    for (file, bytes) in &packages {
-        write(&out.join(file), bytes)?;
-        sums += &format!("{}  {file}\n", sha256(bytes));
+    let sums: String =
+        packages.iter().map(|(file, _, bytes)| format!("{}  {file}\n", sha256(bytes))).collect();
+    let sums = ("SHA256SUMS".to_owned(), "checksums", sums.into_bytes());
+    for (file, about, bytes) in packages.iter().chain([&sums]) {
+        let path = out.join(file);
+        write(&path, bytes)?;
+        println!("{:<50} {:>7} kB  {about}", path.display(), bytes.len().div_ceil(1000));
     }
-    write(&out.join("SHA256SUMS"), sums.as_bytes())
+    Ok(())
 }
 
 /// The layout of the tarball fits into `/usr/local`.
 fn tarball(input: &Input) -> Result<Tree, String> {
-    let mut tree = Tree::default();
-    programs(input, &mut tree, "bin");
-    for (program, text) in man::pages(&input.programs)? {
-        tree.file(&format!("share/man/man1/{program}.1"), 0o644, text);
+    let mut tree = common_files(input, "")?;
+    for (program, text) in &input.pages {
+        tree.file(&format!("share/man/man1/{program}.1"), 0o644, text.clone());
     }
     completions(input, &mut tree, "share", "site-functions")?;
-    tree.file("share/doc/etcd-rs/LICENSE", 0o644, license(input)?);
     Ok(tree)
 }
 
-fn programs(input: &Input, tree: &mut Tree, directory: &str) {
-    tree.file(&format!("{directory}/etcd-rs"), 0o755, input.program.clone());
-    tree.link(&format!("{directory}/etcd-rs-ctl"), "etcd-rs");
-    tree.link(&format!("{directory}/etcd-rs-utl"), "etcd-rs");
+/// The files that every package has below its `prefix`.
+fn common_files(input: &Input, prefix: &str) -> Result<Tree, String> {
+    let mut tree = Tree::default();
+    tree.file(&format!("{prefix}bin/etcd-rs"), 0o755, input.program.stripped.clone());
+    tree.link(&format!("{prefix}bin/etcd-rs-ctl"), "etcd-rs");
+    tree.link(&format!("{prefix}bin/etcd-rs-utl"), "etcd-rs");
+    for (file, mode) in
+        [("grafana/etcd-rs.json", 0o644), ("prometheus/etcd-rs.rules.yaml", 0o644), ("make-certs", 0o755)]
+    {
+        tree.file(&format!("{prefix}share/etcd-rs/{file}"), mode, input.contrib(file)?);
+    }
+    tree.file(&format!("{prefix}share/doc/etcd-rs/LICENSE"), 0o644, read(&input.root.join("LICENSE"))?);
+    tree.file(&format!("{prefix}share/doc/etcd-rs/THIRD-PARTY-LICENSES"), 0o644, input.licenses.clone());
+    Ok(tree)
+}
+
+/// The files of the Debian package and the RPM package. `zsh` is the distribution's directory for completions.
+fn system_files(input: &Input, zsh: &str) -> Result<Tree, String> {
+    let mut tree = common_files(input, "usr/")?;
+    // The settings of the backup contain credentials.
+    for (service, mode) in [("etcd-rs", 0o644), ("etcd-rs-backup", 0o600)] {
+        let (unit, settings) = (format!("{service}.service"), format!("{service}.env"));
+        tree.file(&format!("usr/lib/systemd/system/{unit}"), 0o644, input.contrib(&unit)?);
+        tree.file(&format!("etc/etcd-rs/{settings}"), mode, input.contrib(&settings)?);
+    }
+    for (program, text) in &input.pages {
+        tree.file(&format!("usr/share/man/man1/{program}.1.gz"), 0o644, gzip(text)?);
+    }
+    completions(input, &mut tree, "usr/share", zsh)?;
+    tree.file(
+        "usr/share/doc/etcd-rs/CHANGELOG.md.gz",
+        0o644,
+        gzip(&read(&input.root.join("CHANGELOG.md"))?)?,
+    );
+    Ok(tree)
 }
 
 /// Adds the completion scripts of the tools to the directories where the shells look for them.
@@ -93,47 +148,37 @@ fn completions(input: &Input, tree: &mut Tree, share: &str, zsh: &str) -> Result
             ("zsh", format!("{share}/zsh/{zsh}/_{program}")),
             ("fish", format!("{share}/fish/vendor_completions.d/{program}.fish")),
         ] {
-            let script = output(Command::new(input.programs.join(program)).args(["completion", shell]))?;
-            tree.file(&path, 0o644, script);
+            tree.file(&path, 0o644, text(input.program.command(program).args(["completion", shell]))?);
         }
     }
     Ok(())
 }
 
-fn license(input: &Input) -> Result<Vec<u8>, String> {
-    read(&input.root.join("LICENSE"))
-}
-
 fn time(root: &Path) -> Result<u64, String> {
-    let text = match std::env::var("SOURCE_DATE_EPOCH") {
-        Ok(text) => text,
-        Err(_) => {
-            let log = output(Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(root))
-                .map_err(|error| format!("{error}; outside a Git checkout set SOURCE_DATE_EPOCH"))?;
-            String::from_utf8_lossy(&log).into_owned()
-        }
+    let time = match std::env::var("SOURCE_DATE_EPOCH") {
+        Ok(time) => time,
+        Err(_) => text(Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(root))
+            .map_err(|error| format!("{error}; outside a Git checkout set SOURCE_DATE_EPOCH"))?,
     };
-    text.trim().parse().map_err(|_| format!("SOURCE_DATE_EPOCH={text}: not a number of seconds"))
-}
-
-/// The program without debug information. It keeps the names of functions for profiles and backtraces.
-fn stripped(program: &Path, scratch: &Path) -> Result<Vec<u8>, String> {
-    if !program.exists() {
-        return Err(format!("{} does not exist; run `make build`", program.display()));
-    }
-    let copy = scratch.join("stripped");
-    output(Command::new("strip").arg("--strip-debug").arg("-o").arg(&copy).arg(program))?;
-    read(&copy)
+    time.trim().parse().map_err(|_| format!("SOURCE_DATE_EPOCH={time}: not a number of seconds"))
 }
 
 /// Runs a command and returns its standard output.
-fn output(command: &mut Command) -> Result<Vec<u8>, String> {
+fn text(command: &mut Command) -> Result<String, String> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{name}: {error}"))?;
     if !output.status.success() {
         return Err(format!("{name}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     }
-    Ok(output.stdout)
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The paths in a directory, sorted.
+fn list(directory: &Path) -> Result<Vec<PathBuf>, String> {
+    let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = paths.map_err(|error| format!("{}: {error}", directory.display()))?;
+    paths.sort();
+    Ok(paths)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -1,5 +1,5 @@
 //! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy` and
-//! `cargo xtask dist [PROGRAMS [OUT]]`.
+//! `cargo xtask dist PROGRAM OUT`.
 
 #![expect(clippy::print_stderr, reason = "a task reports errors to the terminal")]
 
@@ -20,10 +20,8 @@ fn main() -> ExitCode {
         ["codegen"] => codegen::run(&root, false),
         ["codegen", "--check"] => codegen::run(&root, true),
         ["tidy"] => tidy::run(),
-        ["dist"] => dist::run(&root, &root.join("target/release"), &root.join("dist")),
-        ["dist", programs] => dist::run(&root, Path::new(programs), &root.join("dist")),
-        ["dist", programs, out] => dist::run(&root, Path::new(programs), Path::new(out)),
-        _ => Err("usage: cargo xtask codegen [--check] | tidy | dist [PROGRAMS [OUT]]".to_owned()),
+        ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
+        _ => Err("usage: cargo xtask codegen [--check] | tidy | dist PROGRAM OUT".to_owned()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

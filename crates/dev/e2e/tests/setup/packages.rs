@@ -1,35 +1,36 @@
-//! Installs and runs the packages of `make dist`, made of the programs under test.
+//! Installs and runs the packages of `make dist`, made of the program under test. That program is linked
+//! dynamically, unlike the one of `make dist`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use e2e::programs;
+use e2e::{programs, real_etcd};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use etcd_rs_e2e as e2e;
 
-/// Packages the programs into a directory of this name.
-fn packaged(name: &str) -> PathBuf {
+/// Packages the program into a directory of this name. Returns the directory and what the task printed.
+fn packaged(name: &str) -> (PathBuf, String) {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     drop(fs::remove_dir_all(&directory));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut task = Command::new(cargo);
-    task.args(["xtask", "dist"]).arg(programs().server.parent().unwrap()).arg(&directory);
+    task.args(["xtask", "dist"]).arg(&programs().ctl).arg(&directory);
     // `scripts/run-tests` sets this for the test itself. For a compiler it changes most crates.
     task.env_remove("RUSTC_BOOTSTRAP");
     // Otherwise a commit during the tests would change the files' time.
     task.env("SOURCE_DATE_EPOCH", "1700000000");
-    run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")));
-    directory
+    let listed = run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")));
+    (directory, listed)
 }
 
 /// The packages, made once for all tests.
 pub(super) fn packages() -> &'static Path {
     static MADE: OnceLock<PathBuf> = OnceLock::new();
-    MADE.get_or_init(|| packaged("dist"))
+    MADE.get_or_init(|| packaged("dist").0)
 }
 
 /// The package whose name ends so.
@@ -61,27 +62,61 @@ fn script(name: &str) -> PathBuf {
 }
 
 #[test]
-fn the_same_programs_make_the_same_packages() {
+fn the_same_program_makes_the_same_packages_and_all_are_listed() {
     let sums = |directory: &Path| fs::read_to_string(directory.join("SHA256SUMS")).unwrap();
     let first = sums(packages());
-    assert_eq!(first.lines().count(), 4);
+    assert_eq!(first.lines().count(), 5);
     run(Command::new("sha256sum").args(["--check", "--strict", "SHA256SUMS"]).current_dir(packages()));
-    assert_eq!(sums(&packaged("dist-again")), first);
+    let (again, listed) = packaged("dist-again");
+    assert_eq!(sums(&again), first);
+    for file in fs::read_dir(again).unwrap() {
+        assert!(listed.contains(file.unwrap().path().to_str().unwrap()), "{listed}");
+    }
 }
 
-/// The host's own files are the lower layer of the root, into which the package is installed.
+#[test]
+fn the_tarball_has_the_common_files() {
+    let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let mut tar = Command::new("tar");
+    run(tar.arg("-xzf").arg(package(".tar.gz")).arg("--strip-components=1").current_dir(directory.path()));
+    run(Command::new("bash").arg(script("common_files.sh")).arg(directory.path()));
+}
+
+/// A static build of the whole program takes too long for a test. This runs the code that only such a build contains.
+#[test]
+fn a_static_program_needs_no_modules_of_glibc() {
+    let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ctl/src/static_glibc.rs");
+    run(isolated().arg("bash").arg(script("static_glibc.sh")).arg(module).current_dir(directory.path()));
+}
+
+/// Runs a script in a copy of the host's root directory.
+fn on_a_copy_of_the_host(name: &str) {
+    let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let mut shell = isolated();
+    shell.arg("bash").arg(script("host.sh")).arg(packages()).arg(real_etcd()).arg(name);
+    run(shell.current_dir(directory.path()));
+}
+
 #[test]
 fn the_debian_package_is_installed_upgraded_and_purged() {
-    if Command::new("dpkg").arg("--version").output().is_err() {
-        eprintln!("not tested: this host has no dpkg");
-        return;
-    }
-    let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
-    run(isolated().arg("bash").arg(script("deb.sh")).arg(packages()).current_dir(directory.path()));
+    on_a_copy_of_the_host("deb.sh");
+}
+
+/// Regression: the package started an empty member, so the conversion failed with "not empty". After that, the
+/// service could not read the converted files.
+#[test]
+fn the_debian_package_leaves_room_for_the_data_of_etcd() {
+    on_a_copy_of_the_host("deb_after_etcd.sh");
 }
 
 #[test]
-fn the_image_serves_clients_as_its_own_user_and_reports_its_health() {
+fn the_rpm_package_is_installed_upgraded_and_removed() {
+    on_a_copy_of_the_host("rpm.sh");
+}
+
+#[test]
+fn the_image_runs_the_commands_of_etcds_image_and_flags_alone() {
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
     let path = |name: &str| directory.path().join(name);
     let image = package(".oci.tar");
@@ -92,26 +127,33 @@ fn the_image_serves_clients_as_its_own_user_and_reports_its_health() {
     let manifest = json(&blob(&json(&path("index.json"))["manifests"][0]));
     let image_config = json(&blob(&manifest["config"]));
     let config = &image_config["config"];
-    let words = |list: &Value| -> Vec<String> {
-        list.as_array().unwrap().iter().map(|word| word.as_str().unwrap().to_owned()).collect()
+    let words = |list: &Value| {
+        list.as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(config["Volumes"], serde_json::json!({"/var/lib/etcd": {}}));
-    let health = words(&config["Healthcheck"]["Test"]);
-    assert_eq!(health[0], "CMD");
+    assert_eq!(config["Cmd"], Value::Null);
 
     let mut container = isolated();
     container.arg("bash").arg(script("image.sh")).arg(blob(&manifest["layers"][0]));
-    container.args([config["User"].as_str().unwrap(), config["WorkingDir"].as_str().unwrap()]);
-    container.arg(health[1..].join(" "));
-    container.args(words(&config["Entrypoint"])).args(words(&config["Cmd"]));
+    container.env("user", config["User"].as_str().unwrap());
+    container.env("directory", config["WorkingDir"].as_str().unwrap());
+    container.env("variables", words(&config["Env"])).env("entrypoint", words(&config["Entrypoint"]));
+    container.env("health", words(&config["Healthcheck"]["Test"]).strip_prefix("CMD ").unwrap());
     run(container.current_dir(directory.path()));
 
+    let version = env!("CARGO_PKG_VERSION");
+    let for_kubeadm = format!("{}-etcd-rs.{version}", server::flags::ETCD_VERSION);
+    let tags = [&for_kubeadm, version, "latest"];
+    assert_eq!(
+        words(&json(&path("manifest.json"))[0]["RepoTags"]),
+        format!("etcd-rs:{}", tags.join(" etcd-rs:"))
+    );
     if Command::new("skopeo").arg("--version").output().is_err() {
         eprintln!("not inspected: skopeo is not installed");
         return;
     }
-    for transport in ["oci-archive", "docker-archive"] {
-        let image = format!("{transport}:{}", image.display());
+    let by_tag = tags.map(|tag| format!("oci-archive:{}:{tag}", image.display()));
+    for image in by_tag.into_iter().chain([format!("docker-archive:{}", image.display())]) {
         let shown = run(Command::new("skopeo").args(["inspect", "--config", &image]));
         assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()["config"]["User"], config["User"]);
     }

@@ -1,44 +1,54 @@
 //! The image: an OCI layout as a tar archive, which `docker load` reads, too.
 //!
-//! It contains the programs, the shared libraries that they need, and no shell.
+//! It contains the programs, root certificates, and no shell. Paths and the user are those of etcd's image.
 
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::tree::{Tree, gzip};
-use super::{Input, SUMMARY, VERSION, deb, license, output, programs, read, sha256};
+use super::{Input, NAMES, SUMMARY, VERSION, common_files, list, read, sha256, text};
 
-/// The id of the user and the group that run the server.
+/// The user for containers that do not run as root.
 const USER: u64 = 65532;
 const VOLUME: &str = "/var/lib/etcd";
+/// Under this name the program starts the command of a container; see `crates/ctl/src/container.rs`.
+const ENTRYPOINT: &str = "/usr/local/bin/container-entrypoint";
 
-pub(super) fn archive(input: &Input) -> Result<Vec<u8>, String> {
+/// The first tag begins with the version of etcd that the server reports, because kubeadm reads it from there.
+pub(super) fn tags(input: &Input) -> Result<[String; 3], String> {
+    let versions = text(input.program.command("etcd-rs").arg("--version"))?;
+    let etcd = versions.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let etcd = etcd.ok_or(format!("no version of etcd in {versions:?}"))?;
+    Ok([format!("{etcd}-etcd-rs.{VERSION}"), VERSION.to_owned(), "latest".to_owned()])
+}
+
+pub(super) fn archive(input: &Input, tags: &[String]) -> Result<Vec<u8>, String> {
     let files = files(input)?.tar("", input.time)?;
-    let created = output(Command::new("date").args(["-u", "+%FT%TZ", "-d", &format!("@{}", input.time)]))?;
-    let created = String::from_utf8_lossy(&created).trim().to_owned();
-
     let mut archive = Tree::default();
     let layer = blob(&mut archive, "application/vnd.oci.image.layer.v1.tar+gzip", gzip(&files)?);
-    let config = config(&created, &sha256(&files)).to_string();
+    let config = config(input.program.debian_arch, &input.date("+%FT%TZ")?, &sha256(&files)).to_string();
     let config = blob(&mut archive, "application/vnd.oci.image.config.v1+json", config.into_bytes());
     let manifest_type = "application/vnd.oci.image.manifest.v1+json";
-    let text = json!({"schemaVersion": 2, "mediaType": manifest_type, "config": config, "layers": [layer]});
-    let mut manifest = blob(&mut archive, manifest_type, text.to_string().into_bytes());
+    let manifest =
+        json!({"schemaVersion": 2, "mediaType": manifest_type, "config": config, "layers": [layer]});
+    let manifest = blob(&mut archive, manifest_type, manifest.to_string().into_bytes());
 
-    manifest["annotations"] = json!({
-        "io.containerd.image.name": "docker.io/library/etcd-rs:latest",
-        "org.opencontainers.image.ref.name": "latest",
-    });
-    let index = json!({"schemaVersion": 2, "manifests": [manifest]});
+    let tagged = |tag| {
+        let mut manifest = manifest.clone();
+        manifest["annotations"] = json!({
+            "io.containerd.image.name": format!("docker.io/library/etcd-rs:{tag}"),
+            "org.opencontainers.image.ref.name": tag,
+        });
+        manifest
+    };
+    let index = json!({"schemaVersion": 2, "manifests": tags.iter().map(tagged).collect::<Vec<_>>()});
     archive.file("index.json", 0o644, index.to_string());
     archive.file("oci-layout", 0o644, json!({"imageLayoutVersion": "1.0.0"}).to_string());
-    // Docker before version 25 reads this file instead of the index.
+    // Docker reads this file instead of the index, unless it stores its images in containerd.
     let docker = json!([{
         "Config": path_of(&config),
-        "RepoTags": ["etcd-rs:latest"],
+        "RepoTags": tags.iter().map(|tag| format!("etcd-rs:{tag}")).collect::<Vec<_>>(),
         "Layers": [path_of(&layer)],
     }]);
     archive.file("manifest.json", 0o644, docker.to_string());
@@ -60,24 +70,23 @@ fn path_of(descriptor: &Value) -> String {
     format!("blobs/{}", descriptor["digest"].as_str().unwrap_or_default().replace(':', "/"))
 }
 
-fn config(created: &str, layer: &str) -> Value {
+fn config(architecture: &str, created: &str, layer: &str) -> Value {
     const SECOND: u64 = 1_000_000_000;
     json!({
         "created": created,
-        "architecture": deb::architecture(),
+        "architecture": architecture,
         "os": "linux",
         "config": {
-            "User": format!("{USER}:{USER}"),
+            // Operators mount volumes that only root can write.
+            "User": "0:0",
             "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
-            "Env": ["PATH=/usr/bin"],
-            "Entrypoint": ["/usr/bin/etcd-rs"],
-            // A container's port is published on the host, where clients reach it as localhost.
-            "Cmd": ["--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"],
+            "Env": ["PATH=/usr/local/bin:/usr/bin"],
+            "Entrypoint": [ENTRYPOINT],
             "Volumes": {VOLUME: {}},
             // The data directory is `default.etcd` in it. A variable for it would forbid the flag --data-dir.
             "WorkingDir": VOLUME,
             "Healthcheck": {
-                "Test": ["CMD", "/usr/bin/etcd-rs-ctl", "endpoint", "health"],
+                "Test": ["CMD", "/usr/local/bin/etcd-rs-ctl", "endpoint", "health"],
                 "Interval": 10 * SECOND,
                 "Timeout": 10 * SECOND,
                 "StartPeriod": 30 * SECOND,
@@ -95,27 +104,31 @@ fn config(created: &str, layer: &str) -> Value {
 }
 
 fn files(input: &Input) -> Result<Tree, String> {
-    let mut tree = Tree::default();
-    programs(input, &mut tree, "usr/bin");
-    for (name, program) in [("etcd", "etcd-rs"), ("etcdctl", "etcd-rs-ctl"), ("etcdutl", "etcd-rs-utl")] {
-        tree.link(&format!("usr/bin/{name}"), program);
+    let mut tree = common_files(input, "usr/")?;
+    for (etcds, ours) in NAMES {
+        tree.link(&format!("usr/bin/{etcds}"), ours);
+        for name in [etcds, ours] {
+            tree.link(&format!("usr/local/bin/{name}"), "../../bin/etcd-rs");
+        }
     }
-    for library in libraries(&input.programs.join("etcd-rs-ctl"))? {
-        tree.file(library.trim_start_matches('/'), 0o755, read(Path::new(&library))?);
-    }
-    tree.file("usr/share/doc/etcd-rs/LICENSE", 0o644, license(input)?);
+    tree.link(ENTRYPOINT.trim_start_matches('/'), "../../bin/etcd-rs");
+    tree.file("etc/ssl/certs/ca-certificates.crt", 0o644, root_certificates()?);
+    let notice = "usr/share/doc/ca-certificates/copyright";
+    tree.file(notice, 0o644, read(&Path::new("/").join(notice))?);
     tree.file("etc/passwd", 0o644, format!("root:x:0:0::/:\netcd-rs:x:{USER}:{USER}::{VOLUME}:\n"));
     tree.file("etc/group", 0o644, format!("root:x:0:\netcd-rs:x:{USER}:\n"));
-    tree.file("etc/nsswitch.conf", 0o644, "hosts: files dns\n");
-    tree.directory(VOLUME.trim_start_matches('/'), 0o700, USER);
+    // The group lets root write here without capabilities.
+    tree.directory(VOLUME.trim_start_matches('/'), 0o775, USER);
     tree.directory("tmp", 0o1777, 0);
     Ok(tree)
 }
 
-/// The paths of the shared libraries that a program loads, and of the loader.
-fn libraries(program: &Path) -> Result<BTreeSet<String>, String> {
-    let listing = output(Command::new("ldd").arg(program))?;
-    let listing = String::from_utf8_lossy(&listing);
-    let paths = listing.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
-    Ok(paths.map(str::to_owned).collect())
+/// Mozilla's authorities. The host's bundle in `/etc/ssl` would also contain those that its administrator has added.
+fn root_certificates() -> Result<Vec<u8>, String> {
+    let mut bundle = Vec::new();
+    for file in list(Path::new("/usr/share/ca-certificates/mozilla"))? {
+        bundle.extend(read(&file)?.trim_ascii_end());
+        bundle.push(b'\n');
+    }
+    Ok(bundle)
 }

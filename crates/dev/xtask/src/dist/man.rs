@@ -1,12 +1,9 @@
 //! Manual pages, made from what the programs print for `--help`.
 
-use std::path::Path;
-use std::process::Command;
+use super::{Program, VERSION, text};
 
-use super::{VERSION, output};
-
-/// Returns the name and the page of each program in the directory.
-pub(super) fn pages(programs: &Path) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
+/// Returns each name of the program with its page.
+pub(super) fn pages(program: &Program) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
     [
         ("etcd-rs", "member of a cluster that serves clients of etcd v3"),
         ("etcd-rs-ctl", "client for etcd v3"),
@@ -14,21 +11,17 @@ pub(super) fn pages(programs: &Path) -> Result<Vec<(&'static str, Vec<u8>)>, Str
     ]
     .into_iter()
     .map(|(name, summary)| {
-        let help = |words: &[&str]| {
-            // A wide terminal, since `man` breaks the lines.
-            let mut command = Command::new(programs.join(name));
-            let text = output(command.args(words).arg("--help").env("COLUMNS", "1000"))?;
-            Ok(String::from_utf8_lossy(&text).into_owned())
-        };
-        let mut text = page(name, summary, &help(&[])?);
+        // A wide terminal, since `man` breaks the lines.
+        let help =
+            |words: &[&str]| text(program.command(name).args(words).arg("--help").env("COLUMNS", "1000"));
+        let mut page = page(name, summary, &help(&[])?);
         if name == "etcd-rs-ctl" {
-            let flags = output(Command::new(programs.join(name)).arg("options"))?;
-            text += &body(&String::from_utf8_lossy(&flags));
+            page += &body(&text(program.command(name).arg("options"))?);
         }
         if name != "etcd-rs" {
-            commands(name, &mut Vec::new(), &help, &mut text)?;
+            commands(name, &mut Vec::new(), &help, &mut page)?;
         }
-        Ok((name, text.into_bytes()))
+        Ok((name, page.into_bytes()))
     })
     .collect()
 }

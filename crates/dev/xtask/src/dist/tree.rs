@@ -15,8 +15,8 @@ pub(super) struct Tree {
 
 struct Entry {
     kind: EntryType,
-    mode: u32,
-    /// User and group.
+    mode: u16,
+    /// The user. The group is that of root.
     owner: u64,
     /// The target of a link.
     target: String,
@@ -24,7 +24,7 @@ struct Entry {
 }
 
 impl Tree {
-    pub(super) fn file(&mut self, path: &str, mode: u32, content: impl Into<Vec<u8>>) {
+    pub(super) fn file(&mut self, path: &str, mode: u16, content: impl Into<Vec<u8>>) {
         let content = content.into();
         self.add(path, Entry { kind: EntryType::Regular, mode, owner: 0, target: String::new(), content });
     }
@@ -35,7 +35,7 @@ impl Tree {
     }
 
     /// Adds a directory for a user. The directories above files need not be added.
-    pub(super) fn directory(&mut self, path: &str, mode: u32, owner: u64) {
+    pub(super) fn directory(&mut self, path: &str, mode: u16, owner: u64) {
         let entry = Entry { kind: EntryType::Directory, mode, owner, target: String::new(), content: vec![] };
         self.add(path, entry);
     }
@@ -44,10 +44,16 @@ impl Tree {
         self.entries.insert(path.to_owned(), entry);
     }
 
-    /// Contents of the regular files.
-    pub(super) fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+    /// The path, the mode and the content of each regular file.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&str, u16, &[u8])> {
         let files = self.entries.iter().filter(|(_, entry)| entry.kind == EntryType::Regular);
-        files.map(|(path, entry)| (&**path, &*entry.content))
+        files.map(|(path, entry)| (&**path, entry.mode, &*entry.content))
+    }
+
+    /// The path and the target of each link.
+    pub(super) fn links(&self) -> impl Iterator<Item = (&str, &str)> {
+        let links = self.entries.iter().filter(|(_, entry)| entry.kind == EntryType::Symlink);
+        links.map(|(path, entry)| (&**path, &*entry.target))
     }
 
     /// A tar archive with `prefix` before each path, and with the directories above each file.
@@ -81,19 +87,21 @@ impl Tree {
     }
 }
 
-fn header(kind: EntryType, mode: u32, owner: u64, time: u64) -> Header {
+fn header(kind: EntryType, mode: u16, owner: u64, time: u64) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
-    header.set_mode(mode);
+    header.set_mode(mode.into());
     header.set_uid(owner);
-    header.set_gid(owner);
+    header.set_gid(0);
     header.set_mtime(time);
     header.set_size(0);
     header
 }
 
-/// Compresses without a name and a time.
+/// Compresses without a name and a time. Debian's policy demands the best compression for documentation; for the
+/// program it would take much longer and save little.
 pub(super) fn gzip(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let level = if bytes.len() < 1 << 20 { Compression::best() } else { Compression::default() };
+    let mut encoder = GzEncoder::new(Vec::new(), level);
     encoder.write_all(bytes).and_then(|()| encoder.finish()).map_err(|error| error.to_string())
 }

@@ -1,0 +1,17 @@
+# Checks the files that every package has below the prefix $1.
+set -eux
+cd "$1/share"
+
+grep -q 'Apache License' doc/etcd-rs/LICENSE
+for notice in '^RocksDB, in ' 'The LevelDB Authors' '^LZ4, in ' 'Yann Collet' '^mimalloc, in ' 'Daan Leijen' \
+    '^openraft ' '^tonic-prost ' 'Tokio Contributors' '^ring ' 'GNU LESSER GENERAL PUBLIC LICENSE' \
+    'GCC RUNTIME LIBRARY EXCEPTION'; do
+    grep -q "$notice" doc/etcd-rs/THIRD-PARTY-LICENSES
+done
+grep -q 'alert:' etcd-rs/prometheus/etcd-rs.rules.yaml
+grep -q '"panels"' etcd-rs/grafana/etcd-rs.json
+
+certificates=$(mktemp -d)
+trap 'rm -r "$certificates"' EXIT
+etcd-rs/make-certs "$certificates"
+test -s "$certificates/etcd.crt"

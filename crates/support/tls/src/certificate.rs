@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::{CertificateError, Error as Rustls};
 use x509_parser::extensions::{GeneralName, KeyUsage};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
@@ -57,14 +55,6 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
         16 => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
         _ => None,
     }
-}
-
-/// Whether the alternative names of a certificate include the host.
-pub(crate) fn is_valid_for(der: &CertificateDer<'_>, host: &str) -> bool {
-    let (Ok(certificate), Ok(name)) = (ParsedCertificate::try_from(der), ServerName::try_from(host)) else {
-        return false;
-    };
-    verify_server_name(&certificate, &name).is_ok()
 }
 
 /// Checks a certificate from the trusted file: it must be valid at this time and for this usage.

@@ -1,6 +1,7 @@
 //! The client side of a handshake.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,9 +29,27 @@ pub type ClientStream<S> = TlsStream<S>;
 /// Does TLS handshakes on dialed connections, for HTTP/2 or HTTP/1.1.
 #[derive(Debug)]
 pub struct Connector {
-    config: Reloaded<Arc<ClientConfig>>,
+    config: Reloaded<Loaded>,
     server_name: Option<String>,
     limit: Duration,
+}
+
+/// The configuration from the current files.
+#[derive(Debug)]
+struct Loaded {
+    config: ClientConfig,
+    /// `None` if servers are not verified.
+    verifier: Option<ServerVerifier>,
+}
+
+impl Loaded {
+    fn for_host(&self, host: &str) -> ClientConfig {
+        let mut config = self.config.clone();
+        if let Some(verifier) = &self.verifier {
+            config.dangerous().set_certificate_verifier(Arc::new(verifier.for_host(host)));
+        }
+        config
+    }
 }
 
 impl Connector {
@@ -58,7 +77,7 @@ impl Connector {
             files.extend([pair.cert.to_owned(), pair.key.to_owned()]);
         }
         files.extend(settings.trusted_ca_file.clone());
-        let config = Reloaded::new(files, move || config(protocol, &settings).map(Arc::new))?;
+        let config = Reloaded::new(files, move || load_config(protocol, &settings))?;
         Ok(Self { config, server_name, limit })
     }
 
@@ -73,10 +92,9 @@ impl Connector {
     {
         let host = self.server_name.as_deref().unwrap_or(host);
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| {
-            io::Error::new(io::ErrorKind::InvalidInput, format!("tls: bad server name {host:?}: {error}"))
-        })?;
-        let connector = TlsConnector::from(Arc::clone(&*self.config.current()));
+        // rustls cannot send a name such as `etcd.1` to the server. For an address it sends no name.
+        let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
+        let connector = TlsConnector::from(Arc::new(self.config.current().for_host(host)));
         match tokio::time::timeout(self.limit, connector.connect(name, stream)).await {
             Ok(connected) => connected.map_err(|error| io::Error::new(error.kind(), words::of(&error))),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "tls: handshake timed out")),
@@ -84,18 +102,19 @@ impl Connector {
     }
 }
 
-fn config(protocol: &[u8], settings: &Settings) -> Result<ClientConfig> {
+fn load_config(protocol: &[u8], settings: &Settings) -> Result<Loaded> {
     let provider = suites::provider(&settings.cipher_suites)?;
-    let verifier: Arc<dyn ServerCertVerifier> = if settings.insecure_skip_verify || settings.self_signed {
-        Arc::new(AcceptAnyServer(Arc::clone(&provider)))
-    } else {
-        Arc::new(ServerVerifier::new(settings, &provider)?)
+    let verifies = !settings.insecure_skip_verify && !settings.self_signed;
+    let verifier = verifies.then(|| ServerVerifier::new(settings, &provider)).transpose()?;
+    let without_host: Arc<dyn ServerCertVerifier> = match &verifier {
+        Some(verifier) => Arc::new(verifier.for_host("")),
+        None => Arc::new(AcceptAnyServer(Arc::clone(&provider))),
     };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(settings))
         .map_err(|error| Error::settings(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier);
+        .with_custom_certificate_verifier(without_host);
     let mut config = match settings.client_pair() {
         Some(pair) => {
             let key = load::certified_key(pair, &provider)?;
@@ -105,5 +124,5 @@ fn config(protocol: &[u8], settings: &Settings) -> Result<ClientConfig> {
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
-    Ok(config)
+    Ok(Loaded { config, verifier })
 }

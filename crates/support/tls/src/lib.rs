@@ -25,9 +25,9 @@
 //! # }
 //! ```
 //!
-//! Differences from etcd, which come from rustls with ring: RSA keys need at least 2048 bits. ECDSA keys must
-//! be P-256 or P-384, also in the certificates of the other side. Weak cipher suites in a list are ignored
-//! with a warning. Also, trusted CAs are reloaded when they change; etcd reloads only certificates, keys and
+//! Differences from etcd, which come from rustls with ring: RSA keys need at least 2048 bits. A client must not
+//! send a server name whose last label is a number. Weak cipher suites in a list are ignored with a warning.
+//! Also, trusted CAs are reloaded when they change; etcd reloads only certificates, keys and
 //! revocation lists.
 
 mod acceptor;
@@ -35,7 +35,9 @@ mod certificate;
 mod compatible;
 mod connector;
 mod error;
+mod host;
 mod load;
+mod nist_p521;
 mod origin;
 mod reload;
 mod self_signed;

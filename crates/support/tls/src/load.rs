@@ -60,7 +60,7 @@ pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result
         }
         Err(Rustls::General(_)) => Err(content(
             pair.key,
-            "tls: the private key must be RSA (2048 bits or more), ECDSA (P-256 or P-384) or Ed25519",
+            "tls: the private key must be RSA (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519",
         )),
         Err(error) => Err(content(pair.cert, error)),
     }

@@ -1,7 +1,7 @@
 //! The self-signed certificates of `--auto-tls` and `--peer-auto-tls`.
 //!
 //! They protect against eavesdropping but prove no identity, so they are not verified. The key is ECDSA
-//! P-256, while etcd uses P-521: ring cannot sign with P-521, and every client supports P-256.
+//! P-256, while etcd uses P-521: every client supports P-256.
 
 use std::fs;
 use std::io::Write as _;

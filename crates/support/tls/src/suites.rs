@@ -7,10 +7,11 @@
 
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite};
 
 use crate::error::{Error, Result};
+use crate::nist_p521;
 
 /// The suites for TLS 1.2 that rustls supports, by their names in Go.
 const OFFERED: &[(&str, CipherSuite)] = &[
@@ -108,7 +109,7 @@ pub(crate) fn warn_of_ignored(names: &[String]) {
 
 /// The cryptography provider, restricted to the listed suites for TLS 1.2.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
-    let mut provider = ring::default_provider();
+    let mut provider = nist_p521::provider();
     let mut wanted = Vec::new();
     for name in names {
         if let Meaning::Offered(suite) = meaning(name)? {

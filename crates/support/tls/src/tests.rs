@@ -228,6 +228,30 @@ async fn a_server_certificate_of_another_ca_or_host_is_refused() {
     assert_eq!(meet(ours.server(), unverifying).await, (Ok(()), Ok(())));
 }
 
+/// Regression: webpki refused both kinds of names, which Go accepts.
+#[tokio::test]
+async fn a_wildcard_before_one_label_and_a_host_that_ends_in_a_number_are_valid() {
+    let ours = Authority::new();
+    let files = ours.issue("any", "any", &["*.etcd", "etcd.1"]);
+    let both = Settings { trusted_ca_file: ours.ca(), ..files.settings() };
+    let connector = Connector::new(both.clone()).unwrap();
+    for host in ["etcd-0.etcd", "etcd.1"] {
+        let server = Settings { allowed_hostnames: vec![host.to_owned()], ..both.clone() };
+        let acceptor = Acceptor::new(server, Side::Client).unwrap();
+        let (server, client) = shake(&acceptor, &connector, host).await;
+        assert!(server.is_ok() && client.is_ok(), "{host}: {server:?}, {client:?}");
+    }
+    let acceptor = Acceptor::new(both, Side::Client).unwrap();
+    for host in ["etcd", "a.b.etcd", "etcd.2", ""] {
+        let (server, client) = shake(&acceptor, &connector, host).await;
+        assert_eq!(server, refused("remote error: tls: bad certificate"));
+        let expected = format!(
+            "tls: failed to verify certificate: x509: certificate is valid for *.etcd, etcd.1, not {host}"
+        );
+        assert_eq!(client.unwrap_err().to_string(), expected);
+    }
+}
+
 #[tokio::test]
 async fn a_client_must_present_a_certificate_of_a_trusted_ca() {
     let (ours, other) = (Authority::new(), Authority::new());
@@ -280,17 +304,20 @@ async fn only_allowed_common_names_or_host_names_may_connect() {
         trusted_ca_file: ours.ca(),
         ..ours.issue(name, cn, hosts).settings()
     };
-    let failed = refused("client certificate authentication failed");
+    let failed = (
+        refused("client certificate authentication failed"),
+        refused("received fatal alert: BadCertificate"),
+    );
 
     let cns = Settings { allowed_cns: vec!["root".to_owned(), "backup".to_owned()], ..server.clone() };
     assert_eq!(meet(cns.clone(), client("c", "backup", &[])).await.0, Ok(()));
-    assert_eq!(meet(cns, client("c", "guest", &["root"])).await.0, failed);
+    assert_eq!(meet(cns, client("c", "guest", &["root"])).await, failed);
 
     let hosts =
         Settings { allowed_hostnames: vec!["a.svc.example".to_owned(), "10.0.0.1".to_owned()], ..server };
     assert_eq!(meet(hosts.clone(), client("c", "x", &["*.svc.example"])).await.0, Ok(()));
     assert_eq!(meet(hosts.clone(), client("c", "x", &["10.0.0.1"])).await.0, Ok(()));
-    assert_eq!(meet(hosts, client("c", "a.svc.example", &["b.other"])).await.0, failed);
+    assert_eq!(meet(hosts, client("c", "a.svc.example", &["b.other"])).await, failed);
 }
 
 #[tokio::test]

@@ -7,23 +7,22 @@ use std::fmt;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error as Rustls, OtherError, SignatureScheme,
 };
 
-use crate::certificate::{Names, Usage, is_valid_for};
+use crate::certificate::{Names, Usage};
 use crate::compatible::Compatible;
 use crate::error::Result;
+use crate::host;
 use crate::load::{Revoked, trimmed};
 use crate::settings::Settings;
 use crate::trusted::Trusted;
 
-/// Why a certificate with a valid chain was refused.
+/// A refusal for which rustls has no kind of error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refusal(pub(crate) String);
@@ -35,16 +34,20 @@ impl From<Refusal> for Rustls {
 }
 
 thread_local! {
-    /// The serial number of the certificate that was found revoked last. rustls tells a client so only if the
-    /// error is [`CertificateError::Revoked`], which has no room for the number. The log takes it from here,
-    /// in the same poll of the handshake.
-    static REVOKED: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The text of the last refusal. rustls chooses the alert by the kind of [`CertificateError`], and the kinds
+    /// with the right alerts have no room for a text. The log takes it from here, in the same poll of the handshake.
+    static REASON: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// The serial number of the certificate for which this thread has just returned
-/// [`CertificateError::Revoked`].
-pub(crate) fn revoked_serial() -> String {
-    REVOKED.take()
+/// Refuses a certificate with the alert of `error`: `Revoked`, or `NotValidForName` for `bad certificate`.
+fn refuse(error: CertificateError, reason: String) -> Rustls {
+    REASON.set(reason);
+    Rustls::InvalidCertificate(error)
+}
+
+/// The reason for which this thread has just refused a certificate.
+pub(crate) fn reason() -> String {
+    REASON.take()
 }
 
 /// The checks after the chain.
@@ -74,13 +77,16 @@ impl Rules {
         let allowed = if !self.cns.is_empty() {
             self.cns.contains(&names.common_name)
         } else if !self.hostnames.is_empty() {
-            self.hostnames.iter().any(|host| is_valid_for(certificate, host))
+            self.hostnames.iter().any(|allowed| host::check(&names, allowed).is_ok())
         } else {
             true
         };
         match allowed {
             true => Ok(()),
-            false => Err(Refusal("client certificate authentication failed".to_owned()).into()),
+            false => Err(refuse(
+                CertificateError::NotValidForName,
+                "client certificate authentication failed".to_owned(),
+            )),
         }
     }
 
@@ -89,8 +95,7 @@ impl Rules {
             return Ok(());
         }
         let hex: String = trimmed(serial).iter().map(|byte| format!("{byte:02x}")).collect();
-        REVOKED.set(hex);
-        Err(Rustls::InvalidCertificate(CertificateError::Revoked))
+        Err(refuse(CertificateError::Revoked, format!("transport: certificate serial {hex} revoked")))
     }
 }
 
@@ -151,8 +156,10 @@ impl ClientCertVerifier for ClientVerifier {
 /// Verifies the certificates of servers.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    trusted: Trusted,
-    rules: Rules,
+    trusted: Arc<Trusted>,
+    rules: Arc<Rules>,
+    /// The host that was dialed. The name that rustls passes cannot hold every host that Go accepts.
+    host: String,
 }
 
 impl ServerVerifier {
@@ -160,7 +167,13 @@ impl ServerVerifier {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
         // As in etcd, revocation lists only apply to client certificates.
         let (cns, hostnames) = (settings.allowed_cns.clone(), settings.allowed_hostnames.clone());
-        Ok(Self { trusted, rules: Rules { revoked: Revoked::default(), cns, hostnames } })
+        let rules = Rules { revoked: Revoked::default(), cns, hostnames };
+        Ok(Self { trusted: Arc::new(trusted), rules: Arc::new(rules), host: String::new() })
+    }
+
+    /// The verifier for a connection to this host. Without a host, no certificate is valid.
+    pub(crate) fn for_host(&self, host: &str) -> Self {
+        Self { trusted: Arc::clone(&self.trusted), rules: Arc::clone(&self.rules), host: host.to_owned() }
     }
 }
 
@@ -169,12 +182,14 @@ impl ServerCertVerifier for ServerVerifier {
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
+        _: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Rustls> {
         self.trusted.verify(certificate, others, Usage::Server, now)?;
-        verify_server_name(&ParsedCertificate::try_from(&Compatible::of(certificate).der)?, name)?;
+        host::check(&Names::of(certificate)?, &self.host).map_err(|reason| {
+            refuse(CertificateError::NotValidForName, format!("tls: failed to verify certificate: {reason}"))
+        })?;
         self.rules.check(certificate, others)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -202,9 +217,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Accepts the certificate of any server. The server must still own its key, if we can check the signature.
-/// The self-signed certificates of etcd have P-521 keys, whose signatures we cannot check, and must be
-/// accepted.
+/// Accepts the certificate of any server. The server must still own its key.
 pub(crate) struct AcceptAnyServer(pub(crate) Arc<CryptoProvider>);
 
 impl fmt::Debug for AcceptAnyServer {
@@ -231,15 +244,8 @@ impl ServerCertVerifier for AcceptAnyServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Rustls> {
-        match signed.scheme {
-            SignatureScheme::ECDSA_NISTP521_SHA512 => Ok(HandshakeSignatureValid::assertion()),
-            _ => verify_tls12_signature(
-                message,
-                &Compatible::of(certificate).der,
-                signed,
-                &self.0.signature_verification_algorithms,
-            ),
-        }
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls12_signature(message, &Compatible::of(certificate).der, signed, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -248,20 +254,11 @@ impl ServerCertVerifier for AcceptAnyServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Rustls> {
-        match signed.scheme {
-            SignatureScheme::ECDSA_NISTP521_SHA512 => Ok(HandshakeSignatureValid::assertion()),
-            _ => verify_tls13_signature(
-                message,
-                &Compatible::of(certificate).der,
-                signed,
-                &self.0.signature_verification_algorithms,
-            ),
-        }
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature(message, &Compatible::of(certificate).der, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
-        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
-        schemes
+        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

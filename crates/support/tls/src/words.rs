@@ -2,7 +2,9 @@
 
 use std::io;
 
-use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as Rustls, InvalidMessage};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, Error as Rustls, InvalidMessage, PeerMisbehaved,
+};
 
 use crate::verify;
 
@@ -33,8 +35,10 @@ fn of_rustls(error: &Rustls) -> String {
         ) => "tls: first record does not look like a TLS handshake".to_owned(),
         Rustls::AlertReceived(alert) => format!("remote error: tls: {}", of_alert(*alert)),
         Rustls::InvalidCertificate(CertificateError::Other(other)) => other.0.to_string(),
-        Rustls::InvalidCertificate(CertificateError::Revoked) => {
-            format!("transport: certificate serial {} revoked", verify::revoked_serial())
+        Rustls::InvalidCertificate(CertificateError::Revoked | CertificateError::NotValidForName) => verify::reason(),
+        Rustls::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
+            "tls: the client sent a server name that is not supported, for example with a number as its last label"
+                .to_owned()
         }
         Rustls::InvalidCertificate(error) => {
             format!("tls: failed to verify certificate: {}", of_certificate(error))

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod console;
+mod go_rules;
 mod peers;
 mod server;
 

@@ -91,7 +91,9 @@ async fn a_client_may_use_a_certificate_without_extensions() {
     let verifying = Settings { trusted_ca_file: Some(ca), ..Settings::default() };
     let error = meet(files.settings(), verifying).await.1.unwrap_err();
     assert!(
-        error.starts_with("tls: failed to verify certificate: x509: certificate not valid for name"),
+        error.starts_with(
+            "tls: failed to verify certificate: x509: cannot validate certificate for 127.0.0.1"
+        ),
         "{error}"
     );
 }

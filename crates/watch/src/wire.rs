@@ -158,7 +158,7 @@ mod tests {
             };
             let identity = Identity { cluster_id: ClusterId::new(ids.0), member_id: MemberId::new(ids.1) };
             let mut out = Vec::new();
-            header(&mut out, identity, revision, ids.2, 7);
+            header(&mut out, identity, revision, ids.2, 0);
             out.extend_from_slice(WatchIdField::new(watch_id).as_slice());
             let about =
                 Control { created: flags.0, canceled: flags.1, compact_revision, cancel_reason: &cancel_reason };

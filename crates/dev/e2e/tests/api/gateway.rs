@@ -26,7 +26,7 @@ async fn call(member: &Member, path: &str, body: &str) -> Answer {
     call_as(member, &[], path, body).await
 }
 
-/// Masks IDs, terms and remaining times, and removes fields that only older versions have.
+/// Masks IDs, terms and remaining times, and removes fields that only some versions have.
 fn masked(mut value: Value) -> Value {
     match &mut value {
         Value::Object(fields) => {
@@ -35,6 +35,7 @@ fn masked(mut value: Value) -> Value {
                     *field = field.is_string().into();
                 }
             }
+            fields.remove("leader_id");
             if fields.contains_key("code") {
                 fields.remove("error");
             }
@@ -154,6 +155,24 @@ fn responses_match_a_real_etcd() {
             }
             assert_eq!((our_status, answer), (status, expected), "{path} {body}");
         }
+    });
+}
+
+/// As in etcd 3.8, every header that names the member names the leader, too.
+#[test]
+fn headers_name_the_leader() {
+    run_alone(async {
+        let member =
+            Member::start_with(Target::Binary, Settings { default_peer_url: true, ..Settings::default() })
+                .await;
+        let mut headers = 0;
+        for (path, body) in REQUESTS {
+            let text = Http::send(&member, "POST", &format!("/v3/{path}"), &[], body).await.body().await;
+            let count = |field: &str| text.matches(&format!(r#""{field}":"10276657743932975437""#)).count();
+            assert_eq!(count("leader_id"), count("member_id"), "{path}: {text}");
+            headers += count("leader_id");
+        }
+        assert!(headers > REQUESTS.len() / 2, "{headers}");
     });
 }
 

@@ -7,6 +7,7 @@
 
 mod auth;
 mod disks;
+mod headers;
 mod leases;
 mod membership;
 mod network;

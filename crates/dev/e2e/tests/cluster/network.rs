@@ -46,6 +46,21 @@ faults! {
         .await;
     }
 
+    /// A member whose peer port is blocked becomes unhealthy, and recovers with the network.
+    async fn a_member_with_a_blocked_peer_port_is_unhealthy(cluster) {
+        let follower = cluster.follower().await;
+        let health = async |query: &str| {
+            e2e::Http::send(&cluster[follower], "GET", &format!("/health{query}"), &[], "").await.status
+        };
+        cluster.network().block_port(3, follower);
+        e2e::eventually("an unhealthy member", async || (health("").await == 503).then_some(())).await;
+        if cluster.target().is_since("3.5", "a serializable health check") {
+            assert_eq!(health("?serializable=true").await, 200);
+        }
+        cluster.network().heal();
+        e2e::eventually("a healthy member", async || (health("").await == 200).then_some(())).await;
+    }
+
     /// A partitioned follower does not affect the others, neither while it is away nor when it returns.
     async fn a_partitioned_follower_does_not_affect_the_others(cluster) {
         under_load(cluster, async |cluster, load| {

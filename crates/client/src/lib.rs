@@ -79,4 +79,5 @@ pub use crate::maintenance::SnapshotStream;
 pub use crate::options::{ConnectOptions, TlsOptions};
 pub use crate::transport::Transport;
 pub use crate::txn::{Comparand, Compare, Op, Txn};
+pub use crate::watch::direct::DirectWatch;
 pub use crate::watch::{Watch, WatchStream};

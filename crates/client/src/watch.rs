@@ -20,6 +20,7 @@
 //! Unread events are buffered in memory without a limit. A reader that may fall far behind should drop its
 //! watch and read the keys again.
 
+pub(crate) mod direct;
 pub(crate) mod worker;
 
 use std::future::IntoFuture;

@@ -1,0 +1,52 @@
+//! A watch with a gRPC stream of its own, which ends when that stream breaks.
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchRequest, WatchResponse};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::{Status, Streaming};
+
+use super::Watch;
+use crate::{Error, Result};
+
+impl Watch<'_> {
+    /// Opens the watch on a stream of its own, and waits for the confirmation. Unlike a
+    /// [`WatchStream`](crate::WatchStream), it is never created again, it does not join fragments, and the server waits
+    /// for a slow reader. It suits a reader that must check where it resumes, or that may fall far behind.
+    ///
+    /// # Errors
+    /// Any of [`Error`]. The call is not retried, not even with a new token.
+    pub async fn direct(self) -> Result<DirectWatch> {
+        let core = &self.client.core;
+        let (requests, outgoing) = mpsc::unbounded_channel();
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request)) };
+        requests.send(create).map_err(|_| Error::Closed)?;
+        let mut stub = core.pool.pick().stub().watch();
+        let responses = stub.watch(core.sign_stream(UnboundedReceiverStream::new(outgoing))).await?;
+        let mut watch = DirectWatch { responses: responses.into_inner(), _requests: requests };
+        watch.next().await?;
+        Ok(watch)
+    }
+}
+
+/// The responses of a watch from [`Watch::direct`]. Dropping it cancels the watch.
+#[derive(Debug)]
+pub struct DirectWatch {
+    responses: Streaming<WatchResponse>,
+    /// Keeps the stream open.
+    _requests: mpsc::UnboundedSender<WatchRequest>,
+}
+
+impl DirectWatch {
+    /// The next response. Dropping the future loses none.
+    ///
+    /// # Errors
+    /// The stream broke, or the server cancelled the watch.
+    pub async fn next(&mut self) -> Result<WatchResponse> {
+        match self.responses.message().await? {
+            Some(response) if response.canceled => Err(Error::WatchCanceled(Box::new(response))),
+            Some(response) => Ok(response),
+            None => Err(Status::unavailable("the server closed the stream").into()),
+        }
+    }
+}

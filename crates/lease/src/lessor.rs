@@ -389,6 +389,11 @@ impl Lessor {
         Ok(TimeToLive { remaining_ttl, granted_ttl: lease.ttl, keys })
     }
 
+    /// The granted TTL of a lease in seconds, if the lease exists. Every member knows it.
+    pub fn granted_ttl(&self, id: LeaseId) -> Option<i64> {
+        self.lock().leases.get(&id).map(|lease| lease.ttl)
+    }
+
     /// All leases: on the primary by remaining time, shortest first; on other members by id.
     #[must_use]
     pub fn leases(&self) -> Vec<LeaseId> {

@@ -231,6 +231,26 @@ pub fn restore(tx: &mut WriteTx, key: &[u8], record: &[u8]) {
     }
 }
 
+/// Writes these quotas to another state, in place of those that it has.
+pub fn restore_all(tx: &mut WriteTx, quotas: &[HistoryQuota]) {
+    tx.delete_range(Table::Cluster, RECORD, RECORDS_END);
+    for HistoryQuota { quota, history_bytes } in quotas {
+        let Some(quota) = quota else { continue };
+        if let Some(record) = encode(quota, *history_bytes) {
+            tx.put(Table::Cluster, &[RECORD, &quota.prefix].concat(), &record);
+        }
+    }
+}
+
+/// The record of a quota; `None` if it limits nothing.
+fn encode(quota: &PrefixQuota, history_bytes: u64) -> Option<Vec<u8>> {
+    if history_bytes > 0 {
+        let message = HistoryQuota { quota: Some(quota.clone()), history_bytes };
+        return Some([vec![WITH_HISTORY], message.encode_to_vec()].concat());
+    }
+    (quota.bytes > 0 || quota.keys > 0).then(|| quota.encode_to_vec())
+}
+
 /// Replaces the limits of a prefix, or removes them if there are none.
 pub(crate) fn set(
     state: &ReplicatedState,
@@ -244,14 +264,10 @@ pub(crate) fn set(
     let counted = is_new.then(|| HistoryLimit::count(txn, &prefix, history_bytes)).transpose()?;
     let mut quotas = state.prefix_quotas.write();
     let history = quotas.histories.remove(&prefix).or(counted).filter(|_| history_bytes > 0);
-    let record = if let Some(history) = history {
+    if let Some(history) = history {
         quotas.histories.insert(prefix.clone(), history.with_limit(history_bytes));
-        let message = HistoryQuota { quota: Some(quota.clone()), history_bytes };
-        Some([vec![WITH_HISTORY], message.encode_to_vec()].concat())
-    } else {
-        (quota.bytes > 0 || quota.keys > 0).then(|| quota.encode_to_vec())
-    };
-    if let Some(record) = record {
+    }
+    if let Some(record) = encode(&quota, history_bytes) {
         txn.tx().put(Table::Cluster, &key, &record);
         quotas.by_prefix.insert(prefix, quota);
     } else {

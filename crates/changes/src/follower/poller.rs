@@ -1,0 +1,168 @@
+//! Polls for what a watch does not show. Calls that may take long run beside the polls.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+use super::source::Source;
+use super::{Clock, within};
+use crate::{Discontinuity, HistoryHash, LeaseList, Observation, QuotaList, Result, Snapshot, Users};
+
+/// `AuthStatus` is an entry in etcd's log, so only every fifth poll asks for it.
+const USERS_ROUNDS: usize = 5;
+/// Each poll lists up to this many leases. More leases are listed less often.
+const LEASES_PER_ROUND: usize = 1000;
+const LEASE_ROUNDS_MAX: usize = 60;
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What the reader of the stream asks for.
+#[derive(Debug)]
+pub(super) enum Request {
+    Snapshot(File),
+    Hash,
+}
+
+/// The result of one poll.
+#[derive(Debug)]
+pub(super) struct Poll {
+    /// The observation belongs behind this revision. Its time is not set yet.
+    pub(super) revision: i64,
+    pub(super) observation: Observation,
+    /// A snapshot that was complete before the poll began.
+    pub(super) snapshot: Option<Result<Snapshot>>,
+}
+
+/// The result of a call that ran beside the polls.
+enum Finished {
+    Leases(Result<LeaseList>),
+    Hash(Option<HistoryHash>),
+    Snapshot(Result<Snapshot>),
+}
+
+pub(super) struct Poller {
+    source: Source,
+    clock: Clock,
+    /// The last revision that the watch has received.
+    received: Arc<AtomicI64>,
+    calls: JoinSet<Finished>,
+    round: usize,
+    /// The round that lists the leases next; `None` while they are listed.
+    lease_round: Option<usize>,
+    compacted: i64,
+    /// What the observations have reported.
+    reported: Reported,
+}
+
+#[derive(Default)]
+struct Reported {
+    compacted: Option<i64>,
+    leases: Option<Vec<i64>>,
+    quotas: Option<QuotaList>,
+    users: Option<Users>,
+}
+
+/// Stores and returns a value if it differs from the known one.
+fn changed<T: Clone + PartialEq>(known: &mut Option<T>, value: Option<T>) -> Option<T> {
+    let value = value.filter(|value| known.as_ref() != Some(value))?;
+    Some(known.insert(value).clone())
+}
+
+impl Poller {
+    pub(super) fn new(source: Source, clock: Clock, received: Arc<AtomicI64>, compacted: i64) -> Self {
+        let (calls, reported) = (JoinSet::new(), Reported::default());
+        Self { source, clock, received, calls, round: 0, lease_round: Some(0), compacted, reported }
+    }
+
+    /// Polls until the stream has ended, which it does at the first error.
+    pub(super) async fn run(
+        mut self,
+        tick: Duration,
+        mut requests: mpsc::UnboundedReceiver<Request>,
+        polls: mpsc::Sender<Result<Poll>>,
+    ) {
+        let mut ticks = tokio::time::interval(tick);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut revision = 0;
+        loop {
+            ticks.tick().await;
+            let poll = self.poll().await;
+            revision = poll.as_ref().map_or(revision, |poll| poll.revision);
+            if polls.send(poll).await.is_err() {
+                return;
+            }
+            while let Ok(request) = requests.try_recv() {
+                self.start(request, revision);
+            }
+            if self.lease_round.take_if(|round| *round <= self.round).is_some() {
+                let known = self.reported.leases.clone().unwrap_or_default();
+                let source = self.source.clone();
+                self.calls.spawn(async move { Finished::Leases(list_leases(&source, &known).await) });
+            }
+            self.round += 1;
+        }
+    }
+
+    async fn poll(&mut self) -> Result<Poll> {
+        let (mut observation, mut snapshot) = (Observation::default(), None);
+        while let Some(finished) = self.calls.try_join_next() {
+            match finished.map_err(|_| client::Error::Closed)? {
+                Finished::Leases(list) => {
+                    let list = list?;
+                    let pause = (list.ids.len() / LEASES_PER_ROUND).min(LEASE_ROUNDS_MAX);
+                    self.lease_round = Some(self.round + pause);
+                    observation.leases =
+                        changed(&mut self.reported.leases, Some(list.ids.clone())).map(|_| list);
+                }
+                Finished::Hash(hash) => observation.hash = hash,
+                Finished::Snapshot(result) => snapshot = Some(result),
+            }
+        }
+        // The reader compares the users of a snapshot with the observed ones, which must not be older.
+        if self.round.is_multiple_of(USERS_ROUNDS) || snapshot.is_some() {
+            observation.users = changed(&mut self.reported.users, self.source.users().await?);
+        }
+        observation.quotas = changed(&mut self.reported.quotas, self.source.quotas().await?);
+        let received = self.received.load(Ordering::Relaxed);
+        let revision = self.source.revision().await?;
+        if revision < received {
+            return Err(Discontinuity::Restored(received).into());
+        }
+        self.source.check_backlog(revision - self.received.load(Ordering::Relaxed))?;
+        self.compacted = self.source.compacted(self.compacted, revision).await?;
+        observation.compacted = changed(&mut self.reported.compacted, Some(self.compacted));
+        Ok(Poll { revision, observation, snapshot })
+    }
+
+    fn start(&mut self, request: Request, revision: i64) {
+        let (client, clock) = (self.source.client.clone(), self.clock.clone());
+        self.calls.spawn(async move {
+            match request {
+                Request::Snapshot(file) => Finished::Snapshot(Snapshot::receive(&client, &clock, file).await),
+                Request::Hash => {
+                    let response = within(HASH_TIMEOUT, client.hash_kv(revision)).await.ok();
+                    let hash = response.map(|it| HistoryHash {
+                        revision,
+                        compacted: it.compact_revision,
+                        hash: it.hash,
+                    });
+                    Finished::Hash(hash)
+                }
+            }
+        });
+    }
+}
+
+/// Lists the leases, with the TTL of those that are not `known`. A lease that has ended meanwhile is left out.
+async fn list_leases(source: &Source, known: &[i64]) -> Result<LeaseList> {
+    let mut ids = source.lease_ids().await?;
+    let new = ids.iter().copied().filter(|id| known.binary_search(id).is_err()).collect();
+    let (granted, ended): (Vec<_>, Vec<_>) =
+        source.leases(new).await?.into_iter().partition(|lease| lease.ttl > 0);
+    ids.retain(|id| ended.binary_search_by_key(id, |lease| lease.id).is_err());
+    Ok(LeaseList { ids, granted })
+}

@@ -1,0 +1,135 @@
+//! The calls to the member, and the differences between its versions.
+
+use std::time::Duration;
+
+use api::internal::{HistoryQuota, PrefixQuota};
+use api::{LeaseId, status};
+use client::{Client, Code};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::within;
+use crate::{Discontinuity, Lease, QuotaList, Result, Users};
+
+/// The timeout of a short call.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of lease lookups in flight.
+const LOOKUPS_IN_FLIGHT: usize = 64;
+/// etcd sends a late watcher 1,000 revisions at a time, and each time reads the whole backlog under a lock that delays
+/// writes. Beyond this many revisions a snapshot costs the source less.
+const ETCD_BACKLOG_MAX: i64 = 100_000;
+
+/// One member of the source.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub(super) client: Client,
+    pub(super) cluster: u64,
+    /// Whether a compaction may remove the deletes of the compacted revision from a watch, as before etcd 3.6.
+    pub(super) loses_deletes: bool,
+    /// Whether the member is an etcd, or an etcd-rs from before quotas.
+    is_etcd: bool,
+}
+
+impl Source {
+    pub(super) async fn connect(client: &Client, endpoint: &str) -> Result<Self> {
+        let client = within(CALL_TIMEOUT, client.only(endpoint)).await?;
+        let status = within(CALL_TIMEOUT, client.status()).await?;
+        let is_etcd = supported(within(CALL_TIMEOUT, client.quotas()).await)?.is_none();
+        let loses_deletes = ["3.3.", "3.4.", "3.5."].iter().any(|old| status.version.starts_with(old));
+        Ok(Self { client, cluster: status.header.unwrap_or_default().cluster_id, loses_deletes, is_etcd })
+    }
+
+    /// Fails if the source should not be asked for so many past revisions.
+    pub(super) fn check_backlog(&self, revisions: i64) -> Result<(), Discontinuity> {
+        if self.is_etcd && revisions > ETCD_BACKLOG_MAX {
+            Err(Discontinuity::FarBehind(revisions))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The current revision, by a linearizable read.
+    pub(super) async fn revision(&self) -> Result<i64> {
+        let response = within(CALL_TIMEOUT, self.client.get("\0").count_only()).await?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
+    /// Whether the compacted revision is above this revision.
+    pub(super) async fn is_compacted(&self, revision: i64) -> Result<bool> {
+        let read = self.client.get("\0").revision(revision).serializable().count_only();
+        match within(CALL_TIMEOUT, read).await {
+            Ok(_) => Ok(false),
+            Err(error) if error.is(status::COMPACTED) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The compacted revision, which was `known` before; 0 for none. The API has no call for it, so this bisects up to
+    /// `current`. A concurrent compaction may be found only by the next call.
+    pub(super) async fn compacted(&self, known: i64, current: i64) -> Result<i64> {
+        let (mut gone, mut kept) = (known.max(1), current);
+        if !self.is_compacted(gone).await? {
+            return Ok(known);
+        }
+        while kept - gone > 1 {
+            let middle = gone + (kept - gone) / 2;
+            if self.is_compacted(middle).await? { gone = middle } else { kept = middle }
+        }
+        Ok(kept)
+    }
+
+    /// Looks up the granted TTL of leases.
+    pub(super) async fn leases(&self, ids: Vec<i64>) -> Result<Vec<Lease>> {
+        let lookups = stream::iter(ids).map(|id| async move {
+            let response =
+                within(CALL_TIMEOUT, self.client.lease_time_to_live(LeaseId::new(id), false)).await?;
+            Ok(Lease::new(id, response.granted_ttl))
+        });
+        lookups.buffered(LOOKUPS_IN_FLIGHT).try_collect().await
+    }
+
+    /// The ids of all leases, in ascending order.
+    pub(super) async fn lease_ids(&self) -> Result<Vec<i64>> {
+        let response = within(CALL_TIMEOUT, self.client.leases()).await?;
+        let mut ids: Vec<i64> = response.leases.iter().map(|lease| lease.id).collect();
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// The state of users and roles; `None` for etcd 3.4.
+    pub(super) async fn users(&self) -> Result<Option<Users>> {
+        let response = supported(within(CALL_TIMEOUT, self.client.auth_status()).await)?;
+        Ok(response.map(|status| Users { revision: status.auth_revision, enabled: status.enabled }))
+    }
+
+    /// The quotas; `None` for an etcd.
+    pub(super) async fn quotas(&self) -> Result<Option<QuotaList>> {
+        if self.is_etcd {
+            return Ok(None);
+        }
+        let limits: Vec<_> = match supported(within(CALL_TIMEOUT, self.client.limits()).await)? {
+            Some(all) => {
+                all.limits.into_iter().filter_map(|it| Some((it.quota?, it.history_bytes))).collect()
+            }
+            None => within(CALL_TIMEOUT, self.client.quotas())
+                .await?
+                .quotas
+                .into_iter()
+                .map(|it| (it, 0))
+                .collect(),
+        };
+        let quotas = limits.into_iter().map(|(quota, history_bytes)| {
+            let (bytes, keys) = (quota.bytes.unsigned_abs(), quota.keys.unsigned_abs());
+            let quota = Some(PrefixQuota { prefix: quota.prefix, bytes, keys });
+            HistoryQuota { quota, history_bytes: history_bytes.unsigned_abs() }
+        });
+        Ok(Some(QuotaList { quotas: quotas.collect() }))
+    }
+}
+
+/// The response, or `None` if the member does not have the call.
+fn supported<T>(result: client::Result<T>) -> client::Result<Option<T>> {
+    match result {
+        Err(error) if error.code() == Some(Code::Unimplemented) => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,228 @@
+//! Reads the watch, checks its revisions, and puts each poll behind the revision that the poll has seen.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use api::etcdserverpb::WatchResponse;
+use api::mvccpb::Event;
+use client::DirectWatch;
+use futures_util::FutureExt as _;
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::poller::Poll;
+use super::source::{CALL_TIMEOUT, Source};
+use super::{Clock, Update, within};
+use crate::{Discontinuity, Error, Lease, Position, Record, Result, Revision};
+
+/// Responses that have already arrived are handled together up to this size, so that their lookups run in parallel.
+const BATCH_BYTES: usize = 1 << 20;
+/// How long the watch may send nothing while the member has later revisions.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Stream {
+    source: Source,
+    watch: DirectWatch,
+    clock: Clock,
+    /// The revisions up to this position are only compared.
+    start: Position,
+    /// The last complete revision from the watch.
+    revision: i64,
+    /// The last revision that was passed on, for the poller.
+    received: Arc<AtomicI64>,
+    /// The events of a response that came in fragments, while their revision is incomplete.
+    partial: Vec<Event>,
+    /// Whether the last response had the member's current revision.
+    is_current: bool,
+    /// The TTLs that were looked up since the last poll. They are not kept longer, because an id can be granted again.
+    ttls: BTreeMap<i64, i64>,
+    /// The polls that wait for their revision.
+    waiting: VecDeque<Poll>,
+    /// When the watch last sent a revision, or no poll waited.
+    progressed: Instant,
+    updates: Vec<Update>,
+}
+
+impl Stream {
+    /// Opens the watch at the revision `first`.
+    pub(super) async fn open(source: Source, start: Position, first: i64, clock: Clock) -> Result<Self> {
+        let watch = source.client.watch("").prefix().start_revision(first).fragment().direct();
+        let watch = within(CALL_TIMEOUT, watch).await.map_err(|error| ended(error, first))?;
+        Ok(Self {
+            received: Arc::new(AtomicI64::new(start.revision)),
+            source,
+            watch,
+            clock,
+            start,
+            revision: first - 1,
+            partial: Vec::new(),
+            is_current: false,
+            ttls: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            progressed: Instant::now(),
+            updates: Vec::new(),
+        })
+    }
+
+    pub(super) fn received(&self) -> Arc<AtomicI64> {
+        Arc::clone(&self.received)
+    }
+
+    /// Sends updates until the first error, or until the follower is dropped.
+    pub(super) async fn run(
+        mut self,
+        mut polls: mpsc::Receiver<Result<Poll>>,
+        updates: mpsc::Sender<Result<Update>>,
+    ) {
+        loop {
+            let result = tokio::select! {
+                response = self.watch.next() => self.take_responses(response).await,
+                Some(poll) = polls.recv() => poll.and_then(|poll| self.take_poll(poll)),
+            };
+            let has_failed = result.is_err();
+            for update in std::mem::take(&mut self.updates).into_iter().map(Ok).chain(result.err().map(Err)) {
+                if updates.send(update).await.is_err() {
+                    return;
+                }
+            }
+            if has_failed {
+                return;
+            }
+        }
+    }
+
+    /// Handles this response and those that have arrived behind it. The revisions before an error are passed on.
+    async fn take_responses(&mut self, first: client::Result<WatchResponse>) -> Result<()> {
+        let (mut revisions, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+        let mut next = Some(first);
+        while let Some(response) = next.take() {
+            bytes += response.as_ref().map_or(0, WatchResponse::encoded_len);
+            result = match response {
+                Ok(response) => self.take_response(response, &mut revisions).await,
+                Err(error) => Err(ended(error, self.revision + 1)),
+            };
+            if result.is_ok() && bytes < BATCH_BYTES {
+                next = self.watch.next().now_or_never();
+            }
+        }
+        self.add_leases(&mut revisions).await?;
+        for revision in revisions {
+            let number = revision.revision;
+            self.received.store(number, Ordering::Relaxed);
+            self.push(Record::Revision(revision));
+            self.release(number);
+        }
+        // A poll may have waited for the comparison alone.
+        if result.is_ok() {
+            self.release(self.revision);
+        }
+        result
+    }
+
+    async fn take_response(&mut self, response: WatchResponse, revisions: &mut Vec<Revision>) -> Result<()> {
+        let Some(first) = response.events.first().map(revision_of) else { return Ok(()) };
+        let is_current = response.header.is_some_and(|header| header.revision <= first);
+        let is_from_history = !(std::mem::replace(&mut self.is_current, is_current) && is_current);
+        // An old etcd serves a watch from exactly the compacted revision, but without that revision's deletes.
+        if self.source.loses_deletes && is_from_history && self.source.is_compacted(first - 1).await? {
+            return Err(Discontinuity::Compacted(first).into());
+        }
+        for event in response.events {
+            if self.partial.last().is_some_and(|last| revision_of(last) != revision_of(&event)) {
+                self.complete(revisions)?;
+            }
+            self.partial.push(event);
+        }
+        if response.fragment { Ok(()) } else { self.complete(revisions) }
+    }
+
+    /// Makes a revision of the partial events.
+    fn complete(&mut self, revisions: &mut Vec<Revision>) -> Result<()> {
+        let number = self.partial.first().map_or(0, revision_of);
+        let revision = Revision::new(number, std::mem::take(&mut self.partial));
+        if number != self.revision + 1 {
+            return Err(Discontinuity::Skipped(self.revision + 1).into());
+        }
+        if self.start.contradicts(&revision) {
+            return Err(Discontinuity::Restored(number).into());
+        }
+        (self.revision, self.progressed) = (number, Instant::now());
+        if number > self.start.revision {
+            revisions.push(revision);
+        }
+        Ok(())
+    }
+
+    async fn add_leases(&mut self, revisions: &mut [Revision]) -> Result<()> {
+        let named = |revision: &Revision| -> BTreeSet<i64> {
+            revision
+                .events
+                .iter()
+                .filter_map(|event| Some(event.kv.as_ref()?.lease))
+                .filter(|id| *id != 0)
+                .collect()
+        };
+        let unknown: BTreeSet<i64> =
+            revisions.iter().flat_map(named).filter(|id| !self.ttls.contains_key(id)).collect();
+        let found = self.source.leases(unknown.into_iter().collect()).await?;
+        self.ttls.extend(found.into_iter().map(|lease| (lease.id, lease.ttl)));
+        for revision in revisions {
+            revision.leases = named(revision).into_iter().map(|id| Lease::new(id, self.ttls[&id])).collect();
+        }
+        self.ttls.retain(|_, ttl| *ttl > 0);
+        Ok(())
+    }
+
+    fn take_poll(&mut self, mut poll: Poll) -> Result<()> {
+        if self.waiting.is_empty() {
+            self.progressed = Instant::now();
+        } else if self.progressed.elapsed() > STALL_TIMEOUT {
+            return Err(Error::Stalled(self.revision));
+        }
+        // All records so far were received before this time, and so was the revision of the poll.
+        poll.observation.time = self.clock.stamp();
+        self.ttls.clear();
+        self.waiting.push_back(poll);
+        self.release(self.revision);
+        Ok(())
+    }
+
+    /// Passes on the polls that have seen at most this revision.
+    fn release(&mut self, revision: i64) {
+        while self.waiting.front().is_some_and(|poll| poll.revision <= revision)
+            && let Some(poll) = self.waiting.pop_front()
+        {
+            self.push(Record::Observation(poll.observation.into()));
+            let check = |snapshot: crate::Snapshot| match snapshot.revision {
+                found if (self.start.revision..=revision).contains(&found) => Ok(snapshot),
+                found => Err(Error::Snapshot(format!(
+                    "the snapshot has revision {found}, and the watch {revision}"
+                ))),
+            };
+            let snapshot = poll.snapshot.map(|result| Update::Snapshot(result.and_then(check)));
+            self.updates.extend(snapshot);
+        }
+    }
+
+    fn push(&mut self, record: Record) {
+        match self.updates.last_mut() {
+            Some(Update::Records(records)) => records.push(record),
+            _ => self.updates.push(Update::Records(vec![record])),
+        }
+    }
+}
+
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// The error of a watch that has ended before the revision `next`.
+fn ended(error: client::Error, next: i64) -> Error {
+    match error.compact_revision() {
+        Some(_) => Discontinuity::Compacted(next).into(),
+        None => error.into(),
+    }
+}

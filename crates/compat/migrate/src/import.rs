@@ -44,6 +44,15 @@ pub(crate) fn create(
     Ok((disk, imported))
 }
 
+/// Creates the tables of a snapshot at `path`, without members or a log, for a tool that changes them and
+/// [writes a snapshot](crate::write_snapshot) again. The hash of the snapshot is not checked.
+///
+/// # Errors
+/// The snapshot is damaged, or the tables cannot be written.
+pub fn import_snapshot(path: &Path, reader: &Reader<File>) -> Result<Arc<DiskBackend>> {
+    Ok(create(path, reader, None)?.0)
+}
+
 /// Fails if [`create`] would refuse the database. The keys are imported in pieces, and each piece is dropped.
 pub(crate) fn check(reader: &Reader<File>) -> Result<()> {
     let (scheduled, finished) = compactions(reader)?;

@@ -19,11 +19,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("auth", &["api", "backend"]),
     ("backend", &["rocksdb"]),
+    ("backup", &["api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc"]),
     ("bench", &["api"]),
     ("boltdb", &[]),
+    ("changes", &["api", "backend", "boltdb", "client", "lease", "mvcc", "state"]),
     ("client", &["api", "tls"]),
     ("console", &[]),
-    ("ctl", &["allocator", "api", "backend", "boltdb", "client", "dns", "mvcc", "server", "tls"]),
+    ("ctl", &["allocator", "api", "backend", "backup", "boltdb", "client", "dns", "mvcc", "server", "tls"]),
     ("dns", &[]),
     ("e2e", &["api", "client", "proxy", "server"]),
     ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
@@ -78,14 +80,16 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 /// External crates that only some crates may depend on, so that an upgrade changes few places.
 const CONFINED: &[(&str, &[&str])] = &[
+    ("object_store", &["backup"]),
     ("openraft", &["raftlog"]),
+    ("reqwest", &["backup"]),
     ("rocksdb-upstream", &["rocksdb"]),
     ("tonic", &["api", "client", "e2e", "proxy", "raftlog"]),
     (
         "tokio",
         &[
-            "bench", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "serve", "server", "sim",
-            "tls", "v2", "examples",
+            "backup", "bench", "changes", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "serve",
+            "server", "sim", "tls", "v2", "examples",
         ],
     ),
 ];

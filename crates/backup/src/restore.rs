@@ -1,0 +1,239 @@
+//! Rebuilds the state of one point, or finds the last point before a broken object.
+
+use std::fs::File;
+
+use changes::Record;
+use futures_util::{StreamExt as _, stream};
+
+use crate::catalog::Route;
+use crate::name::{Name, Object};
+use crate::replica::{Limit, Replica};
+use crate::{Backup, Catalog, Error, Point, Result, Target, blocking, joined};
+
+/// The number of segments that are read ahead. A day has thousands, and each request to a cloud takes a while.
+const READ_AHEAD: usize = 12;
+
+/// What to restore.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// The point.
+    pub target: Target,
+    /// The chain, as it is displayed. It is needed only if several chains have the point.
+    pub chain: Option<String>,
+    /// Whether to accept a history that does not have the `HashKV` that the source reported.
+    pub skip_hash_check: bool,
+}
+
+/// The state of one point, in a temporary directory.
+#[derive(Debug)]
+pub struct Restored {
+    backup: Backup,
+    pub(crate) replica: Replica,
+    highest_revision: i64,
+}
+
+impl Restored {
+    /// The point.
+    #[must_use]
+    pub const fn point(&self) -> Point {
+        self.replica.point()
+    }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.replica.reader().keys()
+    }
+
+    /// The highest revision anywhere in the backup. Clients have seen at least this one.
+    #[must_use]
+    pub const fn highest_revision(&self) -> i64 {
+        self.highest_revision
+    }
+
+    /// If users or roles had changed at this point and no snapshot had saved them yet: the time of those in this state.
+    #[must_use]
+    pub fn stale_users(&self) -> Option<i64> {
+        self.replica.stale_users()
+    }
+
+    /// Writes the state as a snapshot of etcd, and returns its size. The file is not synced.
+    ///
+    /// # Errors
+    /// Reading the state or writing the file failed.
+    pub async fn write(self, file: File) -> Result<u64> {
+        let Self { backup, replica, .. } = self;
+        backup.show("writing the snapshot", 0, 0);
+        blocking(move || replica.write(file, |done, total| backup.show("writing the snapshot", done, total)))
+            .await
+    }
+}
+
+impl Backup {
+    /// Rebuilds the state of a point.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the backup does not have the point, [`Error::Broken`] if an object on the way to the point
+    /// cannot be used, or the store or the temporary directory failed.
+    pub async fn restore(&self, options: &RestoreOptions) -> Result<Restored> {
+        let mut catalog = self.catalog().await?;
+        let highest_revision = catalog.objects().map(|object| object.name.last).max().unwrap_or(0);
+        options.chain.as_deref().map(|chain| catalog.select(chain)).transpose()?;
+        let (result, before) = match catalog.route_to(options.target) {
+            Ok(route) => (self.reach(&route, options).await, route.snapshot.name.until),
+            Err(error) => (Err(error), catalog.chain_of(options.target)?.first_time()),
+        };
+        match result {
+            Ok(replica) => Ok(Restored { backup: self.clone(), replica, highest_revision }),
+            Err(error @ Error::Broken { restorable: None, .. }) => {
+                Err(error.after(self.last_point(&catalog, before).await?))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The catalog of a backup that has something.
+    pub(crate) async fn catalog(&self) -> Result<Catalog> {
+        self.show("listing", 0, 0);
+        let catalog = self.store.catalog().await?;
+        match catalog.chains.is_empty() {
+            true => Err(Error::Invalid(format!("there is no backup in {}", self.store.location()))),
+            false => Ok(catalog),
+        }
+    }
+
+    /// Replays a route up to the target. An error that only the names show is returned after the replay, so that the
+    /// point which it calls restorable has been restored once.
+    async fn reach(&self, route: &Route, options: &RestoreOptions) -> Result<Replica> {
+        let (limit, obstacle) = match options.target {
+            Target::Latest => (Limit::NONE, route.gap()),
+            Target::Revision(revision) => {
+                let lacking =
+                    || Error::broken(format!("the objects that lead to revision {revision} are missing"));
+                let gap = || route.gap().unwrap_or_else(lacking);
+                (Limit { revision, ..Limit::NONE }, (revision > route.end.revision).then(gap))
+            }
+            Target::Time(time) => {
+                let (revision, unreadable) = self.revision_at(route, time).await?;
+                (
+                    Limit { revision, time },
+                    unreadable.or_else(|| route.gap().filter(|_| time > route.end.time)),
+                )
+            }
+        };
+        let mut replica = self.load(&route.snapshot).await?;
+        replica.hashes.are_checked = !options.skip_hash_check;
+        let replica = self.replay(replica, &within(route, limit), limit).await?;
+        obstacle.map_or(Ok(()), |error| Err(error.after(Some(replica.point()))))?;
+        Ok(replica)
+    }
+
+    /// The revision of the last observation up to a time. If the segment with that observation is broken, returns the
+    /// revision before the segment, and the error.
+    async fn revision_at(&self, route: &Route, time: i64) -> Result<(i64, Option<Error>)> {
+        let base = route.snapshot.name;
+        let may_have_it = |name: &Name| name.since < time && name.since.max(base.until) < name.until;
+        let mut candidates: Vec<&Object> = route.segments.iter().filter(|it| may_have_it(&it.name)).collect();
+        candidates.sort_by_key(|object| object.name.until);
+        let (mut found_time, mut found_revision) = (base.until, base.last);
+        while let Some(object) = candidates.pop().filter(|object| object.name.until > found_time) {
+            let scan = async {
+                let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
+                while let Some(record) = segment.next_record()? {
+                    match record {
+                        Record::Revision(next) => revision = next.revision,
+                        Record::Observation(next) if next.time > time => break,
+                        Record::Observation(next) if next.time > found_time => {
+                            (found_time, found_revision) = (next.time, revision.max(base.last));
+                        }
+                        _ => {}
+                    }
+                }
+                Ok(())
+            };
+            match scan.await {
+                Err(error @ Error::Broken { .. }) => {
+                    return Ok((object.name.start.max(base.last), Some(error)));
+                }
+                result => result?,
+            }
+        }
+        Ok((found_revision, None))
+    }
+
+    /// Downloads and imports a snapshot.
+    pub(crate) async fn load(&self, snapshot: &Object) -> Result<Replica> {
+        let show = |done| self.show("reading the snapshot", done, snapshot.bytes);
+        show(0);
+        let (name, file) = (snapshot.name, self.download(snapshot, self.temp_file()?, show).await?);
+        self.show("loading the snapshot", 0, 0);
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let directory = tempfile::Builder::new()
+            .prefix("etcd-rs-backup-")
+            .permissions(private)
+            .tempdir_in(&self.temp_dir);
+        let directory = directory.map_err(self.temp_error())?;
+        blocking(move || Replica::load(name, file, directory)).await
+    }
+
+    /// Applies segments to the replica of a snapshot. An [`Error::Broken`] has its restorable point.
+    pub(crate) async fn replay(
+        &self,
+        mut replica: Replica,
+        segments: &[Object],
+        limit: Limit,
+    ) -> Result<Replica> {
+        let (base, total) = (replica.point(), segments.iter().map(|segment| segment.bytes).sum());
+        let reads = segments.to_vec().into_iter().map(|object| {
+            let backup = self.clone();
+            async move { (object, joined(tokio::spawn(async move { backup.segment(&object).await }).await)) }
+        });
+        let (mut reads, mut done) = (stream::iter(reads).buffered(READ_AHEAD), 0);
+        while let Some((Object { name, bytes }, segment)) = reads.next().await {
+            self.show("applying changes", done, total);
+            let before =
+                Point { revision: name.start.max(base.revision), time: name.since.max(base.time), ..base };
+            let applied = blocking(move || replica.apply(segment?, limit).map(|()| replica)).await;
+            replica = applied.map_err(|error| error.after(Some(before)))?;
+            done += bytes;
+        }
+        Ok(replica)
+    }
+
+    /// The last point that a snapshot from before this time leads to. It is found by restoring it.
+    async fn last_point(&self, catalog: &Catalog, before: i64) -> Result<Option<Point>> {
+        let mut routes = Vec::new();
+        for chain in &catalog.chains {
+            for (index, snapshot) in
+                chain.snapshots.iter().enumerate().filter(|(_, it)| it.name.until < before)
+            {
+                // From the revision of the next snapshot on, a restore starts with that snapshot.
+                let next = chain.snapshots.get(index + 1).map_or(i64::MAX, |next| next.name.last - 1);
+                routes.extend((next >= snapshot.name.last).then_some((snapshot, chain, next)));
+            }
+        }
+        routes.sort_by_key(|(snapshot, ..)| snapshot.name.until);
+        while let Some((snapshot, chain, revision)) = routes.pop() {
+            let limit = Limit { revision, ..Limit::NONE };
+            let segments = within(&chain.route(snapshot), limit);
+            match async { self.replay(self.load(snapshot).await?, &segments, limit).await }.await {
+                Ok(replica) => return Ok(Some(replica.point())),
+                Err(Error::Broken { restorable: None, .. }) => {}
+                Err(Error::Broken { restorable, .. }) => return Ok(restorable),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The segments that a replay needs. A restore to a revision reads no segment that begins at that revision, so it
+/// works up to the start of a broken segment.
+fn within(route: &Route, limit: Limit) -> Vec<Object> {
+    let is_needed = |name: &Name| match limit.time {
+        i64::MAX => name.start.max(route.snapshot.name.last) < limit.revision,
+        time => name.start < limit.revision || (name.start == limit.revision && name.since < time),
+    };
+    route.segments.iter().filter(|segment| is_needed(&segment.name)).copied().collect()
+}

@@ -1,0 +1,126 @@
+//! The log and the metrics of `run`.
+
+use std::fmt::{self, Write as _};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::times;
+
+/// A failure of one side is logged at most once in this many milliseconds.
+const QUIET_MILLIS: i64 = 30_000;
+
+/// The level of a log line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// The normal course.
+    Info,
+    /// A failure, or a gap in the backup.
+    Warn,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Side {
+    Source,
+    Store,
+}
+
+type Log = Box<dyn Fn(Level, &str) + Send + Sync>;
+
+/// Receives what [`Backup::run`](crate::Backup::run) reports.
+pub struct Monitor {
+    log: Log,
+    started: i64,
+    status: Mutex<Status>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    saved_time: i64,
+    saved_revision: i64,
+    pub(super) snapshot_time: i64,
+    pub(super) spooled_bytes: u64,
+    pub(super) chains: u64,
+    /// For each side, the number of failures and the time of the last one that was logged.
+    failures: [(u64, i64); 2],
+}
+
+impl fmt::Debug for Monitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Monitor").field("status", &self.status).finish_non_exhaustive()
+    }
+}
+
+impl Monitor {
+    /// A monitor that passes log lines to a function. They may contain text from the source or the store.
+    pub fn new(log: impl Fn(Level, &str) + Send + Sync + 'static) -> Self {
+        Self { log: Box::new(log), started: times::now(), status: Mutex::default() }
+    }
+
+    /// The metrics, in the text format of Prometheus.
+    #[must_use]
+    pub fn metrics(&self) -> String {
+        let status = self.lock();
+        let age = |time: i64| {
+            let millis = (times::now() - if time > 0 { time } else { self.started }).max(0);
+            format!(" {}.{:03}", millis / 1000, millis % 1000)
+        };
+        let [(source, _), (store, _)] = status.failures;
+        let mut text = String::new();
+        let mut add = |name: &str, help: &str, samples: &[String]| {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            let name = format!("etcd_rs_backup_{name}");
+            write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n").unwrap_or(());
+            text.extend(samples.iter().map(|sample| format!("{name}{sample}\n")));
+        };
+        add(
+            "age_seconds",
+            "The age of the newest state that is known to be saved.",
+            &[age(status.saved_time)],
+        );
+        add("revision", "The newest saved revision.", &[format!(" {}", status.saved_revision)]);
+        add("snapshot_age_seconds", "The age of the newest saved snapshot.", &[age(status.snapshot_time)]);
+        add(
+            "spool_bytes",
+            "The size of the changes that wait for the store.",
+            &[format!(" {}", status.spooled_bytes)],
+        );
+        add("chains_total", "The chains that this process has begun.", &[format!(" {}", status.chains)]);
+        let failures = [format!("{{side=\"source\"}} {source}"), format!("{{side=\"store\"}} {store}")];
+        add("failures_total", "The calls that have failed.", &failures);
+        text
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
+        change(&mut self.lock());
+    }
+
+    /// Records that the state of this revision and time is in the store.
+    pub(super) fn saved(&self, revision: i64, time: i64) {
+        let mut status = self.lock();
+        if time >= status.saved_time {
+            (status.saved_revision, status.saved_time) = (revision, time);
+        }
+    }
+
+    pub(super) fn info(&self, message: &str) {
+        (self.log)(Level::Info, message);
+    }
+
+    pub(super) fn warn(&self, message: &str) {
+        (self.log)(Level::Warn, message);
+    }
+
+    pub(super) fn failed(&self, side: Side, message: &str) {
+        let (now, mut status) = (times::now(), self.lock());
+        let (count, logged) = &mut status.failures[side as usize];
+        *count += 1;
+        if (now - *logged).abs() >= QUIET_MILLIS {
+            *logged = now;
+            drop(status);
+            self.warn(message);
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Restores from backups that are written here from a known history, with every fault of every object.
+
+use std::fs;
+use std::path::PathBuf;
+
+use api::LeaseId;
+use api::internal::{HistoryQuota, PrefixQuota};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use backend::{Backend as _, MemBackend, Table};
+use boltdb::Writer;
+use changes::{HistoryHash, Observation, Position, QuotaList, Record, Revision};
+use tempfile::TempDir;
+
+use super::*;
+use crate::name::{Kind, Name};
+use crate::seal::Sealer;
+use crate::segment::SegmentHeader;
+
+const LAST: i64 = 13;
+
+/// A history in which revision R is made at second R and observed half a second later.
+struct History {
+    chain: ChainId,
+    records: Vec<Record>,
+    /// The snapshot and the `HashKV` of each revision, from revision 1 on.
+    states: Vec<(Vec<u8>, u32)>,
+}
+
+fn observed(revision: i64) -> i64 {
+    revision * 1000 + 500
+}
+
+fn index(revision: i64) -> usize {
+    usize::try_from(revision - 1).unwrap()
+}
+
+impl History {
+    /// The value of the revision `fork` differs from that in other histories.
+    fn new(chain: ChainId, fork: i64) -> Self {
+        let backend = Arc::new(MemBackend::new());
+        let mut store = mvcc::Store::open(backend.clone()).unwrap();
+        let (reader, mut history) = (store.reader(), Self { chain, records: Vec::new(), states: Vec::new() });
+        for revision in 1..=LAST {
+            if revision > 1 {
+                let (mut txn, key) = (store.write(), bytes::Bytes::from(format!("k{}", revision % 3)));
+                let kind = if revision % 5 == 0 { EventType::Delete } else { EventType::Put };
+                match kind {
+                    EventType::Delete => drop(txn.delete_range(&key, &bytes::Bytes::new()).unwrap()),
+                    EventType::Put => {
+                        drop(txn.put(key.clone(), (revision == fork).to_string().into(), LeaseId::NONE))
+                    }
+                }
+                txn.end_request();
+                txn.commit().unwrap();
+                let deleted = KeyValue { key: key.clone(), mod_revision: revision, ..KeyValue::default() };
+                let kv = Some(reader.get(key).unwrap().unwrap_or(deleted));
+                let event = Event { r#type: kind.into(), kv, prev_kv: None };
+                history.records.push(Record::Revision(Revision::new(revision, vec![event])));
+            }
+            history.records.push(Record::Observation(Observation::at(observed(revision)).into()));
+            let view = backend.read().unwrap();
+            let (_, shape) = migrate::write_snapshot(&*view, Writer::measure()).unwrap();
+            let (file, _) =
+                migrate::write_snapshot(&*view, Writer::with_shape(Vec::new(), shape).unwrap()).unwrap();
+            history.states.push((file, reader.hash_kv(0).unwrap().hash));
+        }
+        history
+    }
+
+    fn observation(&mut self, revision: i64) -> &mut Observation {
+        let Record::Observation(observation) = &mut self.records[index(revision) * 2] else { unreachable!() };
+        observation
+    }
+
+    fn snapshot(&self, revision: i64) -> (Name, Vec<u8>) {
+        let (since, until) = (revision * 1000 + 100, revision * 1000 + 200);
+        let name =
+            Name { chain: self.chain, start: revision, since, last: revision, until, kind: Kind::Snapshot };
+        (name, self.states[index(revision)].0.clone())
+    }
+
+    /// The segments between these numbers of records. Revision R is the record 2R - 3, counted from 0.
+    fn segments(&self, cuts: &[usize]) -> Vec<(Name, Vec<u8>)> {
+        let after = |count: usize| {
+            let mut position = Position::new(self.chain.cluster, 1, 1000);
+            assert!(self.records[..count].iter().all(|record| position.advance(record)));
+            position
+        };
+        let segment = |cut: &[usize]| {
+            let (start, end, mut records) = (after(cut[0]), after(cut[1]), Vec::new());
+            self.records[cut[0]..cut[1]].iter().for_each(|record| record.write(&mut records));
+            let (last, until, kind) = (end.revision, end.time, Kind::Segment);
+            let name =
+                Name { chain: self.chain, start: start.revision, since: start.time, last, until, kind };
+            (name, SegmentHeader { start, users: None }.with(&records))
+        };
+        cuts.windows(2).map(segment).collect()
+    }
+
+    /// Two snapshots, and segments of which one has only an observation and one only a revision.
+    fn objects(&self) -> Vec<(Name, Vec<u8>)> {
+        [vec![self.snapshot(1), self.snapshot(9)], self.segments(&[0, 6, 7, 8, 19, 22, 25])].concat()
+    }
+}
+
+/// A backup in a directory.
+struct Saved {
+    directory: TempDir,
+    backup: Backup,
+}
+
+impl Saved {
+    fn new(objects: &[(Name, Vec<u8>)]) -> Self {
+        let directory = TempDir::new().unwrap();
+        let store = Store::create(directory.path().join("store").to_str().unwrap()).unwrap();
+        let keys = Keys::parse(Keys::new_line().as_bytes()).unwrap();
+        let saved = Self { backup: Backup::new(store, keys, directory.path().to_owned()), directory };
+        for (name, contents) in objects {
+            fs::create_dir_all(saved.path(name).parent().unwrap()).unwrap();
+            fs::write(saved.path(name), seal(&saved.backup.keys, name, contents)).unwrap();
+        }
+        saved
+    }
+
+    fn path(&self, name: &Name) -> PathBuf {
+        self.directory.path().join("store").join(name.to_string())
+    }
+
+    async fn restore(&self, target: Target) -> Result<Restored> {
+        self.backup.restore(&RestoreOptions { target, ..RestoreOptions::default() }).await
+    }
+
+    /// Restores a target, checks that the state is that of the history, and returns its revision.
+    async fn revision(&self, history: &History, target: Target) -> Result<i64> {
+        let restored = self.restore(target).await?;
+        let revision = restored.point().revision;
+        assert_eq!(restored.replica.reader().hash_kv(0).unwrap().hash, history.states[index(revision)].1);
+        Ok(revision)
+    }
+}
+
+fn seal(keys: &Keys, name: &Name, contents: &[u8]) -> Vec<u8> {
+    Sealer::new(keys, &name.to_string()).push(contents, true)
+}
+
+fn history() -> History {
+    History::new(ChainId::random(7), 0)
+}
+
+fn catalog(names: impl IntoIterator<Item = Name>) -> Catalog {
+    Catalog::new(names.into_iter().map(|name| (name.to_string(), 1)).collect())
+}
+
+#[tokio::test]
+async fn every_revision_and_time_is_restored_also_from_two_writers() {
+    let history = history();
+    let both = [history.objects(), history.segments(&[6, 9, 10, 21])].concat();
+    for saved in [Saved::new(&history.objects()), Saved::new(&both)] {
+        for revision in 1..=LAST {
+            assert_eq!(saved.revision(&history, Target::Revision(revision)).await.unwrap(), revision);
+            // Just before its observation, a revision may not have existed. Only a snapshot shows that it did.
+            let before = if [1, 9].contains(&revision) { revision } else { revision - 1 };
+            assert_eq!(saved.revision(&history, Target::Time(observed(revision) - 1)).await.unwrap(), before);
+        }
+        assert_eq!(saved.revision(&history, Target::Time(observed(4))).await.unwrap(), 4);
+        assert_eq!(saved.revision(&history, Target::Latest).await.unwrap(), LAST);
+        for target in [Target::Revision(LAST + 1), Target::Time(1199)] {
+            assert!(matches!(saved.restore(target).await, Err(Error::Invalid(_))), "{target:?}");
+        }
+        let ranges = saved.backup.store.catalog().await.unwrap().ranges();
+        let ranges: Vec<_> =
+            ranges.iter().map(|it| (it.from.revision, it.to.revision, it.snapshots)).collect();
+        assert_eq!(ranges, [(1, LAST, 2)]);
+        assert_eq!(saved.backup.verify(None).await.unwrap().problems, [""; 0]);
+    }
+}
+
+/// Applies a fault to each object in turn. A restore must then be right, or name the object and a point that works.
+async fn sweep(fault: impl Fn(&Saved, &[(Name, Vec<u8>)], usize)) {
+    let history = history();
+    let objects = history.objects();
+    for (number, (name, _)) in objects.iter().enumerate() {
+        let saved = Saved::new(&objects);
+        fault(&saved, &objects, number);
+        let is_missing = !saved.path(name).exists();
+        let problems = saved.backup.verify(None).await.unwrap().problems;
+        // Nothing shows that the last segment or a later snapshot has ever existed.
+        if is_missing && [1, objects.len() - 1].contains(&number) {
+            assert_eq!(problems, [""; 0]);
+            assert_eq!(
+                saved.revision(&history, Target::Latest).await.unwrap(),
+                if number == 1 { LAST } else { 12 }
+            );
+            continue;
+        }
+        let named = if is_missing { objects[(number + 1).max(2)].0 } else { *name }.to_string();
+        assert!(
+            !problems.is_empty() && problems.iter().all(|it| it.contains(&named)),
+            "{name}: {problems:?}"
+        );
+        let mut refused = 0;
+        for (target, revision) in
+            [(Target::Revision(7), 7), (Target::Time(observed(4)), 4), (Target::Latest, LAST)]
+        {
+            match saved.revision(&history, target).await {
+                Ok(found) => assert_eq!(found, revision, "{name}: {target:?}"),
+                Err(Error::Broken { problem, restorable }) => {
+                    assert!(problem.contains(&named), "{name}: {problem}");
+                    let expected = match name.kind {
+                        Kind::Snapshot => (name.last > 1).then_some(name.last - 1),
+                        Kind::Segment => {
+                            Some(if target == Target::Latest { name.start.max(9) } else { name.start })
+                        }
+                    };
+                    assert_eq!(restorable.map(|point| point.revision), expected, "{problem}");
+                    if let Some(last) = expected {
+                        assert_eq!(saved.revision(&history, Target::Revision(last)).await.unwrap(), last);
+                    }
+                    refused += 1;
+                }
+                Err(error) => panic!("{name}: {target:?}: {error}"),
+            }
+        }
+        assert!(refused > 0, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_object_never_yields_a_wrong_state() {
+    sweep(|saved, objects, number| fs::remove_file(saved.path(&objects[number].0)).unwrap()).await;
+}
+
+/// `seal` tests that each fault is noticed, so here the objects take turns with them.
+#[tokio::test]
+async fn a_damaged_swapped_or_foreign_object_never_yields_a_wrong_state() {
+    sweep(|saved, objects, number| {
+        let (name, contents) = &objects[number];
+        let object = fs::read(saved.path(name)).unwrap();
+        let replacement = match number % 5 {
+            0 => seal(&Keys::parse(Keys::new_line().as_bytes()).unwrap(), name, contents),
+            1 => object[..object.len() - 1].to_vec(),
+            2 => fs::read(saved.path(&objects[number - 1].0)).unwrap(),
+            3 => seal(&Keys::none(), name, contents),
+            _ => Vec::new(),
+        };
+        fs::write(saved.path(name), replacement).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn two_histories_in_one_chain_are_not_mixed() {
+    let first = history();
+    let second = History::new(first.chain, 7);
+    // In the second history only one value differs, so the versions of all later puts fit.
+    for objects in [
+        [vec![first.snapshot(1)], first.segments(&[0, 15]), second.segments(&[15, 25])].concat(),
+        [vec![first.snapshot(1)], first.segments(&[0, 15]), second.segments(&[5, 25])].concat(),
+        [vec![first.snapshot(9)], second.segments(&[15, 25])].concat(),
+    ] {
+        let error = Saved::new(&objects).restore(Target::Latest).await.unwrap_err().to_string();
+        assert!(error.contains("belongs to another history: revision 7 differs"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_history_without_the_hash_of_the_source_is_refused() {
+    let mut history = history();
+    for (revision, error) in [(10, 0), (12, 1)] {
+        let mut hash = HistoryHash::default();
+        (hash.revision, hash.compacted, hash.hash) =
+            (revision, -1, history.states[index(revision)].1 ^ error);
+        history.observation(revision).hash = Some(hash);
+    }
+    let saved = Saved::new(&history.objects());
+    let error = saved.restore(Target::Latest).await.unwrap_err().to_string();
+    assert!(error.contains("at revision 12") && error.contains("can be restored is revision 10 "), "{error}");
+    assert_eq!(saved.backup.verify(None).await.unwrap().problems, [error]);
+    let options = RestoreOptions { skip_hash_check: true, ..RestoreOptions::default() };
+    assert_eq!(saved.backup.restore(&options).await.unwrap().point().revision, LAST);
+}
+
+#[tokio::test]
+async fn compactions_quotas_and_changed_users_count_from_their_observation_on() {
+    let mut history = history();
+    let quota = Some(PrefixQuota { prefix: "k".into(), bytes: 0, keys: 5 });
+    let (mut quotas, mut users) = (QuotaList::default(), changes::Users::default());
+    quotas.quotas.push(HistoryQuota { quota, history_bytes: 0 });
+    users.revision = 2;
+    let observation = history.observation(11);
+    (observation.compacted, observation.quotas, observation.users) = (Some(10), Some(quotas), Some(users));
+    let saved = Saved::new(&history.objects());
+    for (time, expected) in [(observed(11) - 1, (-1, false, None)), (observed(11), (10, true, Some(9200)))] {
+        let restored = saved.restore(Target::Time(time)).await.unwrap();
+        let (compacted, stale_users) = (restored.replica.reader().compact_revision(), restored.stale_users());
+        let path = saved.directory.path().join("out.db");
+        restored.write(fs::File::create(&path).unwrap()).await.unwrap();
+        assert!(migrate::verify_snapshot(&path).unwrap());
+        let tables = TempDir::new().unwrap();
+        let backend = migrate::import_snapshot(tables.path(), &boltdb::Reader::open(&path).unwrap()).unwrap();
+        let has_quota = backend.scan(Table::Cluster, &[], None).unwrap().next().unwrap().is_some();
+        assert_eq!((compacted, has_quota, stale_users), expected);
+    }
+}
+
+#[test]
+fn a_point_that_two_chains_have_needs_a_choice() {
+    let names =
+        |cluster| History::new(ChainId::random(cluster), 0).objects().into_iter().map(|(name, _)| name);
+    let is_ambiguous = |catalog: &Catalog, target| {
+        catalog.route_to(target).is_err_and(|error| error.to_string().contains("choose one with --chain"))
+    };
+    let (one_cluster, mut two) = (catalog(names(7).chain(names(7))), catalog(names(7).chain(names(8))));
+    assert!(is_ambiguous(&one_cluster, Target::Revision(5)) && one_cluster.route_to(Target::Latest).is_ok());
+    assert!(is_ambiguous(&two, Target::Latest) && is_ambiguous(&two, Target::Time(5000)));
+    let chosen = two.chains[0].id;
+    two.select(&chosen.to_string()).unwrap();
+    assert_eq!(two.route_to(Target::Revision(5)).unwrap().end.chain, chosen);
+}
+
+#[test]
+fn the_retention_keeps_what_every_later_time_needs() {
+    let old: Vec<Name> = history().objects().into_iter().map(|(name, _)| name).collect();
+    let chain = ChainId::random(7);
+    let later = |name: &Name| Name { chain, since: name.since + 20_000, until: name.until + 20_000, ..*name };
+    let all: Vec<Name> = old.iter().copied().chain(old.iter().map(later)).collect();
+    let (whole, mut counts) = (catalog(all.clone()), Vec::new());
+    for cutoff in (1250..40_000).step_by(250) {
+        let (snapshots, segments) = whole.expired(cutoff);
+        let rest =
+            catalog(all.iter().copied().filter(|name| !snapshots.contains(name) && !segments.contains(name)));
+        assert!(rest.problems().is_empty(), "{cutoff}");
+        for time in (cutoff..40_000).step_by(250) {
+            let [before, after] =
+                [&whole, &rest].map(|catalog| catalog.route_to(Target::Time(time)).unwrap());
+            assert_eq!(
+                (before.snapshot, before.segments),
+                (after.snapshot, after.segments),
+                "{cutoff} {time}"
+            );
+        }
+        counts.push(rest.objects().count());
+    }
+    counts.dedup();
+    assert_eq!(counts, [16, 12, 8, 4]);
+}

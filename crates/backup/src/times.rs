@@ -1,0 +1,150 @@
+//! Times and durations as people type them. A time is a number of milliseconds since 1970.
+
+use std::time::Duration;
+
+use api::GoDuration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::{Error, Result};
+
+pub use changes::unix_millis as now;
+
+/// Words for units, each before the words that it begins with.
+const WORDS: [(&str, &str); 7] = [
+    ("week", "w"),
+    ("day", "d"),
+    ("hour", "h"),
+    ("minute", "m"),
+    ("min", "m"),
+    ("second", "s"),
+    ("sec", "s"),
+];
+
+/// Reads a duration of Go, such as `1h30m`. It may begin with weeks and days, as in `7d`, and have words for units.
+///
+/// # Errors
+/// The text is no duration, or a negative one.
+pub fn parse_duration(text: &str) -> Result<Duration> {
+    duration(text).ok_or_else(|| {
+        Error::Invalid(format!("{text:?} is not a duration; write for example 30s, 1h30m or 7d"))
+    })
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let mut text = text.replace(' ', "");
+    for (word, unit) in WORDS {
+        text = text.replace(&format!("{word}s"), unit).replace(word, unit);
+    }
+    let go = |text: &str| GoDuration::parse(text).ok()?.to_std();
+    let (mut total, mut rest) = (Duration::ZERO, text.as_str());
+    for (unit, hours) in [('w', 7 * 24), ('d', 24)] {
+        if let Some((number, after)) = rest.split_once(unit) {
+            number.parse::<f64>().ok()?;
+            total += go(&format!("{number}h"))? * hours;
+            rest = if after.is_empty() { "0" } else { after };
+        }
+    }
+    Some(total + go(rest)?)
+}
+
+/// Reads a time: RFC 3339, in which the zone, the seconds, the clock or the date may be missing, or a duration before
+/// `now`. The default zone is UTC.
+///
+/// # Errors
+/// The text is no time.
+pub fn parse(text: &str, now: i64) -> Result<i64> {
+    let words = text.trim();
+    let before = match words {
+        "now" => Some(Duration::ZERO),
+        _ => duration(words.trim_start_matches('-').trim_end_matches("ago")),
+    };
+    before.map(|before| now.saturating_sub(millis(before))).or_else(|| absolute(words, now)).ok_or_else(|| {
+        Error::Invalid(format!(
+            "{text:?} is not a time; write for example 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" for UTC, or \
+             10m for ten minutes ago"
+        ))
+    })
+}
+
+fn absolute(text: &str, now: i64) -> Option<i64> {
+    let (text, today) = (text.to_ascii_uppercase().replace("UTC", "Z"), format(now));
+    let (date, rest) = match text.find([':', '-']).filter(|at| text[*at..].starts_with('-')) {
+        Some(_) => text.split_once(['T', ' ']).unwrap_or((&text, "00:00")),
+        None => (today.get(..10)?, text.as_str()),
+    };
+    let (clock, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+    let clock = clock.trim();
+    let hour = if clock.find(':') == Some(1) { "0" } else { "" };
+    let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
+    let zone = match zone.replace(':', "") {
+        zone if zone.is_empty() || zone == "Z" => "Z".to_owned(),
+        zone if zone.len() == 3 => format!("{zone}:00"),
+        zone => format!("{}:{}", zone.get(..3)?, zone.get(3..)?),
+    };
+    let time = OffsetDateTime::parse(&format!("{date}T{hour}{clock}{seconds}{zone}"), &Rfc3339).ok()?;
+    i64::try_from(time.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
+}
+
+/// Writes a time as RFC 3339, in UTC and with milliseconds.
+#[must_use]
+pub fn format(time: i64) -> String {
+    let Ok(utc) = OffsetDateTime::from_unix_timestamp(time.div_euclid(1000)) else {
+        return format!("{time} ms");
+    };
+    let (hour, minute, second) = utc.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{:03}Z", utc.date(), time.rem_euclid(1000))
+}
+
+pub(crate) fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_type_them() {
+        let now = parse("2026-12-24T09:25:00Z", 0).unwrap();
+        assert_eq!(now, 1_798_104_300_000);
+        let read = |text| parse(text, now).ok().map(format);
+        for text in [
+            "2026-12-24T09:15:00Z",
+            "2026-12-24t09:15:00.000z",
+            "2026-12-24T10:15:00+01:00",
+            "2026-12-24 10:15:00 +0100",
+            "2026-12-24T04:15-05",
+            "2026-12-24T09:15:00",
+            " 2026-12-24 09:15 ",
+            "2026-12-24 9:15 UTC",
+            "09:15",
+            "04:15-05:00",
+            "10m",
+            "-10m",
+            "600s",
+            "10 minutes ago",
+        ] {
+            assert_eq!(read(text).as_deref(), Some("2026-12-24T09:15:00.000Z"), "{text}");
+        }
+        assert_eq!(read("2026-12-24").as_deref(), Some("2026-12-24T00:00:00.000Z"));
+        assert_eq!(read("2026-12-24T09:15:00.1239Z").as_deref(), Some("2026-12-24T09:15:00.123Z"));
+        assert_eq!(parse("now", now).unwrap(), now);
+        for text in
+            ["", "10", "10M", "yesterday", "2026-13-01", "24.12.2026", "2026-12-24 09:15 CET", "25:00"]
+        {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_may_have_days_and_weeks() {
+        let hours = |text| parse_duration(text).ok().map(|duration| duration.as_secs() / 3600);
+        assert_eq!(
+            ["7d", "1w", "7 days", "168h", "6d24h", "1.5d"].map(hours),
+            [168, 168, 168, 168, 168, 36].map(Some)
+        );
+        assert_eq!(hours("0"), Some(0));
+        assert_eq!(["", "7", "d", "-1d", "1h1d", "1y"].map(hours), [None; 6]);
+    }
+}

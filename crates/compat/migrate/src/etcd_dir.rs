@@ -4,13 +4,13 @@
 //! ```text
 //! member/snap/db                      the state as of its consistent index
 //! member/snap/<index>.snap.db         a newer state from a leader that has not replaced `db` yet
-//! member/snap/<term>-<index>.snap     the membership as of an entry, see `etcd_members`
+//! member/snap/<term>-<index>.snap     the membership as of an entry, up to etcd 3.7; see `etcd_members`
 //! member/wal/                         the log
 //! ```
 //!
 //! All files are opened read-only. An etcd that is started on the directory waits until this is closed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -39,11 +39,15 @@ pub(crate) struct EtcdDir {
     pub(crate) term: u64,
     /// The member as of the last committed entry.
     pub(crate) member: MemberRecord,
+    /// All members as of that entry, by their IDs.
+    pub(crate) members: BTreeMap<u64, MemberRecord>,
+    /// The ID of the cluster.
+    pub(crate) cluster_id: u64,
     /// The number of voters.
     pub(crate) voters: usize,
     /// The position of an incomplete record at the end of the log, if there is one.
     pub(crate) torn: Option<Place>,
-    /// The members and the v2 store as of the last snapshot file.
+    /// The members and the v2 store as of the last snapshot file, or else the members in the database.
     snapshot: Members,
     log_dir: PathBuf,
     _lock: File,
@@ -104,12 +108,16 @@ impl EtcdDir {
         }
         let id = survey.node_id;
         let committed = survey.state.commit.max(applied);
-        let snapshot = Members::of_snapshot(&snap, committed)?;
+        let mut snapshot = Members::of_snapshot(&snap, committed)?;
+        if snapshot.index == 0 && has_storage_version(&database)? {
+            snapshot = Members::of_records(applied, listed(&database)?);
+        }
         let members = members(snapshot.clone(), &log_dir, &database, applied)?;
         // A single voter would commit all entries in its log when it starts again.
         let alone = members.voters.iter().eq([&id]);
         let voters = members.voters.len();
-        let Some(mut member) = members.into_record(id) else {
+        let mut members = members.into_records();
+        let Some(member) = members.get_mut(&id) else {
             return Err(Error::DataDir(format!(
                 "{} belongs to member {id:x}, which was removed from its cluster; \
                  take the directory of another member",
@@ -119,6 +127,7 @@ impl EtcdDir {
         if member.name.is_empty() {
             member.name = first_name(&log_dir, id)?;
         }
+        let member = member.clone();
         let last = if alone { survey.last } else { survey.state.commit }.max(applied);
         let left_out = survey.last.saturating_sub(last);
         Ok(Self {
@@ -128,6 +137,8 @@ impl EtcdDir {
             left_out,
             term: survey.state.term,
             member,
+            members,
+            cluster_id: survey.cluster_id,
             voters,
             torn: survey.torn,
             snapshot,
@@ -188,6 +199,27 @@ fn consistent_index(database: &Reader<File>) -> Result<u64> {
     let Some(value) = meta.get(b"consistent_index")? else { return Ok(0) };
     let index = value.as_slice().try_into().map(u64::from_be_bytes);
     index.map_err(|_| Error::DataDir("the consistent index of the database is invalid".to_owned()))
+}
+
+/// Whether a database records its format, as it does from etcd 3.6 on.
+fn has_storage_version(database: &Reader<File>) -> Result<bool> {
+    let meta = database.bucket(META)?.ok_or(boltdb::Error::Invalid)?;
+    Ok(meta.get(b"storageVersion")?.is_some())
+}
+
+/// Returns the members in a database.
+fn listed(database: &Reader<File>) -> Result<Vec<MemberRecord>> {
+    let mut members = Vec::new();
+    each(database, MEMBERS, |record| {
+        members.push(serde_json::from_slice(record.value).map_err(|error| {
+            Error::DataDir(format!(
+                "the record of member {} in the database is invalid ({error}); take the directory of another member",
+                record.key.escape_ascii()
+            ))
+        })?);
+        Ok(())
+    })?;
+    Ok(members)
 }
 
 /// Returns the membership as of the last entry that is known to be committed, from that of the snapshot.
@@ -257,6 +289,7 @@ fn newest_sent(snap: &Path) -> Result<Option<u64>> {
 #[derive(Debug)]
 struct Survey {
     node_id: u64,
+    cluster_id: u64,
     state: HardState,
     /// The index of the last entry.
     last: u64,
@@ -288,7 +321,8 @@ impl Survey {
             Error::DataDir(format!("{} does not contain the ID of its member", dir.display()))
         })?;
         let snapshot = snapshots.into_iter().filter(|index| *index <= state.commit).max().unwrap_or(0);
-        Ok(Self { node_id: metadata.node_id, state, last, snapshot, torn: reader.torn().cloned() })
+        let LogMetadata { node_id, cluster_id } = metadata;
+        Ok(Self { node_id, cluster_id, state, last, snapshot, torn: reader.torn().cloned() })
     }
 }
 
@@ -349,6 +383,8 @@ mod tests {
         /// The entries of the log; `None` is a request.
         log: Vec<Option<MemberChange>>,
         commit: u64,
+        /// Whether the database is from etcd 3.6 or later.
+        has_storage_version: bool,
     }
 
     /// A record of the log.
@@ -387,6 +423,9 @@ mod tests {
             }
             writer.bucket(META).unwrap();
             writer.put(b"consistent_index", &self.applied.to_be_bytes()).unwrap();
+            if self.has_storage_version {
+                writer.put(b"storageVersion", b"3.8.0").unwrap();
+            }
             let (_, shape) = writer.finish().unwrap();
             file.seek(SeekFrom::Start(0)).unwrap();
             shape.write_front(&mut file).unwrap();
@@ -433,14 +472,16 @@ mod tests {
         let listed = [member(ID), member(0xb), member(0xc), member(0xd)];
         let log = || (0..5).map(|_| None).collect();
         let alone = snapshot(1, &[ID], &[member(ID)]);
-        let restored = Files { listed: &listed, applied: 4, snapshot: alone, log: log(), commit: 4 };
+        let restored =
+            Files { listed: &listed, applied: 4, snapshot: alone, log: log(), commit: 4, ..Files::default() };
         assert_eq!(restored.judged(), (1, 0));
 
         // The database lacks a promotion.
         let learner = MemberRecord { is_learner: true, ..member(0xb) };
         let listed = [member(ID), learner];
         let both = snapshot(1, &[ID, 0xb], &[member(ID), member(0xb)]);
-        let promoted = Files { listed: &listed, applied: 4, snapshot: both, log: log(), commit: 4 };
+        let promoted =
+            Files { listed: &listed, applied: 4, snapshot: both, log: log(), commit: 4, ..Files::default() };
         assert_eq!(promoted.judged(), (2, 1));
     }
 
@@ -453,9 +494,27 @@ mod tests {
             snapshot: snapshot(1, &[ID], &[nameless]),
             log: vec![Some(MemberChange::Add(member(ID)))],
             commit: 1,
+            ..Files::default()
         };
         let found = files.open().unwrap();
         assert_eq!((found.member, found.voters, found.last), (member(ID), 1, 1));
+    }
+
+    /// etcd 3.8 writes no snapshot files, and its log need not contain the entries that added the members.
+    #[test]
+    fn without_snapshot_files_members_are_read_from_a_new_database_and_later_entries() {
+        let listed = [member(ID), MemberRecord { is_learner: true, ..member(0xb) }];
+        let log =
+            vec![None, None, Some(MemberChange::Promote(0xb)), Some(MemberChange::Add(member(0xc))), None];
+        let mut files =
+            Files { listed: &listed, applied: 2, log, has_storage_version: true, ..Files::default() };
+        for (commit, voters, left_out, ids) in
+            [(2, 1, 0, &[ID, 0xb][..]), (3, 2, 2, &[ID, 0xb]), (4, 3, 1, &[ID, 0xb, 0xc])]
+        {
+            files.commit = commit;
+            assert_eq!(files.judged(), (voters, left_out), "committed: {commit}");
+            assert_eq!(files.open().unwrap().members.into_keys().collect::<Vec<_>>(), ids);
+        }
     }
 
     /// etcd refuses to add a member with a URL that is in use, but the log contains the request.

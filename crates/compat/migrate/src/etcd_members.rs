@@ -5,9 +5,10 @@
 //! member/wal/                         later entries, which may change the membership
 //! ```
 //!
-//! The database contains a list of members, too, but it does not reliably tell who votes. `snapshot restore`
-//! of etcd 3.4 leaves the members of the old cluster there, and some versions have lost promotions (etcd
-//! #19557) or kept removed members.
+//! The database contains a list of members, too, but up to etcd 3.5 it does not reliably tell who votes.
+//! `snapshot restore` of etcd 3.4 leaves the members of the old cluster there, and some versions have lost
+//! promotions (etcd #19557) or kept removed members. So that list is used only if there is no snapshot file and
+//! the database is from 3.6 or later. etcd 3.8 writes no such files.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
@@ -143,6 +144,13 @@ impl Members {
         Ok(Self::default())
     }
 
+    /// The membership that a database lists as of entry `index`.
+    pub(crate) fn of_records(index: u64, records: Vec<MemberRecord>) -> Self {
+        let voters = records.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
+        let records = records.into_iter().map(|member| (member.id, member)).collect();
+        Self { index, voters, store: Bytes::new(), records }
+    }
+
     fn decode(file: Bytes) -> Option<Self> {
         let SnapshotFile { crc, data } = SnapshotFile::decode(file).ok()?;
         if crc32c::crc32c(&data) != crc {
@@ -175,9 +183,9 @@ impl Members {
         })
     }
 
-    /// Returns the record of a member.
-    pub(crate) fn into_record(mut self, id: u64) -> Option<MemberRecord> {
-        self.records.remove(&id)
+    /// Returns the records of all members by their IDs.
+    pub(crate) fn into_records(self) -> BTreeMap<u64, MemberRecord> {
+        self.records
     }
 
     /// Applies a change from the log. Like etcd, this checks the change first, because the log also contains
@@ -260,8 +268,8 @@ mod tests {
             let members = found(committed);
             assert_eq!((members.index, members.voters.len()), (index, voters), "at {committed}");
         }
-        assert_eq!(found(31).into_record(0xab), Some(learner));
-        assert_eq!(found(40).into_record(0xab), Some(started(0xab)));
+        assert_eq!(found(31).into_records().remove(&0xab), Some(learner));
+        assert_eq!(found(40).into_records().remove(&0xab), Some(started(0xab)));
 
         for damaged in [&newest[..newest.len() - 1], &[], b"no snapshot"] {
             write("0000000000000003-0000000000000020.snap", damaged);

@@ -1,14 +1,17 @@
 //! The steps that a restore and a migration share: they create the directory of a new cluster's initial member.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::Path;
 
+use api::{ClusterId, MemberId};
 use backend::{Backend as _, DiskBackend};
 use bytes::Bytes;
 use state::{AppliedMeta, Entry, Life, PrefixQuotas};
 
 use crate::error::{Error, Result};
-use crate::{DataDir, Identity, Origin};
+use crate::owner::{Owner, first_missing};
+use crate::{DataDir, Identity, MemberRecord, Origin, data_dir};
 
 /// An initial member of a new cluster.
 #[derive(Clone, Debug)]
@@ -25,18 +28,46 @@ impl Founder {
         Self { identity, origin, incarnation }
     }
 
-    /// Creates the data directory of this member. `write` writes the state to the given path. The directory
-    /// is created completely or not at all.
+    /// Returns this founder with the IDs of an old cluster, or `None` if an initial member has peer URLs that no
+    /// old member had. The IDs of a cluster that has added or moved members cannot be derived from its URLs.
+    pub(crate) fn with_ids_of(
+        &self,
+        cluster_id: ClusterId,
+        old: &BTreeMap<u64, MemberRecord>,
+    ) -> Option<Self> {
+        let urls = |member: &MemberRecord| member.peer_urls.iter().cloned().collect::<BTreeSet<_>>();
+        let mut kept = self.clone();
+        kept.identity.cluster_id = cluster_id;
+        for member in &mut kept.origin.members {
+            let id = old.values().find(|old| urls(old) == urls(member))?.id;
+            if member.id == self.identity.member_id.get() {
+                kept.identity.member_id = MemberId::new(id);
+            }
+            member.id = id;
+        }
+        kept.origin.members.sort_by_key(|member| member.id);
+        Some(kept)
+    }
+
+    /// Creates the data directory of this member, and an empty `wal_dir`. `write` writes the state to the given
+    /// path. The directory is created completely or not at all. Root gives the new files to the [`Owner`].
     pub(crate) async fn place<T>(
         &self,
         data_dir: &Path,
+        wal_dir: Option<&Path>,
         write: impl AsyncFnOnce(&Path) -> Result<T>,
     ) -> Result<T> {
         let part = data_dir.join("member.part");
+        let owner = Owner::of(data_dir);
+        let created = [Some(&*part), wal_dir].map(|dir| dir.and_then(first_missing));
         let made = async {
             let dir = DataDir::create(&part)?;
             let written = write(&dir.state).await?;
             dir.remember(self.identity, &self.origin)?;
+            wal_dir.map_or(Ok(()), data_dir::private_dir)?;
+            if let Some(owner) = owner {
+                created.iter().flatten().for_each(|dir| owner.give(dir));
+            }
             let member = data_dir.join("member");
             fs::rename(&part, &member).map_err(Error::io(format!("rename to {}", member.display())))?;
             let sync = || File::open(data_dir)?.sync_all();
@@ -53,14 +84,21 @@ impl Founder {
     /// Records that the state has applied entry 0 of this term. The new log begins after that entry, in the next
     /// term, and with it a new [life](Life) of the cluster.
     ///
-    /// The entry does not exist and is never sent. It includes the revision and the number of keys, so that the
-    /// rolling hashes of initial members with different states differ from the start, also from those of empty
-    /// members.
-    pub(crate) fn precede(&self, backend: &DiskBackend, term: u64, revision: i64, keys: u64) -> Result<()> {
+    /// The entry does not exist and is never sent. It includes the revision, the number of keys and the last
+    /// migrated entry of etcd's log, if any. So the rolling hashes of initial members with different states differ
+    /// from the start, also from those of empty members.
+    pub(crate) fn precede(
+        &self,
+        backend: &DiskBackend,
+        term: u64,
+        revision: i64,
+        keys: u64,
+        migrated: u64,
+    ) -> Result<()> {
         let mut meta = AppliedMeta::default();
         meta.features = PrefixQuotas::open(backend)?.features();
         let entry = Entry::new(term, 0, Bytes::new());
-        meta.advance(&entry, [revision.cast_unsigned(), keys, 0]);
+        meta.advance(&entry, [revision.cast_unsigned(), keys, migrated]);
         let mut tx = backend.begin();
         meta.record(&mut tx);
         Life::begin(&mut tx, self.identity.member_id, self.incarnation, meta.hash());
@@ -85,27 +123,24 @@ pub(crate) fn check_empty(data_dir: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use api::{ClusterId, MemberId};
-
     use super::*;
 
     /// Initial members that started from different snapshots, or some from none, served different keys
     /// without detecting it.
     #[test]
     fn initial_members_with_different_states_have_different_hashes() {
-        let hash = |revision, keys| {
+        let hash = |revision, keys, migrated| {
             let dir = tempfile::tempdir().unwrap();
             let backend = DiskBackend::open(dir.path(), backend::Options::default()).unwrap();
             let founder =
                 Founder::new(Identity::new(MemberId::new(1), ClusterId::new(2)), Origin::default(), 5);
-            founder.precede(&backend, 0, revision, keys).unwrap();
+            founder.precede(&backend, 0, revision, keys, migrated).unwrap();
             AppliedMeta::open(&backend).unwrap().hash()
         };
         let mut empty = AppliedMeta::default();
         empty.advance(&Entry::new(0, 0, Bytes::new()), [1, 0, 0]);
-        assert_eq!(hash(7, 3), hash(7, 3));
-        assert_eq!(BTreeSet::from([hash(7, 3), hash(8, 3), hash(7, 2), empty.hash()]).len(), 4);
+        assert_eq!(hash(7, 3, 0), hash(7, 3, 0));
+        let hashes = [hash(7, 3, 0), hash(8, 3, 0), hash(7, 2, 0), hash(7, 3, 9), empty.hash()];
+        assert_eq!(BTreeSet::from(hashes).len(), hashes.len());
     }
 }

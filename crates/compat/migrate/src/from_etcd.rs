@@ -11,16 +11,16 @@
 //! it would commit them when it starts again. In a cluster, a member may lack entries that the others have
 //! committed. So stop all members properly, and migrate the directory of the member that was the last leader.
 //!
-//! By default, the new member keeps its name and URLs, and is the only one of its cluster. IDs are derived
-//! from the URLs and the token as in etcd, so they stay the same if these do. Terms continue to increase,
-//! because some clients, such as Patroni, treat a member with the same cluster ID and a lower term as lagging
-//! behind.
+//! The members and the cluster keep their IDs if every new member has the peer URLs of an old one. Terms
+//! continue to increase, because some clients, such as Patroni, treat a member with the same cluster ID and a
+//! lower term as lagging behind.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::ClusterId;
 use auth::Passwords;
 use backend::Backend;
 use mvcc::Compaction;
@@ -85,6 +85,11 @@ impl Migration {
         &self.source.member
     }
 
+    /// All members of the old cluster, as of the last committed entry.
+    pub fn members(&self) -> impl ExactSizeIterator<Item = &MemberRecord> {
+        self.source.members.values()
+    }
+
     /// Creates the data directory of `founder`, whose name is `name`. `progress` is called with the number of
     /// applied entries and their total number. If the migration fails, the new files are deleted.
     ///
@@ -96,9 +101,12 @@ impl Migration {
         name: String,
         progress: &mut (dyn FnMut(u64, u64) + Send),
     ) -> Result<Migrated> {
-        let (source, identity) = (&self.source, founder.identity);
+        let source = &self.source;
+        let kept = founder.with_ids_of(ClusterId::new(source.cluster_id), &source.members);
+        let founder = kept.as_ref().unwrap_or(founder);
+        let identity = founder.identity;
         let write = async |state: &Path| replay(source, founder, state, progress).await;
-        let revision = founder.place(&self.data_dir, write).await?;
+        let revision = founder.place(&self.data_dir, None, write).await?;
         Ok(Migrated {
             revision,
             name,
@@ -151,7 +159,7 @@ async fn replay(
     let mut tx = disk.begin();
     AppliedMeta::forget(&mut tx);
     disk.commit(tx)?;
-    founder.precede(&disk, source.term, revision, keys)?;
+    founder.precede(&disk, source.term, revision, keys, source.last)?;
     Ok(revision)
 }
 
@@ -214,7 +222,7 @@ mod tests {
     use api::authpb::UserAddOptions;
     use api::etcdserverpb as pb;
     use api::internal::auth_change::Change;
-    use api::{ClusterId, LeaseId, MemberId};
+    use api::{LeaseId, MemberId};
     use backend::MemBackend;
     use state::Command;
 

@@ -24,7 +24,7 @@ use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_members::Members;
 use crate::founder::check_empty;
-use crate::{Founder, data_dir, import, v2_keys, verify};
+use crate::{Founder, import, v2_keys, verify};
 
 /// The source and the target of a restore.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
     }
     let reader = Reader::open(&options.snapshot)?;
     let restored = founder
-        .place(&options.data_dir, async |state: &Path| {
+        .place(&options.data_dir, options.wal_dir.as_deref(), async |state: &Path| {
             let (backend, Imported { revision, keys }) =
                 import::create(state, &reader, options.bump_revision)?;
             let (v2_store, v2_error) = v2_store(&options.snapshot);
@@ -93,9 +93,7 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
             };
             import::adopt_quota_alarms(&*backend, &ever_known(&reader)?)?;
             // As in etcd, terms begin at 0 again.
-            founder.precede(&backend, 0, revision, keys)?;
-            // The user who restores may not be the member's, and must give it both directories.
-            options.wal_dir.as_deref().map_or(Ok(()), data_dir::private_dir)?;
+            founder.precede(&backend, 0, revision, keys, 0)?;
             Ok(Restored { revision, keys, v2_index: v2_store.map(|store| store.index()), v2_error })
         })
         .await;

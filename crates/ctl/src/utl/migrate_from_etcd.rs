@@ -20,10 +20,12 @@ pub(crate) static COMMAND: Command = Command {
     long: "Copies the database and the committed entries of the log. The data directory of etcd is not changed. The command\n\
            fails while etcd runs.\n\
            \n\
-           The new member forms a cluster of its own, with the name and the URLs of the old one. To migrate a cluster of\n\
-           several members, stop all of them and run this command once for each new member, always on the data directory\n\
-           of the last leader: with its own --name and --initial-advertise-peer-urls, and the same --initial-cluster.\n\
-           Or migrate one member, start it, and add the others with `member add`.",
+           A single member keeps its name and its URLs. A member of a larger cluster needs --initial-cluster: stop all\n\
+           members, copy the data directory of the last leader to every host, and run this command there with the --name\n\
+           of that host. Or list only one member, start it, and add the others with `member add`. If all members keep\n\
+           their peer URLs, they and the cluster keep their IDs.\n\
+           \n\
+           Run by root, the command gives the new files to the owner of the new directory, or of its parent.",
     flags: &[
         Flag::string("data-dir", "", "data directory to create (default: the old one with \"-rs\" appended)"),
         Flag::string(
@@ -34,9 +36,9 @@ pub(crate) static COMMAND: Command = Command {
         Flag::string(
             "initial-cluster",
             "",
-            "members of the new cluster, as name=URL separated by commas (default: this member)",
+            "members of the new cluster, as name=URL separated by commas (default: this member, if it was alone)",
         ),
-        Flag::string("initial-cluster-token", "etcd-cluster", "token of the new cluster"),
+        Flag::string("initial-cluster-token", "etcd-cluster", "token of a cluster with new peer URLs"),
         Flag::string("name", "", "name of the member (default: the old one)"),
         Flag::string("wal-dir", "", "log directory of etcd, if it was started with --wal-dir"),
     ],
@@ -133,13 +135,6 @@ fn tell(migrate: &Migrate, came_over: &Migrated) -> Outcome {
             "skipped {} entries at the end of the log: this member does not know whether they were committed; \
              the last leader does",
             came_over.left_out
-        ));
-    }
-    if came_over.voters > 1 && migrate.initial_cluster.is_none() {
-        warn(format!(
-            "the old cluster had {} voting members, the new one has only this member; start it and add the others \
-             with empty data directories",
-            came_over.voters
         ));
     }
     Ok(())

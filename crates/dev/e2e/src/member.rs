@@ -171,6 +171,11 @@ impl Member {
         self.settings.flags = flags;
     }
 
+    /// Replaces the kind of the member, for the next start.
+    pub fn set_target(&mut self, target: Target) {
+        self.target = target;
+    }
+
     /// Creates a member without starting it.
     pub(crate) fn placed(target: Target, settings: Settings, place: Place) -> Self {
         Self {

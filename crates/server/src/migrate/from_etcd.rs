@@ -19,11 +19,13 @@ pub struct Migrate {
     pub data_dir: PathBuf,
     /// The name of the member; `None` for its old name.
     pub name: Option<String>,
-    /// The members of the new cluster in the format of `--initial-cluster`; `None` for this member only.
+    /// The members of the new cluster in the format of `--initial-cluster`; `None` for this member only, which
+    /// is refused if the old cluster has others.
     pub initial_cluster: Option<String>,
-    /// Distinguishes clusters with the same URLs.
+    /// The token from which new IDs are derived. If all members have their old peer URLs, the old IDs are kept.
     pub initial_cluster_token: String,
-    /// The URLs that this member announces to the other members. If empty, its old URLs are used.
+    /// The URLs that this member announces to the other members. If empty, the old URLs of the member with
+    /// this name are used, or else those of the source.
     pub initial_advertise_peer_urls: Vec<String>,
 }
 
@@ -36,12 +38,17 @@ impl Migrate {
     /// depends on the release of etcd; the settings are inconsistent; or the new data directory is not empty.
     pub async fn run(&self, progress: &mut (dyn FnMut(u64, u64) + Send)) -> Result<Migrated> {
         let migration = Migration::open(&self.source, self.source_wal_dir.as_deref(), &self.data_dir)?;
-        let config = self.config(migration.member())?;
+        let config = self.config(&migration)?;
         Ok(migration.run(&founder(&config).await?, config.name, progress).await?)
     }
 
-    /// Returns the configuration of the new member, from the settings and the old member.
-    fn config(&self, old: &MemberRecord) -> Result<Config> {
+    /// Returns the configuration of the new member, from the settings and the old cluster.
+    fn config(&self, migration: &Migration) -> Result<Config> {
+        if self.initial_cluster.is_none() && migration.members().len() > 1 {
+            return Err(one_of_several(migration));
+        }
+        let named = migration.members().find(|member| Some(&member.name) == self.name.as_ref());
+        let old = named.unwrap_or(migration.member());
         let name = match &self.name {
             Some(name) => name.clone(),
             None if old.name.is_empty() => {
@@ -53,7 +60,7 @@ impl Migrate {
             [] => old.peer_urls.clone(),
             given => given.to_vec(),
         };
-        let alone = || urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
+        let alone = || listed(&name, &urls);
         Ok(Config {
             data_dir: self.data_dir.clone(),
             initial_cluster: self.initial_cluster.clone().unwrap_or_else(alone),
@@ -63,4 +70,30 @@ impl Migrate {
             ..Config::default()
         })
     }
+}
+
+/// A member in the format of `--initial-cluster`.
+fn listed(name: &str, urls: &[String]) -> String {
+    urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+}
+
+/// The error for a member of a larger cluster. Migrated one by one, the members would form separate clusters.
+fn one_of_several(migration: &Migration) -> Error {
+    let entry = |member: &MemberRecord| {
+        // A member has no name until it has started.
+        let name = if member.name.is_empty() { "NAME" } else { &member.name };
+        listed(name, &member.peer_urls).escape_debug().to_string()
+    };
+    let mut voters: Vec<String> =
+        migration.members().filter(|member| !member.is_learner).map(entry).collect();
+    voters.sort_unstable();
+    Error::config(format!(
+        "this etcd is one of {} members, which would form separate clusters if each was migrated alone. Stop all of them, \
+         copy the directory of the last leader to every host, and migrate it there with the --name of that host and \
+         --initial-cluster={}. Or migrate only that directory, with --initial-cluster={}, and add the others with \
+         `member add`",
+        migration.members().len(),
+        voters.join(","),
+        entry(migration.member()),
+    ))
 }

@@ -4,6 +4,7 @@
 
 mod faults;
 mod history;
+mod members;
 mod migrate;
 mod quotas;
 mod records;

@@ -15,10 +15,9 @@ pub(crate) async fn endpoints(domain: &str, service_name: &str) -> Outcome<Vec<S
 }
 
 async fn endpoints_from(resolver: &Resolver, domain: &str, service_name: &str) -> Outcome<Vec<String>> {
-    let domain = domain.trim_end_matches('.');
     let suffix = if service_name.is_empty() { String::new() } else { format!("-{service_name}") };
     let look_up = async |service: &str, scheme: &str| {
-        let places = resolver.services(&format!("_{service}{suffix}._tcp.{domain}.")).await?;
+        let places = resolver.services(&format!("_{service}{suffix}._tcp.{domain}")).await?;
         let url =
             |place: dns::Service| format!("{scheme}://{}:{}", place.target.trim_end_matches('.'), place.port);
         Ok(places.into_iter().map(url).collect::<Vec<_>>())
@@ -43,7 +42,7 @@ mod tests {
     ];
 
     async fn found(domain: &str, service_name: &str) -> Outcome<Vec<String>> {
-        let resolver = Resolver::with_server(dns::testing::serve(ZONE).await).unwrap();
+        let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
         endpoints_from(&resolver, domain, service_name).await
     }
 
@@ -52,6 +51,12 @@ mod tests {
         let all = ["https://a.example.org:2379", "https://b.example.org:2379", "http://c.example.org:2379"];
         assert_eq!(found("example.org", "").await.unwrap(), all);
         assert_eq!(found("example.org.", "x").await.unwrap(), ["http://d.example.org:2379"]);
+    }
+
+    #[tokio::test]
+    async fn a_domain_without_a_final_dot_is_completed_by_the_search_domains() {
+        assert_eq!(found("example", "x").await.unwrap(), ["http://d.example.org:2379"]);
+        found("example.", "x").await.unwrap_err();
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ pub(crate) async fn discover(options: &ClusterOptions, ca_file: Option<&Path>) -
     }
     let resolver = Resolver::system().map_err(|error| Error::Discovery(error.to_string()))?;
     let domain = options.discovery_srv.trim_end_matches('.');
-    let found = look_up(&resolver, domain, &options.discovery_srv_name).await?;
+    let found = look_up(&resolver, &options.discovery_srv, &options.discovery_srv_name).await?;
     let endpoints: Vec<String> = found.iter().map(Found::address).collect();
     tracing::info!(srv_server = domain, endpoints = endpoints.join(","), "discovered cluster from SRV");
     if options.insecure_discovery {
@@ -69,8 +69,8 @@ pub(crate) async fn discover(options: &ClusterOptions, ca_file: Option<&Path>) -
 
 async fn look_up(resolver: &Resolver, domain: &str, name: &str) -> Result<Vec<Found>> {
     let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
-    let secure = resolver.services(&format!("_etcd-client-ssl{suffix}._tcp.{domain}.")).await;
-    let plain = resolver.services(&format!("_etcd-client{suffix}._tcp.{domain}.")).await;
+    let secure = resolver.services(&format!("_etcd-client-ssl{suffix}._tcp.{domain}")).await;
+    let plain = resolver.services(&format!("_etcd-client{suffix}._tcp.{domain}")).await;
     if let (Err(first), Err(second)) = (&secure, &plain) {
         return Err(Error::Discovery(format!("dns lookup errors: {first} and {second}")));
     }
@@ -116,5 +116,12 @@ mod tests {
         assert_eq!(found("x").await.unwrap(), [(false, "c.example.org:2379".to_owned())]);
         let missing = found("y").await.unwrap_err().to_string();
         assert!(missing.contains("lookup _etcd-client-ssl-y._tcp.example.org: no such host"), "{missing}");
+    }
+
+    #[tokio::test]
+    async fn a_domain_without_a_final_dot_is_completed_by_the_search_domains() {
+        let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
+        assert_eq!(look_up(&resolver, "example", "x").await.unwrap()[0].address(), "c.example.org:2379");
+        look_up(&resolver, "example.", "x").await.unwrap_err();
     }
 }

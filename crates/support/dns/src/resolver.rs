@@ -55,12 +55,23 @@ impl Resolver {
     /// # Errors
     /// The resolver cannot be set up.
     pub fn with_server(server: SocketAddr) -> Result<Self> {
+        Self::with_search(server, &[])
+    }
+
+    /// Asks one DNS server, with these search domains.
+    ///
+    /// # Errors
+    /// A domain is invalid, or the resolver cannot be set up.
+    pub fn with_search(server: SocketAddr, domains: &[&str]) -> Result<Self> {
+        let parse =
+            |domain: &&str| Name::from_utf8(domain).map_err(|error| Error::Invalid(error.to_string()));
+        let search = domains.iter().map(parse).collect::<Result<_>>()?;
         let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()].map(|mut connection| {
             connection.port = server.port();
             connection
         });
         let server = NameServerConfig::new(server.ip(), true, connections.into());
-        let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
+        let config = ResolverConfig::from_parts(None, search, vec![server]);
         Self::build(config, ResolverOpts::default(), "")
     }
 
@@ -97,7 +108,8 @@ impl Resolver {
         move |error| Error::of(&error, name, &self.servers)
     }
 
-    /// Where a service is served, the first to be tried first.
+    /// Where a service is served, the first to be tried first. A name without a final dot is also looked up in the
+    /// search domains.
     ///
     /// # Errors
     /// There are no records of that name, or no server answers.

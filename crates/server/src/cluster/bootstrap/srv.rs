@@ -68,8 +68,8 @@ async fn records(
     own: &HashMap<SocketAddr, Url>,
     unnamed: &mut usize,
 ) -> Result<Vec<String>, String> {
-    let name = format!("_{service}._tcp.{}", config.discovery.srv.trim_end_matches('.'));
-    let services = resolver.services(&format!("{name}.")).await.map_err(|error| error.to_string())?;
+    let name = format!("_{service}._tcp.{}", config.discovery.srv);
+    let services = resolver.services(&name).await.map_err(|error| error.to_string())?;
     let (mut members, mut why) = (Vec::new(), format!("lookup {name}: no such host"));
     for record in services {
         let addresses = match resolver.addresses(&record.target).await {

@@ -20,7 +20,7 @@ async fn discover(edit: impl FnOnce(&mut Config)) -> Result<String, String> {
     config.discovery.srv = "example.org".to_owned();
     config.initial_advertise_peer_urls = vec!["http://m2.example.org:2380".to_owned()];
     edit(&mut config);
-    let resolver = Resolver::with_server(dns::testing::serve(ZONE).await).unwrap();
+    let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
     cluster_from(&config, &resolver).await.map_err(|error| error.to_string())
 }
 
@@ -31,6 +31,13 @@ async fn records_of_both_services_are_members_and_this_one_gets_its_own_name() {
         found,
         "0=https://m3.example.org:2380,1=http://m1.example.org:2380,own=http://m2.example.org:2380"
     );
+}
+
+#[tokio::test]
+async fn a_domain_without_a_final_dot_is_completed_by_the_search_domains() {
+    let found = discover(|c| c.discovery.srv = "example".to_owned()).await.unwrap();
+    assert!(found.contains("own=http://m2.example.org:2380"), "{found}");
+    discover(|c| c.discovery.srv = "example.".to_owned()).await.unwrap_err();
 }
 
 #[tokio::test]

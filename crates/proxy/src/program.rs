@@ -69,8 +69,11 @@ pub fn from_process() -> Option<Launch> {
     arguments.get(1).is_some_and(is_proxy).then(|| parse(arguments))
 }
 
-fn parse(arguments: Vec<OsString>) -> Launch {
+fn parse(mut arguments: Vec<OsString>) -> Launch {
     let command = switches_everywhere(Arguments::command());
+    if let Some(at) = position_of_start(&command, &arguments) {
+        arguments[2..=at].rotate_right(1);
+    }
     let parsed = command.try_get_matches_from(arguments);
     match parsed.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => Launch::Run(arguments.command),
@@ -88,6 +91,22 @@ fn parse(arguments: Vec<OsString>) -> Launch {
             Launch::Done(ExitCode::FAILURE)
         }
     }
+}
+
+/// Finds the subcommand `start` among the flags: etcd accepts its flags before it, too.
+fn position_of_start(command: &clap::Command, arguments: &[OsString]) -> Option<usize> {
+    let start = command.find_subcommand(arguments.get(1)?)?.find_subcommand("start")?;
+    let takes_next = |word: &str| {
+        let name = word.strip_prefix("--");
+        start
+            .get_arguments()
+            .any(|flag| name.is_some() && flag.get_long() == name && !flag.is_require_equals_set())
+    };
+    let mut at = 2;
+    while *arguments.get(at)? != "start" {
+        at += 1 + usize::from(arguments[at].to_str().is_some_and(takes_next));
+    }
+    Some(at)
 }
 
 fn switches_everywhere(command: clap::Command) -> clap::Command {
@@ -181,6 +200,28 @@ mod tests {
         match parse(arguments) {
             Launch::Run(Command::Gateway(GatewayCommand::Start(options))) => options,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn start_may_stand_before_between_or_after_the_flags() {
+        let flags: [&[&str]; 4] = [
+            &["--endpoints=a:1"],
+            &["--discovery-srv", "start"],
+            &["--insecure-discovery"],
+            &["--listen-addr", "b:2"],
+        ];
+        for proxy in ["gateway", "grpc-proxy"] {
+            let parsed = |at: usize| {
+                let words =
+                    [&["etcd-rs", proxy][..], &flags[..at].concat(), &["start"], &flags[at..].concat()]
+                        .concat();
+                format!("{:?}", parse(words.into_iter().map(OsString::from).collect()))
+            };
+            assert!(parsed(0).contains("discovery_srv: \"start\""), "{}", parsed(0));
+            for at in 1..=flags.len() {
+                assert_eq!(parsed(at), parsed(0));
+            }
         }
     }
 

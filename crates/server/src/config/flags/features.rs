@@ -17,12 +17,13 @@ const FIXED: &[(&str, bool, &str)] = &[
     ),
     ("FastLeaseKeepAlive", true, "No effect: lease renewals wait for the log only when they must."),
     ("PriorityRequest", false, "No effect: an overloaded member refuses requests of all kinds."),
+    ("NonBlockingDefrag", true, "No effect: a defragmentation never blocks requests."),
 ];
 
 const CHECKPOINTS: &str = "No effect: leases are always checkpointed.";
 
 /// The gates with the stage beta in etcd; the others are alpha.
-const BETA: &[&str] = &["TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"];
+const BETA: &[&str] = &["TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive", "NonBlockingDefrag"];
 
 /// Names that select all gates of a stage.
 const ALL: &[(&str, &str)] = &[("AllAlpha", "ALPHA"), ("AllBeta", "BETA")];
@@ -123,6 +124,7 @@ mod tests {
                 ("LeaseCheckpoint", "ALPHA"),
                 ("LeaseCheckpointPersist", "ALPHA"),
                 ("FastLeaseKeepAlive", "BETA"),
+                ("NonBlockingDefrag", "BETA"),
             ]
         );
         let mut refused = |value| gates(&mut config, value).unwrap_err();
@@ -148,6 +150,7 @@ mod tests {
             (config.initial_corrupt_check, config.compact_hash_check)
         };
         assert_eq!(check("LeaseCheckpoint=false", &["LeaseCheckpoint"]), (false, false));
+        assert_eq!(check("NonBlockingDefrag=false", &["NonBlockingDefrag"]), (false, false));
         assert_eq!(check("AllBeta=true,LeaseCheckpoint=true", &[]), (false, false));
         // A gate with its own name overrides `AllAlpha`, whatever the order.
         let off = ["SetMemberLocalAddr", "PriorityRequest"];

@@ -2,7 +2,7 @@
 
 use etcd_rs_server::{ClusterState, Config, Server};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, eventually, get, peer_url};
+use crate::cluster::{Cluster, TEST_TIMEOUT, eventually, get, peer_url, retry_while_unhealthy};
 use crate::common::own_address;
 
 /// After a power failure all members start at the same time, and none can respond at first. A member that
@@ -26,6 +26,26 @@ async fn an_initial_member_that_lost_its_data_is_rejected_even_if_all_start_at_o
     cluster.runs("b", b.unwrap()).await;
     let refused = wiped.await.unwrap().unwrap_err().to_string();
     assert_eq!(refused, format!("member {id:x} has already been bootstrapped"));
+    cluster.end().await;
+}
+
+/// Regression: the other members no longer knew the removed one, so it took its old id, and served clients until its
+/// leader had sent it the entry of its removal.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_initial_member_that_lost_its_data_is_rejected_after_its_removal() {
+    let mut cluster = Cluster::start(&["a", "b", "c"]).await;
+    let id = cluster.id("c").await;
+    cluster.stop("c").await;
+    cluster.leader().await;
+    retry_while_unhealthy(async || cluster.remove("a", id).await).await.unwrap();
+    assert_eq!(cluster.members("b").await.len(), 2);
+    std::fs::remove_dir_all(cluster.dir.path().join("c")).unwrap();
+    let started = Box::pin(Server::start(cluster.config("c", ClusterState::New))).await;
+    let refused = started.map(drop).unwrap_err().to_string();
+    assert!(
+        refused.starts_with(&format!("member {id:x} has already been bootstrapped, and was removed")),
+        "{refused}"
+    );
     cluster.end().await;
 }
 

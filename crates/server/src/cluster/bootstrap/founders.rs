@@ -14,9 +14,9 @@ use api::ClusterId;
 use futures_util::future::join_all;
 use raftlog::Dial;
 
-use super::{InitialCluster, MemberRecord, already_bootstrapped, remote, served_by_etcd};
+use super::{InitialCluster, already_bootstrapped, remote, served_by_etcd};
 use crate::config::url::Url;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::state::Identity;
 
 /// The timeout for each URL of an initial member, which may not be running yet.
@@ -31,6 +31,8 @@ enum FounderResponse {
     Silence,
     /// It already knows this member.
     Known,
+    /// It belongs to the same cluster, from which this member was removed.
+    Removed,
     /// It belongs to the same cluster, and does not know this member yet.
     New,
     /// It belongs to another cluster.
@@ -42,7 +44,7 @@ enum FounderResponse {
 /// Waits until a majority of the initial members has confirmed that this member is new.
 ///
 /// # Errors
-/// Fails if one of them already knows this member, or runs etcd.
+/// Fails if one of them already knows this member, has removed it, or runs etcd.
 pub(super) async fn agree(
     dial: &dyn Dial,
     cluster: &InitialCluster,
@@ -55,6 +57,13 @@ pub(super) async fn agree(
         let answers = join_all(missing.iter().map(|(_, urls)| ask(dial, urls, own))).await;
         if answers.contains(&FounderResponse::Known) {
             return Err(already_bootstrapped(own.member_id));
+        }
+        if answers.contains(&FounderResponse::Removed) {
+            return Err(Error::config(format!(
+                "{}, and was removed from its cluster. To add it again, start it with --auto-join, or with \
+                 --initial-cluster-state=existing after `member add`",
+                already_bootstrapped(own.member_id)
+            )));
         }
         for answer in &answers {
             if let FounderResponse::Etcd(cluster) = answer {
@@ -97,17 +106,17 @@ async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> FounderResponse {
     for url in urls {
         match remote::ask(dial, url, TIMEOUT).await {
             Ok(cluster) => {
-                let is_own = |member: &MemberRecord| {
-                    member.id == own.member_id.get() && !member.client_urls.is_empty()
-                };
+                let record = cluster.members.iter().find(|member| member.id == own.member_id.get());
                 return if cluster.is_etcd {
                     FounderResponse::Etcd(cluster.id)
-                } else if cluster.members.iter().any(is_own) {
+                } else if record.is_some_and(|record| !record.client_urls.is_empty()) {
                     FounderResponse::Known
-                } else if cluster.id == own.cluster_id {
+                } else if cluster.id != own.cluster_id {
+                    FounderResponse::Elsewhere(cluster.id)
+                } else if record.is_some() {
                     FounderResponse::New
                 } else {
-                    FounderResponse::Elsewhere(cluster.id)
+                    FounderResponse::Removed
                 };
             }
             Err(error) => {

@@ -53,12 +53,17 @@ impl Cluster {
             corrupt_check_time,
             election_timeout,
         };
-        let starts = names.iter().map(|name| Server::start(cluster.config(name, ClusterState::New)));
-        let servers = futures_util::future::join_all(starts.map(Box::pin)).await;
-        for (name, server) in names.iter().zip(servers) {
-            cluster.runs(name, server.unwrap()).await;
-        }
+        cluster.start_all(names.iter().map(|name| cluster.config(name, ClusterState::New)).collect()).await;
         cluster
+    }
+
+    /// Starts members at the same time.
+    pub(crate) async fn start_all(&mut self, configs: Vec<Config>) {
+        let starts = futures_util::future::join_all(configs.iter().cloned().map(Server::start).map(Box::pin));
+        let servers = tokio::time::timeout(TEST_TIMEOUT, starts).await.expect("the members start");
+        for (config, server) in configs.iter().zip(servers) {
+            self.runs(&config.name, server.unwrap()).await;
+        }
     }
 
     pub(crate) async fn runs(&mut self, name: &str, server: Server) {

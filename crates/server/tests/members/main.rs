@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod auto_join;
 mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
@@ -10,6 +11,7 @@ mod divergence;
 mod founders;
 mod options;
 mod quotas;
+mod roles;
 
 use api::etcdserverpb as pb;
 use api::status;

@@ -12,7 +12,7 @@ use crate::cluster::eventually;
 use crate::common::{Client, config, post};
 
 /// Enables authentication, and returns a token of the user root.
-async fn log_in(client: &Client) -> String {
+pub(crate) async fn log_in(client: &Client) -> String {
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let user =
         pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };

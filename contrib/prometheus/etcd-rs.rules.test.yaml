@@ -100,3 +100,11 @@ tests:
     - {labels: '{alertname="EtcdPrefixQuotaNearlyUsed", resource="history"}', value: 1}
     - {labels: '{alertname="EtcdPrefixQuotaRefusesWrites", resource="history"}', value: 1}
     - {labels: '{alertname="EtcdLoginsFailing"}', value: 1}
+
+- name: observers do not count for the quorum
+  interval: 1m
+  input_series:
+  - {series: 'up{job="etcd-rs/shop/etcd/observer", instance="o"}', values: 0x30}
+  - {series: 'up{job="etcd-rs/shop/etcd/voter", instance="a"}', values: 1x30}
+  alert_rule_test:
+  - {alertname: EtcdQuorumLost, eval_time: 20m}

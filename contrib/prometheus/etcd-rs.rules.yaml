@@ -1,6 +1,7 @@
 # Recording and alerting rules for Prometheus. List this file under `rule_files` in prometheus.yml.
 #
-# A cluster is a scrape job whose name contains "etcd"; two clusters need two jobs.
+# A cluster is a scrape job whose name contains "etcd"; two clusters need two jobs. Observers have no vote, so they need
+# a job of their own, whose name ends with "observer".
 # etcd-rs.rules.test.yaml tests the rules: promtool test rules etcd-rs.rules.test.yaml
 
 groups:
@@ -35,7 +36,7 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} does not answer."
   - alert: EtcdQuorumLost
-    expr: sum by (job) (up{job=~".*etcd.*"}) <= count by (job) (up{job=~".*etcd.*"}) / 2
+    expr: sum by (job) (up{job=~".*etcd.*", job!~".*(observer|backup)s?"}) <= count by (job) (up{job=~".*etcd.*"}) / 2
     for: 1m
     labels: {severity: critical}
     annotations:

@@ -135,6 +135,17 @@ pub fn real_utl() -> PathBuf {
     if utl.exists() { utl } else { real_etcd().join("etcdctl") }
 }
 
+/// The path of a program that `scripts/tool` finds or installs, such as `helm`.
+///
+/// # Panics
+/// If there is none.
+pub fn tool(name: &str) -> PathBuf {
+    let output =
+        Command::new(workspace().join("scripts/tool")).arg(name).output().expect("the script can be run");
+    assert!(output.status.success(), "scripts/tool: {}", String::from_utf8_lossy(&output.stderr));
+    PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
+}
+
 pub(crate) fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }

@@ -75,61 +75,41 @@ fn the_systemd_unit_notifies_when_the_member_is_ready() {
     });
 }
 
-/// Runs the command lines of the Kubernetes manifests, with other addresses and paths. The members of the
-/// StatefulSet then serve every metric that the Prometheus rules and the Grafana dashboard name.
+/// The members of a cluster serve every metric that the Prometheus rules and the Grafana dashboard name.
 #[test]
-fn kubernetes_manifests_start_members_that_serve_the_monitored_metrics() {
+fn members_serve_the_monitored_metrics() {
     run_alone(async {
         let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
-        let path = |name: &str| directory.path().join(name).display().to_string();
         let [high, low, ..] = free_port().to_be_bytes();
-        let hosts = [80, 81, 82, 83, 84].map(|number| format!("127.{number}.{high}.{low}"));
-        let made = Command::new(contrib_file("make-certs")).arg(path("certs")).args(&hosts).output().unwrap();
-        assert!(made.status.success(), "{made:?}");
-        let start = |manifest: &str, replaced: &[(&str, &str)]| {
-            let text = fs::read_to_string(contrib_file(manifest)).unwrap();
-            let text = replaced.iter().fold(text, |text, (from, to)| text.replace(from, to));
-            let items = text.lines().filter_map(|line| line.trim_start().strip_prefix("- "));
+        let hosts = [80, 81].map(|number| format!("127.{number}.{high}.{low}"));
+        let cluster = hosts.each_ref().map(|host| format!("{host}=http://{host}:2380")).join(",");
+        let members = hosts.each_ref().map(|host| {
             let mut command = program(Target::Binary);
-            command.args(items.filter(|item| item.starts_with("--")));
+            command.current_dir(directory.path()).args(["--name", host, "--initial-cluster", &cluster]);
+            for (flag, port) in [
+                ("listen-client", 2379),
+                ("advertise-client", 2379),
+                ("listen-peer", 2380),
+                ("initial-advertise-peer", 2380),
+                ("listen-metrics", 2381),
+            ] {
+                command.arg(format!("--{flag}-urls=http://{host}:{port}"));
+            }
             // The first put exceeds the quota, as the metric of alarms exists only while there is one.
             Running::new(command.args(["--metrics=extensive", "--quota-backend-bytes=1"]))
-        };
-        let mut members = vec![start(
-            "kubernetes/kubeadm-etcd.yaml",
-            &[
-                ("127.0.0.1", &hosts[3]),
-                ("10.0.0.1", &hosts[4]),
-                ("/var/lib/etcd", &path("kubeadm")),
-                ("/etc/kubernetes/pki/etcd", &path("certs")),
-                ("/server.", "/etcd."),
-                ("/peer.", "/etcd."),
-            ],
-        )];
-        for number in 0..3 {
-            members.push(start(
-                "kubernetes/statefulset.yaml",
-                &[
-                    ("$(POD_NAME)", &format!("etcd-rs-{number}")),
-                    ("etcd-rs-0.etcd-rs.$(POD_NAMESPACE).svc", &hosts[0]),
-                    ("etcd-rs-1.etcd-rs.$(POD_NAMESPACE).svc", &hosts[1]),
-                    ("etcd-rs-2.etcd-rs.$(POD_NAMESPACE).svc", &hosts[2]),
-                    ("0.0.0.0", &hosts[number]),
-                    ("/var/lib/etcd-rs", &path(&number.to_string())),
-                    ("/etc/etcd-rs/tls", &path("certs")),
-                ],
-            ));
-        }
+        });
         for member in &members {
-            let ends = ["ready to serve client requests", r#""level":"error""#];
-            let mut log = std::iter::repeat_with(|| member.complaint());
-            let line = log.find(|line| ends.iter().any(|end| line.contains(end))).unwrap();
-            assert!(line.contains(ends[0]), "{line}");
+            while !member.complaint().contains("ready to serve client requests") {}
         }
         let put = Command::new(&programs().ctl)
-            .args(["--command-timeout=1m", "--endpoints", &format!("https://{}:2379", hosts[0])])
-            .args(["--cacert", &path("certs/ca.crt"), "--cert", &path("certs/etcd.crt")])
-            .args(["--key", &path("certs/etcd.key"), "put", "key", "value"])
+            .args([
+                "--command-timeout=1m",
+                "--endpoints",
+                &format!("{}:2379", hosts[0]),
+                "put",
+                "key",
+                "value",
+            ])
             .output()
             .unwrap();
         assert!(String::from_utf8_lossy(&put.stderr).contains("database space exceeded"), "{put:?}");

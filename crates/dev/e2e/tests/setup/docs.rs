@@ -171,6 +171,11 @@ fn run_page(name: &str) {
     if page.contains("$DIST") {
         shell.env("DIST", packages::packages());
     }
+    for (variable, tool) in [("HELM", "helm"), ("KUBEADM", "kubeadm")] {
+        if page.contains(&format!("${variable}")) {
+            shell.env(variable, e2e::tool(tool));
+        }
+    }
     let shell = shell
         .args(["10m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
         .arg(root().join("crates/dev/e2e/tests/setup/docs.sh"))
@@ -233,6 +238,7 @@ pages! {
     formats_commands_work: "docs/formats.md"
     glossary_commands_work: "docs/glossary.md"
     installation_commands_work: "docs/installation.md"
+    kubeadm_commands_work: "docs/kubeadm.md"
     limits_commands_work: "docs/limits.md"
     migration_commands_work: "docs/migration.md"
     monitoring_commands_work: "docs/monitoring.md"

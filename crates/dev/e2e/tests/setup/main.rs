@@ -6,8 +6,10 @@
 mod bootstrap;
 mod contrib;
 mod docs;
+mod helm;
 mod mistakes;
 mod no_flags;
+mod old_processors;
 mod packages;
 mod startup;
 mod three_hosts;

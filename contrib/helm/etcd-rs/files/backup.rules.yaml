@@ -1,0 +1,1 @@
+../../../prometheus/etcd-rs-backup.rules.yaml

@@ -1,0 +1,1 @@
+../../../prometheus/etcd-rs.rules.yaml

@@ -1,0 +1,119 @@
+{{/* The volume of a member. Takes its group. */}}
+{{- define "etcd-rs.claim" -}}
+accessModes: [ReadWriteOnce]
+resources:
+  requests: {storage: {{ quote .volumeSize }}}
+{{- with .storageClass }}
+storageClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/*
+The pod of a member. Takes `root` and `group`, and `alone`: the name of a member that is repaired. The list of volumes is
+last, so that the caller can add to it.
+*/}}
+{{- define "etcd-rs.member" -}}
+{{- $root := .root }}
+{{- $values := $root.Values }}
+{{- $group := .group }}
+{{- $url := include "etcd-rs.ownUrl" $root }}
+{{- $scheme := include "etcd-rs.scheme" $root }}
+{{- $certificates := ternary (list "peer" "server" "client") list $values.tls.enabled -}}
+{{ include "etcd-rs.pod" $root }}
+{{- if and $group.spreadBy (not $group.observer) }}
+affinity:
+  podAntiAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+    - topologyKey: {{ quote $group.spreadBy }}
+      labelSelector:
+        matchLabels:
+          {{- include "etcd-rs.selector" $root | nindent 10 }}
+          app.kubernetes.io/component: voter
+{{- end }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $group $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+containers:
+- name: etcd-rs
+  {{- include "etcd-rs.container" $root | nindent 2 }}
+  command:
+  - etcd-rs
+  - --name=$(MEMBER)
+  - --data-dir=/var/lib/etcd-rs/data
+  - --initial-cluster=$(VOTERS)
+  - --initial-advertise-peer-urls={{ $url }}:2380
+  - --advertise-client-urls={{ $url }}:2379
+  - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+  - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
+  - --listen-metrics-urls=http://0.0.0.0:2381
+  - --auto-join
+  {{- if .alone }}
+  - --force-new-cluster
+  {{- end }}
+  {{- if $group.observer }}
+  - --observer
+  {{- else if $group.leaderPriority }}
+  - --leader-priority={{ int $group.leaderPriority }}
+  {{- end }}
+  # Observers are learners. A limit that followed their number would restart all members.
+  - --max-learners=64
+  - --auto-compaction-mode={{ $values.compaction.mode }}
+  - --auto-compaction-retention={{ toJson $values.compaction.retention | trimAll "\"" }}
+  {{- if $values.tls.enabled }}
+  - --client-cert-auth
+  - --trusted-ca-file=/etc/etcd-rs/server/ca.crt
+  - --cert-file=/etc/etcd-rs/server/tls.crt
+  - --key-file=/etc/etcd-rs/server/tls.key
+  - --peer-client-cert-auth
+  - --peer-trusted-ca-file=/etc/etcd-rs/peer/ca.crt
+  - --peer-cert-file=/etc/etcd-rs/peer/tls.crt
+  - --peer-key-file=/etc/etcd-rs/peer/tls.key
+  # The authority identifies a member. DNS learns the new address of a pod only some time after its start.
+  - --peer-skip-client-san-verification
+  {{- end }}
+  {{- range $group.flags }}
+  - {{ quote . }}
+  {{- end }}
+  env:
+  - name: MEMBER
+    {{- if .alone }}
+    value: {{ quote .alone }}
+    {{- else }}
+    valueFrom: {fieldRef: {fieldPath: metadata.name}}
+    {{- end }}
+  - name: VOTERS
+    valueFrom: {configMapKeyRef: {name: {{ $root.Release.Name }}-members, key: voters}}
+  - {name: ETCDCTL_ENDPOINTS, value: "{{ $url }}:2379"}
+  {{- include "etcd-rs.clientEnv" $root | nindent 2 }}
+  ports:
+  - {name: client, containerPort: 2379}
+  - {name: peer, containerPort: 2380}
+  - {name: metrics, containerPort: 2381}
+  startupProbe:
+    httpGet: {path: /livez, port: metrics}
+    periodSeconds: 5
+    timeoutSeconds: 15
+    # Ten minutes, for a member with much data.
+    failureThreshold: 120
+  livenessProbe:
+    httpGet: {path: /livez, port: metrics}
+    periodSeconds: 10
+    timeoutSeconds: 15
+    failureThreshold: 8
+  readinessProbe:
+    httpGet: {path: /readyz, port: metrics}
+    periodSeconds: 5
+    timeoutSeconds: 15
+  resources: {{ toJson $group.resources }}
+  volumeMounts:
+  - {name: data, mountPath: /var/lib/etcd-rs}
+  {{- range $certificates }}
+  - {name: {{ . }}, mountPath: /etc/etcd-rs/{{ . }}, readOnly: true}
+  {{- end }}
+volumes:
+{{- range $certificates }}
+{{ include "etcd-rs.certificate" (list $root .) }}
+{{- end }}
+{{- end }}

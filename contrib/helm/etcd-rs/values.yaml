@@ -1,0 +1,101 @@
+# docs/deployment.md says how to install, grow, shrink and repair a cluster.
+
+image:
+  # The image that `make dist` builds, in your registry. Required.
+  repository: ""
+  # Default: the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+# Each group is a StatefulSet with the pods RELEASE-GROUP-0 and so on. Add groups for members at different sites. A group
+# can replace each setting of `member`.
+groups:
+  voter:
+    replicas: 3
+  observer:
+    replicas: 0
+    observer: true
+
+member:
+  # Observers serve all calls but have no vote. Their volumes last as long as their pods.
+  observer: false
+  # A leader hands over to a member with a higher number.
+  leaderPriority: 0
+  # Further flags, such as --quota-backend-bytes=4294967296.
+  flags: []
+  volumeSize: 8Gi
+  # Default: the default class of the Kubernetes cluster.
+  storageClass: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  # No two voters run on nodes with the same value of this label. Set "" for a test cluster with one node.
+  spreadBy: kubernetes.io/hostname
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podAnnotations: {}
+
+# The history that is kept. Set retention to "0" if clients compact it, as kube-apiserver does.
+compaction:
+  mode: periodic
+  retention: 1h
+
+# Members and clients need certificates. Without the names of secrets, the chart creates two authorities and the secrets
+# RELEASE-peer, RELEASE-server and RELEASE-client, which are valid for ten years. That needs `helm install`: tools that
+# run `helm template` would create new authorities each time.
+#
+# A secret has the keys ca.crt, tls.crt and tls.key, as those of cert-manager do. DOMAIN stands for
+# NAMESPACE.svc.CLUSTER_DOMAIN.
+tls:
+  enabled: true
+  # For *.RELEASE-members.DOMAIN, as a server and as a client. Its authority must sign nothing else, because the peer port
+  # gives access to all data.
+  peerSecret: ""
+  # For *.RELEASE-members.DOMAIN, RELEASE.DOMAIN and RELEASE-observers.DOMAIN.
+  serverSecret: ""
+  # For etcd-rs-ctl in the pods and for the backup. Its common name is the user, if authentication is enabled.
+  clientSecret: ""
+
+clusterDomain: cluster.local
+
+# Set runAsUser, runAsGroup and fsGroup to null on a platform that assigns them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# These need the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  # The alerts apply to all clusters that a Prometheus scrapes, so enable them in one release.
+  alerts: false
+  # The labels by which your Prometheus selects both objects.
+  labels: {}
+
+# Continuous backup: docs/backup.md.
+backup:
+  # Such as s3://bucket/prod. No backup runs without it.
+  url: ""
+  # A secret whose key backup.key is the file from `etcd-rs-ctl backup new-key`.
+  keySecret: ""
+  # A secret with environment variables, such as AWS_ACCESS_KEY_ID.
+  envSecret: ""
+  # A service account with access to the bucket, instead of credentials in envSecret.
+  serviceAccountName: ""
+  retention: 7d
+  flags: []
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+
+repair:
+  # Stops all members, and runs this one, such as RELEASE-voter-0, as a cluster of its own.
+  member: ""
+  # Creates the volume of that member from the backup.
+  fromBackup: false
+  # Flags of `etcd-rs-ctl backup export`, such as --to-time=10m.
+  exportFlags: []

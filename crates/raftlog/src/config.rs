@@ -159,8 +159,9 @@ impl Config {
             allow_log_reversion: Some(true),
             // A leader without responses stops sending heartbeats for this time, so that another can be
             // elected. Its last heartbeat may be repeated for one election timeout, and an election takes at
-            // most two.
-            quorum_loss_probe_interval: Some(3 * election),
+            // most two. A member that is cut off together with the leader needs one and a half to forget it, and
+            // must then stay without a leader for more than two, so that its clients go elsewhere.
+            quorum_loss_probe_interval: Some(4 * election),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
             replication_lag_threshold: self.snapshot_entries.saturating_mul(2).max(self.keep_entries + 1),
             max_in_snapshot_log_to_keep: self.keep_entries,

@@ -8,6 +8,29 @@ use tokio::time::{sleep, timeout};
 use super::members::{Cuts, ELECTION, Members};
 use crate::types::{TypeConfig, Vote};
 
+/// Regression: the heartbeats of a leader without a quorum returned so soon that the member beside it never ended the
+/// watches that require a leader. That takes two election timeouts without one.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_with_its_leader_stays_without_one_again_and_again() {
+    let members = Members::open_of(5, |_| {}).await;
+    let (old, _) = members.settled().await;
+    let minority = [old, old % 5 + 1];
+    for inside in minority {
+        for outside in (1..=5).filter(|id| !minority.contains(id)) {
+            members.pipes.hold(inside, outside, true);
+            members.pipes.hold(outside, inside, true);
+        }
+    }
+    let mut leadership = members.nodes[&minority[1]].leadership();
+    for _ in 0..3 {
+        leadership.wait_for(|now| now.leader.is_some()).await.unwrap();
+        leadership.wait_for(|now| now.leader.is_none()).await.unwrap();
+        let led = timeout(ELECTION * 9 / 4, leadership.wait_for(|now| now.leader.is_some())).await;
+        assert!(led.is_err(), "the old leader counts again");
+    }
+    members.close().await;
+}
+
 /// Regression: the late acknowledgement of an entry counted for a request that was sent after a read had begun. So
 /// the old leader answered the read without the writes of the new one.
 #[tokio::test(start_paused = true)]

@@ -18,7 +18,7 @@ impl Node {
     /// [`keep_entries`](crate::Config::keep_entries), and deletes its files. Call this while disk space is
     /// short. It does nothing if the log is small.
     ///
-    /// A leader keeps the entries that a responding member lacks, because a snapshot would need more space on
+    /// A leader keeps the entries that a responding voter lacks, because a snapshot would need more space on
     /// that member. So the log may stay large; call this again later.
     ///
     /// # Errors
@@ -31,10 +31,13 @@ impl Node {
         }
         let stopped = |error| Error::Core(format!("cannot shrink the log: {error}"));
         let before = self.status();
-        let others = self.progress().into_values().filter(|progress| {
-            progress.acknowledged.is_some_and(|age| age <= inner.transfer.election_timeout)
+        let voters = self.membership().borrow().voters.clone();
+        let others = self.progress().into_iter().filter(|(id, progress)| {
+            voters.contains(id)
+                && progress.acknowledged.is_some_and(|age| age <= inner.transfer.election_timeout)
         });
-        let unneeded = others.map(|progress| progress.matched).fold(before.applied, Option::<LogId>::min);
+        let unneeded =
+            others.map(|(_, progress)| progress.matched).fold(before.applied, Option::<LogId>::min);
         if before.snapshot < unneeded {
             inner.raft.trigger().snapshot().await.map_err(stopped)?;
             self.wait_for_step(|status| status.snapshot > before.snapshot).await;

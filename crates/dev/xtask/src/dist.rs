@@ -109,9 +109,12 @@ fn common_files(input: &Input, prefix: &str) -> Result<Tree, String> {
     tree.file(&format!("{prefix}bin/etcd-rs"), 0o755, input.program.stripped.clone());
     tree.link(&format!("{prefix}bin/etcd-rs-ctl"), "etcd-rs");
     tree.link(&format!("{prefix}bin/etcd-rs-utl"), "etcd-rs");
-    for (file, mode) in
-        [("grafana/etcd-rs.json", 0o644), ("prometheus/etcd-rs.rules.yaml", 0o644), ("make-certs", 0o755)]
-    {
+    for (file, mode) in [
+        ("grafana/etcd-rs.json", 0o644),
+        ("prometheus/etcd-rs.rules.yaml", 0o644),
+        ("prometheus/etcd-rs-backup.rules.yaml", 0o644),
+        ("make-certs", 0o755),
+    ] {
         tree.file(&format!("{prefix}share/etcd-rs/{file}"), mode, input.contrib(file)?);
     }
     tree.file(&format!("{prefix}share/doc/etcd-rs/LICENSE"), 0o644, read(&input.root.join("LICENSE"))?);

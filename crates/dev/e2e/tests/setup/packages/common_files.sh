@@ -8,7 +8,7 @@ for notice in '^RocksDB, in ' 'The LevelDB Authors' '^LZ4, in ' 'Yann Collet' '^
     'GCC RUNTIME LIBRARY EXCEPTION'; do
     grep -q "$notice" doc/etcd-rs/THIRD-PARTY-LICENSES
 done
-grep -q 'alert:' etcd-rs/prometheus/etcd-rs.rules.yaml
+for rules in etcd-rs etcd-rs-backup; do grep -q 'alert:' etcd-rs/prometheus/$rules.rules.yaml; done
 grep -q '"panels"' etcd-rs/grafana/etcd-rs.json
 
 certificates=$(mktemp -d)

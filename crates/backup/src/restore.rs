@@ -185,7 +185,7 @@ impl Backup {
         limit: Limit,
     ) -> Result<Replica> {
         let (base, total) = (replica.point(), segments.iter().map(|segment| segment.bytes).sum());
-        let reads = segments.to_vec().into_iter().map(|object| {
+        let reads = segments.iter().copied().map(|object| {
             let backup = self.clone();
             async move { (object, joined(tokio::spawn(async move { backup.segment(&object).await }).await)) }
         });

@@ -48,7 +48,10 @@ impl History {
                 match kind {
                     EventType::Delete => drop(txn.delete_range(&key, &bytes::Bytes::new()).unwrap()),
                     EventType::Put => {
-                        drop(txn.put(key.clone(), (revision == fork).to_string().into(), LeaseId::NONE))
+                        drop(
+                            txn.put(key.clone(), (revision == fork).to_string().into(), LeaseId::NONE)
+                                .unwrap(),
+                        );
                     }
                 }
                 txn.end_request();

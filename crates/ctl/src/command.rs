@@ -9,6 +9,7 @@ macro_rules! run {
 
 mod alarm;
 mod auth;
+mod backup;
 mod check;
 mod compaction;
 #[cfg(test)]
@@ -95,7 +96,7 @@ static VERSION: Flag = Flag::bool("version", "show the version");
 
 /// The commands that etcdctl does not have. Their names must be complete, so that abbreviations such as `h` and
 /// `u` still mean commands of etcdctl.
-const ADDED: [&str; 6] = ["du", "history", "quota", "restore", "top", "undelete"];
+const ADDED: [&str; 7] = ["backup", "du", "history", "quota", "restore", "top", "undelete"];
 
 /// The root command of etcdctl.
 pub(crate) static ROOT: Command = Command::new(
@@ -105,6 +106,7 @@ pub(crate) static ROOT: Command = Command::new(
     Action::Parent(&[
         &alarm::COMMAND,
         &auth::COMMAND,
+        &backup::COMMAND,
         &check::COMMAND,
         &compaction::COMMAND,
         &completion::COMMAND,

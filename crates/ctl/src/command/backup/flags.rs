@@ -6,6 +6,8 @@ const KEY_FILE: Flag = Flag::string("key-file", "", "file with the keys, from `b
 const TEMP_DIR: Flag =
     Flag::string("temp-dir", "", "directory for temporary files (default: $TMPDIR or /tmp)");
 const CHAIN: Flag = Flag::string("chain", "", "use only this chain of `backup list`");
+const SKIP_HASH_CHECK: Flag =
+    Flag::bool("skip-hash-check", "accept a history that lacks the HashKV that the source reported");
 const TO_REVISION: Flag = Flag::int("to-revision", "take the state of this revision");
 const TO_TIME: Flag = Flag::string(
     "to-time",
@@ -23,21 +25,26 @@ pub(super) static RUN: [Flag; 7] = [
     TEMP_DIR,
 ];
 
+pub(super) static LIST: [Flag; 1] =
+    [Flag::string("key-file", "", "ignored, because names are not encrypted")];
+
 pub(super) static VERIFY: [Flag; 3] = [CHAIN, KEY_FILE, TEMP_DIR];
 
-pub(super) static EXPORT: [Flag; 5] = [
+pub(super) static EXPORT: [Flag; 6] = [
     CHAIN,
     KEY_FILE,
+    SKIP_HASH_CHECK,
     Flag::string("temp-dir", "", "directory for temporary files (default: that of the file)"),
     TO_REVISION,
     TO_TIME,
 ];
 
-pub(super) static RESTORE_KEYS: [Flag; 8] = [
+pub(super) static RESTORE_KEYS: [Flag; 9] = [
     CHAIN,
     Flag::bool("delete-newer", "also delete the keys with the prefix that did not exist then"),
     KEY_FILE,
     Flag::string("prefix", "", "restore the keys with this prefix (required)"),
+    SKIP_HASH_CHECK,
     TEMP_DIR,
     TO_REVISION,
     TO_TIME,

@@ -4,7 +4,7 @@
 # background; clients start after all servers are ready.
 set -u
 ip link set lo up
-for address in 10.0.0.{1..4} 10.0.1.{1..3}; do ip address add "$address/32" dev lo; done
+for address in 10.0.0.{1..4} 10.0.1.{1..3} 10.0.2.{1..4}; do ip address add "$address/32" dev lo; done
 mkdir var logs
 mount --bind var /var/lib
 
@@ -50,7 +50,12 @@ etcd-rs() {
     serve "$name" etcd-rs "$@"
 }
 etcd() { serve etcd etcd "$@"; }
-etcd-rs-ctl() { all_ready && command etcd-rs-ctl "$@"; }
+etcd-rs-ctl() {
+    all_ready || return
+    # The page starts this command in the background, and `$!` must be its process.
+    if [ "${1:-} ${2:-}" = 'backup run' ]; then exec setpriv --pdeathsig KILL etcd-rs-ctl "$@"; fi
+    command etcd-rs-ctl "$@"
+}
 etcdctl() { all_ready && command etcdctl "$@"; }
 curl() { all_ready && command curl --silent --show-error "$@"; }
 

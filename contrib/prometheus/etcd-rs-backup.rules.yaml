@@ -1,0 +1,19 @@
+# Alerts for `etcd-rs-ctl backup run --listen-metrics=ADDRESS`. Scrape it in a job of its own, such as `backup`:
+# etcd-rs.rules.yaml takes every target of a job with "etcd" in its name for a member.
+
+groups:
+- name: etcd-rs-backup
+  rules:
+  - alert: EtcdBackupStale
+    expr: min by (job) (etcd_rs_backup_age_seconds) > 60
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.job }}: the newest saved state is {{ $value | humanizeDuration }} old."
+      description: The log of the backup says whether the cluster or the store fails.
+  - alert: EtcdBackupNotRunning
+    expr: absent(etcd_rs_backup_age_seconds)
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: No backup reports its metrics.

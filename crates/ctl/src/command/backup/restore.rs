@@ -1,0 +1,220 @@
+//! `backup export` and `backup restore-keys`: the state of one point as a snapshot, or as writes to a cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use backup::{Backup, KeyOptions, KeyOutcome, RestoreOptions, Restored, Target, times};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::json;
+
+use super::{counted, flags, point_json, with_progress};
+use crate::command::{Command, Invocation, say};
+use crate::failure::{Failure, Outcome};
+use crate::files::{self, PartFile};
+use crate::flags::Parsed;
+use crate::go;
+use crate::output::err_line;
+use crate::printer::{Format, si};
+use crate::progress::Progress;
+use crate::signals::Signals;
+
+pub(super) static EXPORT: Command = Command::new(
+    "export",
+    "[options] <location> <file>",
+    "Writes the state of one point as a snapshot",
+    run!(export),
+)
+.long(
+    "The file is an ordinary snapshot with keys, leases, users and quotas, which\n\
+             etcd-rs-utl and etcdutl restore. Without --to-time or --to-revision it has the\n\
+             newest saved state.\n\
+             \n\
+             Example: etcd-rs-ctl backup export s3://bucket/prod --key-file backup.key --to-time 10m out.db",
+)
+.flags(&flags::EXPORT);
+
+pub(super) static KEYS: Command = Command::new(
+    "restore-keys",
+    "[options] <location>",
+    "Writes the keys of a prefix, as they were at one point, into the cluster",
+    run!(restore_keys),
+)
+.long(
+    "Shows what would change, and writes only with --yes. Each key gets a new revision,\n\
+     and is left out if another client changes it meanwhile or its lease has ended.\n\
+     \n\
+     Example: etcd-rs-ctl backup restore-keys s3://bucket/prod --to-time 10m --prefix app/",
+)
+.flags(&flags::RESTORE_KEYS);
+
+/// How far `--bump-revision` goes beyond the highest revision of the backup. The cluster may have run on without it.
+const BUMP_MARGIN: i64 = 1_000_000_000;
+/// A backup that runs has a time record for every second, and saves those within seconds if something changes.
+const TIME_DISTANCE_MILLIS_MAX: i64 = 15_000;
+/// If nothing changes, it saves them every ten minutes.
+const IDLE_DISTANCE_MILLIS_MAX: i64 = 11 * 60_000;
+/// The clock of the host that ran the backup may be ahead by this much.
+const SKEW_MILLIS: i64 = 60_000;
+
+/// Each outcome that is listed, with its field in JSON and its word in a line.
+const OUTCOMES: [(KeyOutcome, &str, &str); 7] = [
+    (KeyOutcome::Created, "created", "create"),
+    (KeyOutcome::Updated, "updated", "update"),
+    (KeyOutcome::Deleted, "deleted", "delete"),
+    (KeyOutcome::Newer, "newer", "keep (did not exist then)"),
+    (KeyOutcome::LeaseEnded, "lease_ended", "leave out (its lease has ended)"),
+    (KeyOutcome::Conflict, "conflict", "leave out (changed meanwhile)"),
+    (KeyOutcome::TooLarge, "too_large", "leave out (too large for a transaction)"),
+];
+
+fn options(parsed: &Parsed) -> Outcome<RestoreOptions> {
+    let mut options = RestoreOptions::default();
+    options.chain = parsed.get("chain").map(str::to_owned);
+    options.skip_hash_check = parsed.on("skip-hash-check");
+    options.target =
+        match (parsed.get("to-time"), parsed.is_set("to-revision").then(|| parsed.int("to-revision"))) {
+            (Some(_), Some(_)) => return Err(Failure::bad_args("give either --to-time or --to-revision")),
+            (None, Some(..=0)) => return Err(Failure::bad_args("--to-revision must be at least 1")),
+            (None, Some(revision)) => Target::Revision(revision),
+            (Some(text), None) => Target::Time(time(text)?),
+            (None, None) => Target::Latest,
+        };
+    Ok(options)
+}
+
+/// Reads `--to-time`, and says how it was understood.
+fn time(text: &str) -> Outcome<i64> {
+    let now = times::now();
+    let time = times::parse(text, now).map_err(|error| Failure::bad_args(format!("--to-time: {error}")))?;
+    if time > now + SKEW_MILLIS {
+        let (time, ahead) = (times::format(time), span(time - now));
+        return Err(Failure::bad_args(format!(
+            "--to-time is {time}, {ahead} in the future; a time without a zone is UTC"
+        )));
+    }
+    err_line(format!("--to-time is {}, {} ago", times::format(time), span(now.saturating_sub(time))));
+    Ok(time)
+}
+
+/// A number of milliseconds, as whole seconds.
+fn span(millis: i64) -> go::Duration {
+    Duration::from_secs(millis.max(0).unsigned_abs() / 1000).into()
+}
+
+async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signals) -> Outcome<Restored> {
+    let restored = with_progress(backup, signals, Box::pin(backup.restore(options))).await?;
+    let (wanted, distance_max) = match options.target {
+        Target::Time(time) => (time, TIME_DISTANCE_MILLIS_MAX),
+        Target::Latest => (times::now(), IDLE_DISTANCE_MILLIS_MAX),
+        _ => return Ok(restored),
+    };
+    let distance = wanted - restored.point().time;
+    if distance > distance_max {
+        err_line(format!(
+            "Warning: this state is {} older; in between, the cluster was idle or was not backed up",
+            span(distance)
+        ));
+    }
+    Ok(restored)
+}
+
+async fn export(invocation: Invocation) -> Outcome {
+    let (session, parsed) = super::begin(invocation, 2)?;
+    let (options, path) = (options(&parsed)?, files::path(&parsed.positionals[1]));
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let (_temporary, backup) = super::open(&parsed, directory.to_owned())?;
+    let part = PartFile::create(&path).await?;
+    let mut signals = Signals::listen()?;
+    let restored = restore(&backup, &options, &mut signals).await?;
+    let (point, keys, stale_users) = (restored.point(), restored.keys(), restored.stale_users());
+    let bump = restored.highest_revision().saturating_sub(point.revision).saturating_add(BUMP_MARGIN);
+    let bytes = with_progress(&backup, &mut signals, restored.write(part.file.try_clone()?)).await?;
+    part.finish()?;
+    if let Some(time) = stale_users.map(times::format) {
+        err_line(format!(
+            "Warning: users and roles are those of {time}; no snapshot up to this point has their next change"
+        ));
+    }
+    if session.format() == Format::Json {
+        return say(
+            json!({ "point": point_json(&point), "keys": keys, "bytes": bytes, "bump_revision": bump })
+                .to_string(),
+        );
+    }
+    let name = shell_word(&parsed.positionals[1]);
+    say(format!("Exported {point} to {name}: {}, {}", counted(keys, "key"), si(bytes)))?;
+    say("Restore this same file on every host, with the member's --name, --data-dir and cluster flags:")?;
+    say(format!("  etcd-rs-utl snapshot restore {name} --bump-revision {bump} --mark-compacted"))
+}
+
+/// A file name as it is typed in a shell.
+fn shell_word(name: &[u8]) -> String {
+    let text = go::printable(name);
+    let is_plain = name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+:=@".contains(byte));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
+async fn restore_keys(invocation: Invocation) -> Outcome {
+    let (session, parsed) = super::begin(invocation, 1)?;
+    let prefix =
+        parsed.get("prefix").ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix"))?;
+    let (options, mut keys) = (options(&parsed)?, KeyOptions::new(prefix.to_owned()));
+    (keys.write, keys.delete_newer) = (parsed.on("yes"), parsed.on("delete-newer"));
+    keys.timeout = session.globals.command_timeout();
+    let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
+    let client = session.connect().await?;
+    // The replay may take long, so a cluster that does not answer is reported first.
+    session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
+    let mut signals = Signals::listen()?;
+    let restored = restore(&backup, &options, &mut signals).await?;
+
+    let is_json = session.format() == Format::Json;
+    let (mut counts, mut listed) = (BTreeMap::<KeyOutcome, u64>::new(), Vec::new());
+    let mut shown = Progress::new();
+    let report = |key: &[u8], outcome| {
+        *counts.entry(outcome).or_default() += 1;
+        match OUTCOMES.iter().find(|(known, ..)| *known == outcome) {
+            Some(_) if is_json => listed.push((outcome, BASE64.encode(key))),
+            Some((.., word)) => {
+                shown.hide();
+                // A closed pipe must not end the writes halfway. The summary reports it.
+                drop(say(format!("{word} {}", go::quote(key))));
+            }
+            None => {}
+        }
+        shown.show(None, || format!("{} compared", counted(counts.values().sum::<u64>(), "key")));
+    };
+    let result = tokio::select! {
+        result = Box::pin(restored.restore_keys(&client, &keys, report)) => result.map_err(Failure::from),
+        () = signals.next() => Err(Failure::interrupted("interrupted")),
+    };
+    shown.hide();
+
+    let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
+    let (point, unchanged) = (restored.point(), count(KeyOutcome::Unchanged));
+    if is_json {
+        let mut json = json!({ "point": point_json(&point), "written": keys.write, "unchanged": unchanged });
+        for (outcome, field, _) in OUTCOMES {
+            json[field] =
+                listed.iter().filter(|(known, _)| *known == outcome).map(|(_, key)| key.as_str()).collect();
+        }
+        say(json.to_string())?;
+    } else {
+        let changes = count(KeyOutcome::Created) + count(KeyOutcome::Updated) + count(KeyOutcome::Deleted);
+        let verb = if keys.write { "Changed" } else { "Would change" };
+        say(format!("{verb} {} to {point}; {unchanged} unchanged", counted(changes, "key")))?;
+        if !keys.write && changes > 0 {
+            say(format!(
+                "Nothing was written. To write, add --yes, with --to-revision {} as the point.",
+                point.revision
+            ))?;
+        }
+    }
+    result.map_err(|failure| failure.with_hint("To continue, repeat the command."))?;
+    match count(KeyOutcome::Conflict) + count(KeyOutcome::TooLarge) {
+        0 => Ok(()),
+        failed => Err(Failure::error(format!("could not write {}", counted(failed, "key")))),
+    }
+}

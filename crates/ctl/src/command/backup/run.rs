@@ -1,0 +1,85 @@
+//! `backup run`: saves the changes of a cluster until a signal arrives.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{Backup, Level, Monitor, RunOptions, Store, times};
+use tokio::net::TcpListener;
+
+use super::{flags, metrics};
+use crate::command::{Command, Invocation};
+use crate::failure::{Failure, Outcome};
+use crate::flags::Parsed;
+use crate::go;
+use crate::output::err_line;
+use crate::printer::json_string;
+use crate::signals::Signals;
+
+pub(super) static RUN: Command = Command::new(
+    "run",
+    "[options] <location>",
+    "Saves snapshots and all changes, until it is stopped",
+    run!(run),
+)
+.long(
+    "Follows the cluster as a client, and writes nothing to it. With authentication\n\
+             it needs a user with the role root. Give all members in --endpoints.\n\
+             After SIGINT or SIGTERM it saves the last changes and ends.\n\
+             \n\
+             Example: etcd-rs-ctl backup run s3://bucket/prod --key-file backup.key",
+)
+.flags(&flags::RUN);
+
+async fn run(invocation: Invocation) -> Outcome {
+    let (session, parsed) = super::begin(invocation, 1)?;
+    let options = options(&parsed)?;
+    let (keys, store) = (super::keys(&parsed)?, Store::create(super::location(&parsed)?)?);
+    let backup = Backup::new(store, keys, super::temp_dir(&parsed, std::env::temp_dir()));
+    let monitor = Arc::new(Monitor::new(log));
+    if !parsed.is_set("key-file") {
+        log(Level::Warn, "the backup is not encrypted, because there is no --key-file");
+    }
+    if let Some(given) = parsed.get("listen-metrics").filter(|address| !address.is_empty()) {
+        let address = given.trim_start_matches("http://").trim_end_matches("/metrics").trim_end_matches('/');
+        let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
+        let listener = TcpListener::bind(format!("{host}{address}")).await.map_err(|error| {
+            Failure::error(format!("--listen-metrics: cannot listen on {given}: {}", go::os_error(&error)))
+        })?;
+        log(Level::Info, &format!("serving http://{}/metrics", listener.local_addr()?));
+        tokio::spawn(metrics::serve(listener, monitor.clone()));
+    }
+    let client = session.connect().await?;
+    let mut signals = Signals::listen()?;
+    let stop = async {
+        signals.next().await;
+        log(Level::Info, "saving the last changes");
+    };
+    Ok(Box::pin(backup.run(&client, options, monitor, stop)).await?)
+}
+
+fn options(parsed: &Parsed) -> Outcome<RunOptions> {
+    let value = |name: &str| {
+        let default = flags::RUN.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default);
+        parsed.get(name).unwrap_or(default)
+    };
+    let duration = |name: &str| {
+        times::parse_duration(value(name)).map_err(|error| Failure::bad_args(format!("--{name}: {error}")))
+    };
+    let positive = |name: &str| match duration(name)? {
+        Duration::ZERO => Err(Failure::bad_args(format!("--{name} must be longer than 0"))),
+        duration => Ok(duration),
+    };
+    let mut options = RunOptions::default();
+    (options.interval, options.snapshot_interval) = (positive("interval")?, positive("snapshot-interval")?);
+    options.retention = Some(duration("retention")?).filter(|retention| !retention.is_zero());
+    let size = value("spool-size");
+    options.spool_bytes = parse_size::parse_size(size).ok().filter(|bytes| *bytes > 0).ok_or_else(|| {
+        Failure::bad_args(format!("--spool-size: {size:?} is not a size; write for example 512MiB or 2GB"))
+    })?;
+    Ok(options)
+}
+
+fn log(level: Level, message: &str) {
+    let (level, now) = (if level == Level::Warn { "warn" } else { "info" }, times::format(times::now()));
+    err_line(format!("{{\"level\":\"{level}\",\"ts\":\"{now}\",\"msg\":{}}}", json_string(message)));
+}

@@ -1,0 +1,175 @@
+//! Keys, retention, metrics, `restore-keys`, and mistakes on the command line.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use api::etcdserverpb as pb;
+use etcd_rs_e2e::{Http, Shell, Target, eventually, put, run};
+
+use super::{Backup, logs};
+
+/// The value of a metric of the backup.
+pub(super) fn metric<'a>(page: &'a str, name: &str) -> &'a str {
+    let start = format!("etcd_rs_backup_{name} ");
+    page.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_else(|| panic!("no {name} in {page}"))
+}
+
+#[test]
+fn keys_are_rotated_and_a_wrong_key_is_named() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        assert_eq!(fs::metadata(backup.path("key")).unwrap().permissions().mode() & 0o777, 0o600);
+        drop(backup.begin(&member, "").await);
+        let revision = member.revision().await;
+        fs::copy(backup.path("key"), backup.path("old")).unwrap();
+        let id = backup.json("new-key key")["id"].as_str().unwrap().to_owned();
+        let running = backup.start("");
+        logs(&running, "following");
+        member.put("secret", "x").await;
+        backup.finish(running, &member).await;
+        let last = format!(
+            "{id}, which the key file lacks; the last point before it that can be restored is revision {revision} "
+        );
+        backup.refuses("export store --key-file old wrong.db", &last);
+        backup.refuses("export store wrong.db", "no key file is given; no point before it can be restored");
+        backup.refuses("verify store --key-file old", "the backup has ");
+        let mut files: Vec<_> =
+            fs::read_dir(backup.path("")).unwrap().map(|file| file.unwrap().file_name()).collect();
+        files.sort();
+        assert_eq!(files, ["key", "old", "out.db", "store"]);
+    });
+}
+
+#[test]
+fn old_objects_are_deleted_and_the_monitored_metrics_are_served() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let running =
+            backup.start("--retention 300ms --snapshot-interval 100ms --listen-metrics 127.0.0.1:0");
+        let line = logs(&running, "serving http://");
+        let address = line.split('/').nth(2).unwrap();
+        logs(&running, "saved a snapshot");
+        fs::write(backup.path("store/notes.txt"), "").unwrap();
+        member.put("a", "1").await;
+        eventually("the retention", async || backup.ranges().first().filter(|range| range.1 == 2).map(drop))
+            .await;
+
+        let page = Http::send_to(address, "GET", "/metrics", &[], "").await.body().await;
+        assert_eq!((metric(&page, "revision"), metric(&page, "chains_total")), ("2", "1"));
+        let rules = include_str!("../../../../../../contrib/prometheus/etcd-rs-backup.rules.yaml");
+        let named: Vec<&str> = rules
+            .split([' ', '(', ')', '[', '\n'])
+            .filter_map(|it| it.strip_prefix("etcd_rs_backup_"))
+            .collect();
+        assert!(!named.is_empty() && named.iter().all(|name| metric(&page, name).parse::<f64>().is_ok()));
+
+        running.signal("INT");
+        assert!(running.ended().await.0.success());
+        assert_eq!(backup.export("").0, 2);
+        let said = backup.ask("verify @");
+        assert!(
+            said.code == Some(1) && said.out.contains("\"notes.txt\" is not an object of a backup"),
+            "{said:?}"
+        );
+    });
+}
+
+#[test]
+fn restore_keys_shows_its_changes_and_writes_them_only_with_yes() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let running = backup.begin(&member, "").await;
+        // More keys than a page has, on each side.
+        let shell = Shell::ours(&member);
+        for block in 0..3 {
+            let puts = (0..100)
+                .map(|number| etcd_rs_e2e::IntoOp::op(put(&format!("app/many/{block}{number:02}"), "")));
+            member.kv().txn(pb::TxnRequest { success: puts.collect(), ..Default::default() }).await.unwrap();
+        }
+        for (key, lease) in
+            [("app/\x1b[2J", 0), ("app/changed", 0), ("app/held", 1), ("app/lock", 2), ("other", 0)]
+        {
+            if lease > 0 {
+                member.grant(lease, 1000).await;
+            }
+            member.put_with(pb::PutRequest { lease, ..put(key, "old") }).await;
+        }
+        let revision = member.revision().await;
+        for key in ["app/\x1b[2J", "app/held", "app/many/255", "other"] {
+            member.delete(key).await;
+        }
+        member.lease().lease_revoke(pb::LeaseRevokeRequest { id: 2 }).await.unwrap();
+        member.put("app/changed", "new").await;
+        let last = etcd_rs_e2e::revision(member.put("app/new", "new").await.header.as_ref());
+        backup.finish(running, &member).await;
+
+        let line = format!("restore-keys @ --prefix app/ --to-revision {revision}");
+        let plan = "create \"app/\\x1b[2J\"\nupdate \"app/changed\"\ncreate \"app/held\"\n\
+                    leave out (its lease has ended) \"app/lock\"\ncreate \"app/many/255\"\n\
+                    keep (did not exist then) \"app/new\"\n";
+        let shown = backup.says(&line);
+        assert!(shown.starts_with(&format!("{plan}Would change 4 keys to revision {revision} ")), "{shown}");
+        assert_eq!(member.revision().await, last);
+        assert!(backup.says(&format!("{line} --yes")).starts_with(&format!("{plan}Changed 4 keys ")));
+        assert_eq!(member.get("app/held").await.unwrap().lease, 1);
+        assert_eq!(shell.says(&["get", "app/changed", "--print-value-only"]), "old\n");
+        let json = backup.json(&format!("{line} --yes --delete-newer"));
+        assert_eq!((&json["unchanged"], &json["deleted"][0]), (&303.into(), &"YXBwL25ldw==".into()));
+        assert_eq!((member.get("app/new").await, member.get("other").await), (None, None));
+        assert_eq!(member.revision().await, last + 5);
+    });
+}
+
+/// Runs the command line of the systemd unit with its environment file, and with other paths and addresses.
+#[test]
+fn the_systemd_unit_saves_a_backup() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let unit = include_str!("../../../../../../contrib/etcd-rs-backup.service");
+        let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/etcd-rs-ctl")).unwrap();
+        let line = line.replace("/etc/etcd-rs/backup.key", "key").replace("/var/cache/etcd-rs-backup", ".");
+        let settings = include_str!("../../../../../../contrib/etcd-rs-backup.env")
+            .replace("BACKUP_LOCATION=", "BACKUP_LOCATION=store")
+            .replace("127.0.0.1:2379", member.client_url())
+            .replace(":2382", ":0");
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-ac", &format!("{settings}exec \"$0\"{line}")]).arg(&etcd_rs_e2e::programs().ctl);
+        let running = etcd_rs_e2e::Running::new(shell.env_clear().current_dir(backup.path("")));
+        logs(&running, "saved a snapshot");
+        member.put("last", "change").await;
+        backup.finish(running, &member).await;
+    });
+}
+
+#[test]
+fn mistakes_are_named() {
+    run(Target::Binary, async |member| {
+        let shell = Shell::ours(&member);
+        let backup = Backup::of(shell.clone());
+        for (line, text) in [
+            ("run", "backup run expects the arguments <location>"),
+            ("run s3:/bucket", "is not a location"),
+            ("run @ --retention 7", "--retention: \"7\" is not a duration"),
+            ("run @ --interval 0", "--interval must be longer than 0"),
+            ("run store --key-file=", "--key-file is empty"),
+            ("run store --key-file missing", "cannot read the key file missing"),
+            ("list missing", "cannot open missing: No such file"),
+            ("list store -w table", "only the output formats simple and json"),
+            ("run @ --temp-dir missing", "cannot use a temporary file in missing"),
+            ("export @ out.db", "there is no backup in store"),
+            ("export @ out.db --to-time yesterday", "is not a time"),
+            ("export @ out.db --to-time 1m --to-revision 2", "either --to-time or --to-revision"),
+            ("restore-keys @", "needs --prefix"),
+        ] {
+            backup.refuses(line, text);
+        }
+        for line in
+            ["user add root:secret", "user grant-role root root", "user add ann:secret", "auth enable"]
+        {
+            shell.says(&line.split(' ').collect::<Vec<_>>());
+        }
+        backup.refuses("run @", "a backup needs a user with the role root");
+        backup.refuses("run @ --user ann:secret", "a backup needs a user with the role root");
+        logs(&backup.start("--user root:secret"), "saved a snapshot");
+    });
+}

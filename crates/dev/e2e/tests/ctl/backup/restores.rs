@@ -1,0 +1,152 @@
+//! What a backup restores: every revision, a time, and a whole cluster.
+
+use std::collections::BTreeSet;
+
+use api::etcdserverpb as pb;
+use etcd_rs_e2e::random::{Operation, Source};
+use etcd_rs_e2e::{Member, Shell, Target, eventually, run};
+
+use super::{Backup, logs, state};
+
+/// Runs random requests while `run` is killed now and then, and exports each revision. `BACKUP_SEED` selects another
+/// history.
+async fn every_revision_has_the_hash_of_the_source(member: Member) {
+    let backup = Backup::of(Shell::ours(&member));
+    let mut random = Source::new(std::env::var("BACKUP_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let mut running = backup.begin(&member, "").await;
+    let mut states = BTreeSet::from([state(&member).await]);
+    let first = member.revision().await;
+    for step in 1.. {
+        let revision = member.revision().await;
+        if revision >= first + 40 {
+            break;
+        }
+        // The member refuses some of these requests, which then change nothing.
+        match random.operation(revision) {
+            _ if step % 30 == 0 => {
+                backup.saved(&member).await;
+                let behind = i64::try_from(random.below(3)).unwrap();
+                member.compact(revision - 1 - behind).await;
+                let now = state(&member).await;
+                eventually("the saved compaction", async || (backup.export("") == now).then_some(())).await;
+            }
+            Operation::Put(request) => drop(member.kv().put(request).await),
+            Operation::Delete(request) => drop(member.kv().delete_range(request).await),
+            Operation::Txn(request) => drop(member.kv().txn(request).await),
+            Operation::Grant(request) => drop(member.lease().lease_grant(request).await),
+            Operation::Revoke(request) => drop(member.lease().lease_revoke(request).await),
+            Operation::TimeToLive(_) | Operation::HashKv => {
+                drop(running);
+                running = backup.start("");
+            }
+            Operation::Range(_) | Operation::Compact { .. } => {}
+        }
+        states.insert(state(&member).await);
+    }
+    drop(running);
+    let running = backup.start("");
+    logs(&running, "following");
+    let has_hashes = || backup.json("verify @")["hashes"].as_u64() > Some(1);
+    eventually("a hash of the source", async || has_hashes().then_some(())).await;
+    backup.finish(running, &member).await;
+    assert_eq!(backup.ranges().len(), 1);
+    assert!(states.iter().any(|(_, (compacted, _))| *compacted > 0));
+    for revision in first..=member.revision().await {
+        let exported = backup.export(&format!("--to-revision {revision}"));
+        assert!(exported.0 == revision && states.contains(&exported), "{exported:?} is not in {states:?}");
+    }
+}
+
+#[test]
+fn every_revision_of_etcd_rs_is_exported_with_its_hash() {
+    run(Target::Binary, every_revision_has_the_hash_of_the_source);
+}
+
+#[test]
+fn every_revision_of_a_real_etcd_is_exported_with_its_hash() {
+    run(Target::Real, every_revision_has_the_hash_of_the_source);
+}
+
+#[test]
+fn an_export_to_a_time_has_no_later_change() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let running = backup.begin(&member, "").await;
+        let before = state(&member).await;
+        let time = eventually("a time record", async || {
+            let point = backup.json("export @ out.db --to-time now")["point"].clone();
+            (point["revision"] == before.0).then(|| point["time"].as_str().unwrap().to_owned())
+        })
+        .await;
+        member.delete("begun").await;
+        backup.finish(running, &member).await;
+        assert_eq!(backup.export(&format!("--to-time {time}")), before);
+        let said = backup.ask(&format!("export @ out.db --to-time {}", time.trim_end_matches('Z')));
+        assert!(said.err.starts_with(&format!("--to-time is {time}, ")), "{said:?}");
+        backup.refuses("export @ out.db --to-time 1h", "the backup has no state of ");
+        backup.refuses("export @ out.db --to-time 2999-01-01", "in the future");
+    });
+}
+
+/// Leases, users and quotas that came after the first snapshot are in a cluster that is restored from an export.
+async fn a_restored_cluster_has_everything(member: Member, restored_as: Target) {
+    let shell = Shell::ours(&member);
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let backup = Backup::of(shell.clone());
+    let running = backup.begin(&member, "").await;
+    shell.says(&words("user add ann:secret"));
+    // etcd 3.4 does not report changes of users.
+    let has_users = member.target() != Target::Real || !etcd_rs_e2e::real_is_before("3.5");
+    if has_users {
+        logs(&running, "users or roles have changed");
+        logs(&running, "saved a snapshot");
+    }
+    for (id, ttl) in [(1, 1000), (2, 2000), (3, 3000)] {
+        member.grant(id, ttl).await;
+    }
+    member.put_with(pb::PutRequest { lease: 1, ..etcd_rs_e2e::put("leased", "x") }).await;
+    member.lease().lease_revoke(pb::LeaseRevokeRequest { id: 3 }).await.unwrap();
+    let has_quotas = member.target() != Target::Real;
+    if has_quotas {
+        shell.says(&words("quota set app/ 1MiB --keys=7 --history=2MiB"));
+    }
+    backup.finish(running, &member).await;
+
+    let said = backup.ask("export @ out.db");
+    assert_eq!(said.err, "");
+    let printed: Vec<&str> = said.out.lines().last().unwrap().split_whitespace().skip(4).collect();
+    assert_eq!(printed, ["--bump-revision", "1000000000", "--mark-compacted"]);
+    let bumps = restored_as != Target::Real || !etcd_rs_e2e::real_is_before("3.5");
+    let flags = if bumps { &printed[..] } else { &[] };
+    let (mut copy, output) = Member::restored(restored_as, &backup.path("out.db"), flags);
+    assert!(output.status.success(), "{output:?}");
+    copy.launch().await;
+    assert_eq!(copy.get("leased").await, member.get("leased").await);
+    for (id, ttl, keys) in [(1, 1000, 1), (2, 2000, 0), (3, 0, 0)] {
+        let lease =
+            copy.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: true }).await.unwrap();
+        assert_eq!((lease.get_ref().granted_ttl, lease.get_ref().keys.len()), (ttl, keys), "lease {id}");
+    }
+    assert_eq!(Shell::ours(&copy).says(&words("user list")), if has_users { "ann\n" } else { "" });
+    if has_quotas && restored_as != Target::Real {
+        assert_eq!(Shell::ours(&copy).says(&words("quota list")), shell.says(&words("quota list")));
+    }
+
+    // The restored cluster is saved to the same place. Its revision was raised, and it has another cluster id.
+    let backup = Backup { shell: Shell::ours(&copy), ..backup };
+    let running = backup.begin(&copy, "").await;
+    running.signal("TERM");
+    assert!(running.ended().await.0.success());
+    assert_eq!((backup.ranges().len(), backup.export("").0), (2, copy.revision().await));
+    backup.says("verify @");
+}
+
+#[test]
+fn etcd_rs_is_restored_with_leases_users_and_quotas() {
+    run(Target::Binary, async |member| a_restored_cluster_has_everything(member, Target::Binary).await);
+}
+
+#[test]
+fn a_real_etcd_is_restored_by_its_own_tool() {
+    run(Target::Real, async |member| a_restored_cluster_has_everything(member, Target::Real).await);
+}

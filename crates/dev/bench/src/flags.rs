@@ -91,6 +91,8 @@ pub(crate) enum LoadName {
     Auth,
     /// A million keys: save a snapshot, restore it, start a member from it.
     Snapshot,
+    /// A million keys and a million changes: puts beside `backup run`, and exports.
+    Backup,
 }
 
 impl Flags {

@@ -1,6 +1,7 @@
 //! The loads. Each runs against one server and adds its results.
 
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod failover;
 pub(crate) mod fairness;

@@ -95,10 +95,10 @@ fn real_etcd() -> Result<PathBuf> {
 /// Runs the selected groups in this order, each with its number of rounds.
 async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> Result<()> {
     use LoadName::{
-        Auth, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy, Put,
-        Serial, Snapshot, Txn,
+        Auth, Backup, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy,
+        Put, Serial, Snapshot, Txn,
     };
-    let groups: [(&[LoadName], usize); 12] = [
+    let groups: [(&[LoadName], usize); 13] = [
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
@@ -110,6 +110,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
         (&[Snapshot], 1),
         (&[List], 1),
         (&[Fairness], flags.rounds),
+        (&[Backup], 1),
         (&[Memory], 1),
     ];
     for (group, (loads, rounds)) in groups.into_iter().enumerate() {
@@ -138,6 +139,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
                     8 => load::snapshot::all(&mut bench).await,
                     9 => load::list::all(&mut bench).await,
                     10 => load::fairness::all(&mut bench).await,
+                    11 => load::backup::all(&mut bench).await,
                     _ => load::memory::all(&mut bench).await,
                 };
                 outcome.with_context(|| format!("measure {}", products[product].name))?;

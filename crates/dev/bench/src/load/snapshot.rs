@@ -74,7 +74,7 @@ fn tool(bench: &Bench<'_>, names: &[&str]) -> Result<std::path::PathBuf> {
 }
 
 /// Runs a tool to its end; tells how long it took and the most memory it was seen to hold.
-async fn tool_run(mut command: Command) -> Result<(Duration, u64)> {
+pub(super) async fn tool_run(mut command: Command) -> Result<(Duration, u64)> {
     command.env("ETCDCTL_API", "3").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let begun = now();
     let mut child = command.spawn().with_context(|| format!("starting {command:?}"))?;
@@ -92,11 +92,11 @@ async fn tool_run(mut command: Command) -> Result<(Duration, u64)> {
     Ok((took, memory))
 }
 
-fn seconds(bench: &mut Bench<'_>, name: &str, took: Duration, note: Option<String>) {
+pub(super) fn seconds(bench: &mut Bench<'_>, name: &str, took: Duration, note: Option<String>) {
     bench.add(name, Unit::Seconds, Figure { value: took.as_secs_f64(), note, ..Figure::default() });
 }
 
 #[expect(clippy::cast_precision_loss, reason = "memory is not counted to the byte")]
-fn bytes(bench: &mut Bench<'_>, name: &str, value: u64) {
+pub(super) fn bytes(bench: &mut Bench<'_>, name: &str, value: u64) {
     bench.add(name, Unit::Bytes, Figure { value: value as f64, ..Figure::default() });
 }

@@ -2,6 +2,7 @@
 
 mod check_files;
 mod environment;
+mod peer_log;
 mod program;
 mod start;
 pub(crate) mod systemd;
@@ -26,6 +27,7 @@ use self::start::Ports;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::config::Config;
+use crate::config::logging::FATAL;
 use crate::error::{Error, Result};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity};
@@ -210,7 +212,7 @@ impl Server {
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
-                tracing::error!(%error, "cannot start threads");
+                tracing::error!(target: FATAL, %error, "cannot start threads");
                 return ExitCode::FAILURE;
             }
         };
@@ -223,7 +225,7 @@ impl Server {
         use tokio::signal::unix::{SignalKind, signal};
         let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
         let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
-            tracing::error!("cannot listen for signals");
+            tracing::error!(target: FATAL, "cannot listen for signals");
             return ExitCode::FAILURE;
         };
         // Starting may take long if many entries are replayed. It can be interrupted at any point, like by a
@@ -237,7 +239,7 @@ impl Server {
             Ok(server) => server,
             Err(Error::Removed) => return removed(),
             Err(error) => {
-                tracing::error!(error = error.to_string(), "failed to start the member");
+                tracing::error!(target: FATAL, error = error.to_string(), "failed to start the member");
                 return ExitCode::FAILURE;
             }
         };

@@ -41,7 +41,6 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::config::Config;
 use crate::config::url::Url;
-use discovery::{HIDDEN, SECRETS};
 pub(crate) use features::{Feature, features};
 pub use notices::StartupNotices;
 use notices::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
@@ -284,8 +283,8 @@ fn configure(
 struct Given {
     /// Their names, and those of fixed feature gates for which another value was given.
     names: Vec<&'static str>,
-    /// Those that differ from their defaults, as `name=value` with the value as it was typed. For the log.
-    settings: Vec<String>,
+    /// Those that differ from their defaults, for the log.
+    settings: startup::ChangedSettings,
     /// The value of `--name` as it was typed.
     typed_name: Option<String>,
 }
@@ -298,8 +297,7 @@ impl Given {
         }
         self.names.extend(features::ignored_gates(flag.name, bare(value)));
         if value != flag.default {
-            let value = if SECRETS.contains(&flag.name) { HIDDEN } else { value };
-            self.settings.push(format!("{}={value}", flag.name));
+            self.settings.insert(flag.name.to_owned(), startup::logged_value(flag, value));
         }
     }
 

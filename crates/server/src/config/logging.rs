@@ -31,6 +31,12 @@ use self::output::Output;
 use crate::config::{Config, LogFormat};
 use crate::error::Result;
 
+/// The target of an error after which the process exits. Its line has the level `fatal`, which tracing lacks.
+pub(crate) const FATAL: &str = "etcd_rs::fatal";
+/// The name of a field whose value is a JSON object. The line gets the fields of that object, because the names
+/// of tracing's own fields are fixed at compile time.
+const FLATTENED: &str = "flattened";
+
 /// Sets up logging for the process. Further calls, for example by a second embedded member, have no effect.
 ///
 /// # Errors
@@ -124,10 +130,11 @@ fn render(format: LogFormat, event: &Event<'_>) -> String {
     let file = metadata.file().unwrap_or("");
     let caller = file.rsplit_once("/src/").map_or(file, |(_, path)| path);
     let caller = format!("{caller}:{}", metadata.line().unwrap_or(0));
+    let level = if metadata.target() == FATAL { "fatal" } else { level(*metadata.level()) };
     match format {
         LogFormat::Json => {
             line.push_str("{\"level\":\"");
-            line.push_str(level(*metadata.level()));
+            line.push_str(level);
             line.push_str("\",\"ts\":\"");
             timestamp(&mut line);
             line.push_str("\",\"caller\":");
@@ -140,7 +147,7 @@ fn render(format: LogFormat, event: &Event<'_>) -> String {
         LogFormat::Console => {
             timestamp(&mut line);
             line.push('\t');
-            line.push_str(level(*metadata.level()));
+            line.push_str(level);
             line.push('\t');
             line.push_str(&caller);
             line.push('\t');
@@ -206,6 +213,14 @@ impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "message" {
             self.message.push_str(value);
+        } else if field.name() == FLATTENED
+            && let Ok(serde_json::Value::Object(fields)) = serde_json::from_str(value)
+        {
+            for (name, value) in fields {
+                self.fields.push(',');
+                quote(&mut self.fields, &name);
+                write!(self.fields, ":{value}").expect(GROWS);
+            }
         } else {
             self.name(field);
             quote(&mut self.fields, value);

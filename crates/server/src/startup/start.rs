@@ -435,6 +435,8 @@ impl Joined {
         let Self { config, member, node, membership, peer_client, .. } = self;
         member.signals.leader.follow(node.leadership());
         server.background.spawn(leader_log::follow(member.member_id.get(), node.leadership()));
+        let (caller, pause) = (peer_client.clone(), config.election_timeout);
+        server.background.spawn(super::peer_log::log_first_response(Arc::clone(member), caller, pause));
         let proposals = Arc::clone(&member.proposals);
         server.background.spawn(async move {
             loop {

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Output;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use e2e::{Member, Target, run};
 
@@ -174,29 +175,76 @@ async fn warns_of_an_open_directory(target: Target) {
     }
 }
 
-#[test]
-fn the_log_begins_with_the_version_the_arguments_and_the_changed_settings() {
-    e2e::run_alone(async {
-        let mut server = Server::new(Target::Binary, "a");
-        let all = initial_cluster(std::slice::from_ref(&server));
-        server.start(&[&all, "--heartbeat-interval=150"]);
+/// Scripts read the settings from the fields of the first line. etcd-rs logs only those that were changed.
+async fn logs_its_settings(target: Target) {
+    let mut server = Server::new(target, "a");
+    let all = initial_cluster(std::slice::from_ref(&server));
+    server.start(&[
+        &all,
+        "--heartbeat-interval=150",
+        "--snapshot-count=77",
+        "--force-new-cluster",
+        "--logger=zap",
+    ]);
+    let urls = format!(r#""listen-peer-urls":["{}"]"#, server.peer_url);
+    let parts = [
+        r#""msg":"starting an etcd server""#,
+        r#""etcd-version":"3."#,
+        r#""name":"a""#,
+        r#""heartbeat-interval":"150ms""#,
+        r#""snapshot-count":77"#,
+        r#""force-new-cluster":true"#,
+        &urls,
+    ];
+    server.says(&parts).await;
+    assert_eq!(server.log().contains(r#""election-timeout""#), target == Target::Real, "{}", server.log());
+}
+
+/// A start script starts a member on trial, and reads from the log whether the member still belongs to its cluster.
+async fn logs_whether_it_is_still_a_member(target: Target) {
+    const ESTABLISHED: &str = "established TCP streaming connection with remote peer";
+    let mut servers = Server::named(target);
+    let all = initial_cluster(&servers);
+    for server in &mut servers {
+        server.start(&[&all, "--logger=zap", "--strict-reconfig-check=false"]);
+    }
+    let id = servers[2].serves().await.member_id;
+    servers[2].stop().await;
+    let before = servers[2].log().len();
+    servers[2].start(&["--logger=zap"]);
+    e2e::eventually(ESTABLISHED, async || servers[2].log()[before..].contains(ESTABLISHED).then_some(()))
+        .await;
+
+    servers[2].stop().await;
+    e2e::eventually("the removal", async || {
+        let mut cluster = ClusterClient::new(servers[0].channel());
+        let removed = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
+        (removed.is_ok() || removed.is_err_and(|status| status.code() == tonic::Code::NotFound)).then_some(())
+    })
+    .await;
+    // After a linearizable read, a member has applied the removal.
+    for server in &servers[..2] {
         server.serves().await;
-        let parts = [
-            "\"etcd-version\":\"3.",
-            "--heartbeat-interval=150",
-            "\"settings\":\"name=a ",
-            " heartbeat-interval=150",
-        ];
-        server.says(&parts).await;
-        assert!(
-            !server.log().contains("election-timeout="),
-            "flags with default values are not logged: {}",
-            server.log()
-        );
-    });
+    }
+    let before = servers[2].log().len();
+    servers[2].start(&["--logger=zap"]);
+    servers[2].says(&["the member has been permanently removed from the cluster"]).await;
+    assert!(!servers[2].log()[before..].contains(ESTABLISHED), "{}", servers[2].log());
+}
+
+/// Start scripts stop waiting at a line with the level `fatal`.
+async fn logs_a_failed_start_as_fatal(target: Target) {
+    let mut server = Server::new(target, "a");
+    let _taken = std::net::TcpListener::bind(server.peer_url.trim_start_matches("http://")).unwrap();
+    let all = initial_cluster(std::slice::from_ref(&server));
+    server.refuses(&[&all, "--logger=zap"], r#""level":"fatal""#).await;
+    server.says(&[r#""level":"fatal""#, "ddress already in use"]).await;
 }
 
 on_both! {
+    the_log_begins_with_the_version_and_the_settings(target) e2e::run_alone(logs_its_settings(target));
+    the_log_tells_whether_a_member_still_belongs_to_its_cluster(target) e2e::run_alone(logs_whether_it_is_still_a_member(target));
+    a_failed_start_is_fatal(target) e2e::run_alone(logs_a_failed_start_as_fatal(target));
     an_unknown_flag_is_rejected(target) rejects_unknown_flags(target);
     the_version_is_printed(target) prints_its_version(target);
     the_default_urls_result_in_the_well_known_ids(target) e2e::run_alone(has_the_well_known_ids(target));

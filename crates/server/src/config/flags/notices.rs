@@ -13,8 +13,8 @@ pub(super) const REQUEST_BYTES_RECOMMENDED: usize = 10 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub struct StartupNotices {
     notices: Vec<StartupNotice>,
-    /// The settings that differ from their defaults, as `name=value`, without secrets.
-    pub(super) settings: Vec<String>,
+    /// The settings that differ from their defaults, without secrets.
+    pub(super) settings: startup::ChangedSettings,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -149,24 +149,31 @@ mod tests {
         assert!(log.contains("infra1") && !log.contains("hidden"), "{log}");
         assert!(variables.iter().all(|(name, _)| log.contains(name)), "{log}");
         let log = logged(&["--discovery-token=hidden", "--discovery-endpoints=hidden:1"], &[]);
-        assert!(log.contains("discovery-token=(not shown)") && !log.contains("hidden"), "{log}");
+        assert!(log.contains(r#"discovery-token\":\"(not shown)"#) && !log.contains("hidden"), "{log}");
     }
 
     /// The log showed the names and values of the program, such as `client-tls.settings.cert-file` and
     /// `LevelFilter::DEBUG`.
     #[test]
-    fn changed_settings_are_logged_as_they_were_typed() {
+    fn changed_settings_have_the_names_of_flags_and_the_types_of_etcd() {
         let arguments = [
             "--trusted-ca-file=/ca",
             "--log-level",
             "debug",
             "--heartbeat-interval=100",
             "--quota-backend-bytes=-1",
+            "--pre-vote=no",
+            "--host-whitelist=a,b",
         ];
-        let log = logged(&arguments, &[("ETCD_ELECTION_TIMEOUT", "2_000")]);
-        let expected = "trusted-ca-file=/ca quota-backend-bytes=-1 log-level=debug election-timeout=2_000";
-        let (_, settings) = log.split_once("settings=\"").unwrap();
-        let (settings, _) = settings.split_once('"').unwrap();
-        assert_eq!(settings, expected);
+        let environment = [("ETCD_ELECTION_TIMEOUT".to_owned(), "2_000".to_owned())];
+        let Ok(Parsed::Config(_, notices)) = parse(arguments.into_iter().map(str::to_owned), &environment)
+        else {
+            panic!("the arguments are valid")
+        };
+        let expected = serde_json::json!({
+            "trusted-ca-file": "/ca", "log-level": "debug", "quota-backend-bytes": -1, "pre-vote": false,
+            "host-whitelist": ["a", "b"], "election-timeout": "2s",
+        });
+        assert_eq!(serde_json::Value::from(notices.settings), expected);
     }
 }

@@ -4,6 +4,8 @@ pub(crate) mod bootstrap;
 pub(crate) mod divergence;
 pub(crate) mod downgrade;
 pub(crate) mod features;
+pub(crate) mod http_client;
+pub(crate) mod ids;
 pub(crate) mod join_call;
 pub(crate) mod leader_log;
 pub(crate) mod leader_priority;

@@ -17,7 +17,7 @@ mod founders;
 mod initial_cluster;
 mod join;
 mod registry;
-pub(crate) mod remote;
+mod remote;
 mod resolve;
 mod srv;
 
@@ -26,7 +26,7 @@ use api::{ClusterId, MemberId};
 use host::Host;
 use raftlog::Dial;
 
-pub(crate) use initial_cluster::{InitialCluster, member_id};
+pub(crate) use initial_cluster::InitialCluster;
 
 use crate::cluster::peer::PeerPort;
 use crate::config::{ClusterState, Config};

@@ -17,7 +17,7 @@ use http::{Method, StatusCode};
 use raftlog::Dial;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::bootstrap::remote;
+use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
 
 pub(crate) const PATH: &str = "/members/join";
@@ -52,7 +52,7 @@ pub(crate) async fn ask_empty(
     url: &Url,
     timeout: Duration,
 ) -> Result<Option<EmptyMember>, String> {
-    let (head, body) = remote::fetch(dial, url, Method::GET, PATH, Bytes::new(), timeout).await?;
+    let (head, body) = fetch(dial, url, Method::GET, PATH, Bytes::new(), timeout).await?;
     Ok(serde_json::from_slice(&body).ok().filter(|_| head.status == StatusCode::OK))
 }
 
@@ -65,8 +65,7 @@ pub(crate) async fn ask_to_join<'a>(
 ) -> Option<(&'a Url, StatusCode, String)> {
     let request = Bytes::from(serde_json::to_vec(request).expect("a request is plain data"));
     for url in urls {
-        if let Ok((head, body)) = remote::fetch(dial, url, Method::POST, PATH, request.clone(), timeout).await
-        {
+        if let Ok((head, body)) = fetch(dial, url, Method::POST, PATH, request.clone(), timeout).await {
             return Some((url, head.status, String::from_utf8_lossy(&body).trim_end().to_owned()));
         }
     }

@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 
 use self::checks::ClusterView;
 use self::reconciler::{Reconciler, Seen};
-use crate::cluster::bootstrap;
+use crate::cluster::ids;
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::grpc::Failure;
@@ -81,7 +81,7 @@ impl Membership {
     /// Adds a member. Its id is derived from its URLs and the time.
     pub(crate) async fn add(&self, request: MemberAddRequest) -> Result<MembersChanged, Failure> {
         let urls = peer_urls(&request.peer_ur_ls)?;
-        let id = bootstrap::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
+        let id = ids::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
         let peer_ur_ls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
         self.insert(Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() }).await
     }

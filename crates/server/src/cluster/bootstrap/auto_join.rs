@@ -49,9 +49,10 @@ use http::StatusCode;
 use raftlog::Dial;
 
 pub(super) use self::joining_file::JoiningFile;
-use super::initial_cluster::{cluster_id, id_of};
+use super::initial_cluster::cluster_id;
 use super::remote::{self, RemoteCluster};
 use super::{InitialCluster, join, served_by_etcd};
+use crate::cluster::ids::id_of;
 use crate::cluster::join_call::{self, EmptyMember, JoinRequest};
 use crate::cluster::peer::EmptyPort;
 use crate::config::url::Url;
@@ -71,7 +72,7 @@ const QUIET_TIMEOUTS: u32 = 3;
 const REMINDER_ROUNDS: u32 = 100;
 
 /// What responds at the URLs of a member.
-enum Found {
+enum Responder {
     /// Nothing, or a member that is opening its data. The text is the error.
     Silence(String),
     Empty(EmptyMember),
@@ -183,16 +184,16 @@ impl Newcomer<'_> {
         );
         // A caller may belong to another cluster, whose member had this address.
         let unlisted = unlisted.iter().filter(|found| match found {
-            Found::Cluster(url, cluster) => {
+            Responder::Cluster(url, cluster) => {
                 self.stored.unlisted.contains(url.as_str())
                     || peer_urls(cluster).any(|url| self.is_listed(url))
             }
-            Found::Silence(_) | Found::Empty(_) => false,
+            Responder::Silence(_) | Responder::Empty(_) => false,
         });
         let clusters: Vec<(&Url, &RemoteCluster)> = (listed.iter().map(|(_, found)| found).chain(unlisted))
-            .filter_map(
-                |found| if let Found::Cluster(url, cluster) = found { Some((url, cluster)) } else { None },
-            )
+            .filter_map(|found| {
+                if let Responder::Cluster(url, cluster) = found { Some((url, cluster)) } else { None }
+            })
             .collect();
         if clusters.is_empty() {
             return Ok(self.found(&listed));
@@ -202,19 +203,19 @@ impl Newcomer<'_> {
     }
 
     /// Asks a member at its URLs, until one responds.
-    async fn ask(&self, urls: &[Url]) -> Found {
+    async fn ask(&self, urls: &[Url]) -> Responder {
         let mut error = String::new();
         for url in urls {
             error = match join_call::ask_empty(self.dial, url, self.timeout()).await {
-                Ok(Some(empty)) => return Found::Empty(empty),
+                Ok(Some(empty)) => return Responder::Empty(empty),
                 Ok(None) => match remote::ask(self.dial, url, self.timeout()).await {
-                    Ok(cluster) => return Found::Cluster(url.clone(), cluster),
+                    Ok(cluster) => return Responder::Cluster(url.clone(), cluster),
                     Err(error) => error,
                 },
                 Err(error) => error,
             };
         }
-        Found::Silence(error)
+        Responder::Silence(error)
     }
 
     /// Whether the URL is in `--initial-cluster`, or belongs to this member.
@@ -223,7 +224,7 @@ impl Newcomer<'_> {
     }
 
     /// Takes a step towards a new cluster, after a round that found none.
-    fn found(&self, others: &[(String, Found)]) -> Round {
+    fn found(&self, others: &[(String, Responder)]) -> Round {
         let members = self.founders(others);
         let view = members.as_ref().ok().map(|members| view(members, &self.config.initial_cluster_token));
         self.report(view);
@@ -231,7 +232,7 @@ impl Newcomer<'_> {
             Ok(members) => members,
             Err(reason) => return Round::Waiting(reason),
         };
-        let differs = |found: &Found| !matches!(found, Found::Empty(empty) if empty.view == view);
+        let differs = |found: &Responder| !matches!(found, Responder::Empty(empty) if empty.view == view);
         if let Some((name, _)) = others.iter().find(|(_, found)| differs(found)) {
             return Round::Waiting(format!(
                 "{name} is not ready to found a cluster; its log says why. All listed members need the same \
@@ -249,14 +250,16 @@ impl Newcomer<'_> {
     }
 
     /// The records of the listed members, if all of them may found a cluster. Otherwise the reason to wait.
-    fn founders(&self, others: &[(String, Found)]) -> std::result::Result<Vec<MemberRecord>, String> {
+    fn founders(&self, others: &[(String, Responder)]) -> std::result::Result<Vec<MemberRecord>, String> {
         let mut members = Vec::new();
         for (name, urls) in self.listed.by_name() {
             let id = match others.iter().find(|(other, _)| other == name) {
                 None => self.stored.id,
-                Some((_, Found::Empty(empty))) => empty.id,
-                Some((_, Found::Silence(error))) => return Err(format!("{name} does not respond: {error}")),
-                Some((_, Found::Cluster(..))) => return Err(format!("{name} belongs to a cluster")),
+                Some((_, Responder::Empty(empty))) => empty.id,
+                Some((_, Responder::Silence(error))) => {
+                    return Err(format!("{name} does not respond: {error}"));
+                }
+                Some((_, Responder::Cluster(..))) => return Err(format!("{name} belongs to a cluster")),
             };
             members.push(MemberRecord {
                 id,

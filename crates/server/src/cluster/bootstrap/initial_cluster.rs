@@ -5,9 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use api::{ClusterId, MemberId};
-use sha1::{Digest as _, Sha1};
 
 use super::{MemberRecord, resolve, srv};
+use crate::cluster::ids::{id_of, member_id};
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::error::{Error, Result};
@@ -18,20 +18,6 @@ pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The URLs of each initial member by its name. `Display` uses etcd's format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InitialCluster(BTreeMap<String, Vec<Url>>);
-
-/// The first eight bytes of the SHA-1 hash, as in etcd.
-pub(super) fn id_of(bytes: &[u8]) -> u64 {
-    let digest = Sha1::digest(bytes);
-    u64::from_be_bytes(digest[..8].try_into().expect("a digest has twenty bytes"))
-}
-
-/// A member's id: a hash of its sorted peer URLs and the cluster token, as in etcd's
-/// `server/etcdserver/api/membership/member.go`.
-pub(crate) fn member_id(peer_urls: &[Url], token: &str) -> MemberId {
-    let mut urls: Vec<&str> = peer_urls.iter().map(Url::as_str).collect();
-    urls.sort_unstable();
-    MemberId::new(id_of((urls.concat() + token).as_bytes()))
-}
 
 /// A cluster's id: a hash of the ids of its initial members, as in etcd's
 /// `server/etcdserver/api/membership/cluster.go`.

@@ -1,0 +1,20 @@
+//! Ids that are hashes, as in etcd.
+
+use api::MemberId;
+use sha1::{Digest as _, Sha1};
+
+use crate::config::url::Url;
+
+/// The first eight bytes of the SHA-1 hash, as in etcd.
+pub(crate) fn id_of(bytes: &[u8]) -> u64 {
+    let digest = Sha1::digest(bytes);
+    u64::from_be_bytes(digest[..8].try_into().expect("a digest has twenty bytes"))
+}
+
+/// A member's id: a hash of its sorted peer URLs and the cluster token, as in etcd's
+/// `server/etcdserver/api/membership/member.go`.
+pub(crate) fn member_id(peer_urls: &[Url], token: &str) -> MemberId {
+    let mut urls: Vec<&str> = peer_urls.iter().map(Url::as_str).collect();
+    urls.sort_unstable();
+    MemberId::new(id_of((urls.concat() + token).as_bytes()))
+}

@@ -60,14 +60,17 @@ impl Founder {
         let part = data_dir.join("member.part");
         let owner = Owner::of(data_dir);
         let created = [Some(&*part), wal_dir].map(|dir| dir.and_then(first_missing));
+        let give = || {
+            if let Some(owner) = owner {
+                created.iter().flatten().for_each(|dir| owner.give(dir));
+            }
+        };
         let made = async {
             let dir = DataDir::create(&part)?;
             let written = write(&dir.state).await?;
             dir.remember(self.identity, &self.origin)?;
             wal_dir.map_or(Ok(()), data_dir::private_dir)?;
-            if let Some(owner) = owner {
-                created.iter().flatten().for_each(|dir| owner.give(dir));
-            }
+            give();
             let member = data_dir.join("member");
             fs::rename(&part, &member).map_err(Error::io(format!("rename to {}", member.display())))?;
             let sync = || File::open(data_dir)?.sync_all();
@@ -77,6 +80,8 @@ impl Founder {
         let made = made.await;
         if made.is_err() {
             drop(fs::remove_dir_all(&part));
+            // The next attempt takes the owner of the empty directories that remain.
+            give();
         }
         made
     }

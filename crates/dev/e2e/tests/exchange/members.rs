@@ -106,6 +106,12 @@ fn new_files_belong_to_the_owner_of_the_directory_or_its_parent() {
                 home
             });
             succeeded(&utl(&["migrate-from-etcd"], &etcd.data_dir(), &migrated.join(below), &[]));
+            // This attempt fails after it has created directories, because the log cannot be below a file.
+            let impossible = snapshot.join("wal");
+            let flags = ["--wal-dir", impossible.to_str().unwrap()];
+            let (_, error) =
+                failure(&utl(&["snapshot", "restore"], &snapshot, &restored.join(below), &flags));
+            assert!(error.contains("create directory"), "{error}");
             let wal = etcd.scratch().join(format!("wal-{number}"));
             let flags = ["--wal-dir", wal.to_str().unwrap()];
             succeeded(&utl(&["snapshot", "restore"], &snapshot, &restored.join(below), &flags));

@@ -15,7 +15,9 @@ mod watching;
 
 use std::fmt::Write as _;
 
+use api::etcdserverpb::ResponseHeader;
 use etcd_rs_e2e::{Console, Member, Outcome, Settings, Shell, Target, run_alone};
+use prost::Message as _;
 
 /// A command line, and the expected difference.
 type Line = (&'static str, Apart);
@@ -68,12 +70,41 @@ impl Seen {
             .flatten()
             .copied()
             .collect();
-        Self { stdout: console.masked(&said.stdout), stderr: console.masked(&told), code: said.code }
+        Self {
+            stdout: console.masked(&without_leader(&said.stdout)),
+            stderr: console.masked(&told),
+            code: said.code,
+        }
     }
 
     fn first_complaint(&self) -> Option<&str> {
         self.stderr.lines().next()
     }
+}
+
+/// Encodes the response headers in an output again. Our members send `leader_id`, which etcdctl from 3.7 on keeps
+/// in the format protobuf as an unknown field.
+fn without_leader(mut output: &[u8]) -> Vec<u8> {
+    // The commands for leases print only the header.
+    if let Some(header) = ResponseHeader::decode(output).ok().filter(|header| header.member_id != 0) {
+        return header.encode_to_vec();
+    }
+    let mut kept = Vec::new();
+    while let [first, rest @ ..] = output {
+        kept.push(*first);
+        output = rest;
+        // The header is field 1, and begins with its own field 1.
+        if let (0x0a, [_, 0x08, ..]) = (first, rest) {
+            let mut after = rest;
+            if let Ok(header) = ResponseHeader::decode_length_delimited(&mut after)
+                && header.member_id != 0
+            {
+                kept.extend(header.encode_length_delimited_to_vec());
+                output = after;
+            }
+        }
+    }
+    kept
 }
 
 /// Runs every line with both clients, and fails with a list of the unexpected outcomes.

@@ -291,6 +291,11 @@ impl Catalog {
         let best = begun().max_by_key(|chain| (chain.last_time().min(time), begin(chain)));
         let best =
             best.ok_or_else(|| self.outside(&format!("state of {} or earlier", times::format(time))))?;
+        if times::is_future(best.last_time())
+            && let Some(other) = begun().rfind(|other| other.id != best.id)
+        {
+            return Err(ambiguous("a chain ends in the future, so a clock is or was wrong", &[other, best]));
+        }
         match begun().find(|other| other.id.cluster != best.id.cluster && other.last_time() > begin(best)) {
             Some(other) => Err(ambiguous("two clusters were saved here at the same time", &[other, best])),
             None => Ok(best),

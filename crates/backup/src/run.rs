@@ -35,6 +35,8 @@ use crate::{Backup, Error, Result, joined, times};
 const HOUR: Duration = Duration::from_secs(3600);
 /// How long a stop waits for the source and the store.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The observations that a stop waits for. The polls of the first two may have begun before the request to stop.
+const STOP_OBSERVATIONS: u8 = 3;
 /// The pause after a snapshot is this many times its duration, so that the source spends at most a tenth on snapshots.
 const SNAPSHOT_PAUSE_FACTOR: u32 = 9;
 
@@ -100,8 +102,9 @@ struct Run {
     snapshot: SnapshotState,
     next_hash: Instant,
     next_tidy: Instant,
-    /// After the request to stop: the number of observations to wait for. The first may have begun before the request.
+    /// After the request to stop: the number of later observations to wait for.
     stopping: Option<u8>,
+    stop_time: i64,
 }
 
 impl Backup {
@@ -148,10 +151,12 @@ impl Backup {
             next_hash: now,
             next_tidy: now,
             stopping: None,
+            stop_time: i64::MAX,
         };
         run.until(stop).await?;
-        run.stopping = Some(2);
+        (run.stopping, run.stop_time) = (Some(STOP_OBSERVATIONS), times::now());
         run.until(tokio::time::sleep(STOP_TIMEOUT)).await?;
+        run.warn_of_omissions();
         match run.is_drained() && run.chain.as_ref().is_none_or(|chain| !chain.is_changed()) {
             true => Ok(()),
             false => {
@@ -166,7 +171,7 @@ impl Run {
     async fn until(&mut self, end: impl Future<Output = ()>) -> Result<()> {
         let (mut end, mut ticks) = (pin!(end), tokio::time::interval(self.options.interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !(self.stopping.is_some() && self.follower.is_none() && self.is_drained()) {
+        while !(self.stopping.is_some() && self.follower.is_none() && self.is_drained() && !self.is_tidying) {
             self.start_jobs()?;
             tokio::select! {
                 () = &mut end => break,
@@ -176,6 +181,20 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Says what a stop has left out. That is no error: the source may have stopped first, or be lost.
+    fn warn_of_omissions(&self) {
+        let Some(chain) = &self.chain else { return };
+        if self.stopping != Some(0) {
+            let (revision, time) = (chain.position.revision, times::format(chain.position.time));
+            self.monitor.warn(&format!(
+                "the source was not followed up to the stop; changes after revision {revision} ({time}) are not saved"
+            ));
+        }
+        if chain.lacks_users() {
+            self.monitor.warn("the last change of users or roles is not saved");
+        }
     }
 
     fn is_drained(&self) -> bool {
@@ -214,7 +233,7 @@ impl Run {
         }
         if chain.has_snapshot() && self.next_tidy <= now && !self.is_tidying {
             (self.next_tidy, self.is_tidying) = (now + HOUR, true);
-            self.running.spawn(self.jobs.clone().tidy(chain.id, self.options.retention));
+            self.running.spawn(self.jobs.clone().tidy(chain.id, self.options.clone()));
         }
         Ok(())
     }
@@ -237,11 +256,16 @@ impl Run {
                 if is_drained && chain.has_snapshot() && !chain.is_changed() {
                     self.monitor.saved(chain.position.revision, observation.time);
                 }
-                self.stopping = self.stopping.map(|left| left.saturating_sub(1));
+                self.stopping =
+                    self.stopping.map(|left| left.saturating_sub((observation.time > self.stop_time).into()));
             }
             self.seal(OpenChain::is_full).await?;
         }
-        if self.spool.bytes() >= self.options.spool_bytes {
+        if self.chain.as_ref().is_some_and(|chain| times::is_future(chain.position.time)) {
+            self.monitor.warn("a new chain begins, because the clock was set back");
+            self.unfollow().await?;
+            self.chain = None;
+        } else if self.spool.bytes() >= self.options.spool_bytes {
             self.monitor
                 .warn("the spool is full; the source is followed again when the store has taken the spool");
             self.unfollow().await?;

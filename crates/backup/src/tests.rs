@@ -48,10 +48,7 @@ impl History {
                 match kind {
                     EventType::Delete => drop(txn.delete_range(&key, &bytes::Bytes::new()).unwrap()),
                     EventType::Put => {
-                        drop(
-                            txn.put(key.clone(), (revision == fork).to_string().into(), LeaseId::NONE)
-                                .unwrap(),
-                        );
+                        txn.put(key.clone(), (revision == fork).to_string().into(), LeaseId::NONE).unwrap();
                     }
                 }
                 txn.end_request();
@@ -347,4 +344,51 @@ fn the_retention_keeps_what_every_later_time_needs() {
     }
     counts.dedup();
     assert_eq!(counts, [16, 12, 8, 4]);
+}
+
+/// A catalog with one snapshot at each of these times, in chains of their own.
+fn snapshots_at(times: &[i64]) -> Catalog {
+    let name = |&until: &i64| Name {
+        chain: ChainId::random(7),
+        start: 1,
+        since: until,
+        last: 1,
+        until,
+        kind: Kind::Snapshot,
+    };
+    Catalog::new(times.iter().map(|time| (name(time).to_string(), 1)).collect())
+}
+
+#[test]
+fn a_clock_that_jumps_ahead_does_not_empty_the_window() {
+    let daily: Vec<i64> = (1..=10).map(|day| day * 1000).collect();
+    assert_eq!(snapshots_at(&daily).cutoff(10_500, 7000, 2000), 3500);
+    for now in [13_000, 20_000, 365_000] {
+        assert_eq!(snapshots_at(&daily).cutoff(now, 7000, 2000), 5000, "{now}");
+        let with_new_snapshot = snapshots_at(&[&daily[..], &[now]].concat());
+        assert_eq!(with_new_snapshot.cutoff(now, 7000, 2000), 5000, "{now}");
+    }
+}
+
+#[test]
+fn a_chain_from_the_future_is_not_taken_for_the_newest() {
+    let (now, hour) = (times::now(), 3_600_000);
+    let error = snapshots_at(&[now - hour, now + hour]).route_to(Target::Latest).unwrap_err();
+    assert!(error.to_string().contains("a chain ends in the future"), "{error}");
+    let route = snapshots_at(&[now - hour, now + hour]).route_to(Target::Time(now)).unwrap();
+    assert_eq!(route.end.time, now - hour);
+}
+
+#[test]
+fn a_saved_time_from_the_future_does_not_keep_the_age_low() {
+    let monitor = Monitor::new(|_, _| {});
+    let age = || {
+        let page = monitor.metrics();
+        let line = page.lines().find_map(|line| line.strip_prefix("etcd_rs_backup_age_seconds "));
+        line.unwrap().parse::<f64>().unwrap()
+    };
+    monitor.saved(2, times::now() + 86_400_000);
+    assert!(age() > 80_000.0);
+    monitor.saved(3, times::now());
+    assert!(age() < 80_000.0);
 }

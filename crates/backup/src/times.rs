@@ -10,6 +10,14 @@ use crate::{Error, Result};
 
 pub use changes::unix_millis as now;
 
+/// The clocks of two hosts may differ by this many milliseconds.
+pub const SKEW_MILLIS: i64 = 60_000;
+
+/// Whether a time comes from a clock that was wrong. The times of a chain never descend, so they then stay wrong.
+pub(crate) fn is_future(time: i64) -> bool {
+    time > now().saturating_add(SKEW_MILLIS)
+}
+
 /// Words for units, each before the words that it begins with.
 const WORDS: [(&str, &str); 7] = [
     ("week", "w"),

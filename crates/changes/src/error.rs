@@ -10,6 +10,9 @@ pub enum Error {
     /// The member has later revisions, but its watch sends none. Another follower can resume at the same position.
     #[error("the watch has stalled at revision {0}")]
     Stalled(i64),
+    /// A compaction came while this revision was compared. Another follower may be able to compare later ones.
+    #[error("the source compacted revision {0} while it was compared")]
+    Interrupted(i64),
     /// No follower can resume at this position. A copy needs a new snapshot.
     #[error(transparent)]
     Discontinued(#[from] Discontinuity),

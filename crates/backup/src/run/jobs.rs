@@ -8,6 +8,7 @@ use bytes::Bytes;
 use changes::{Follower, Position, Users};
 use client::Client;
 
+use super::RunOptions;
 use super::monitor::{Monitor, Side};
 use crate::name::{ChainId, Name, Object};
 use crate::{Backup, Result, times};
@@ -76,7 +77,7 @@ impl Jobs {
     }
 
     /// Checks that the store still has the open chain, and deletes what the retention no longer needs.
-    pub(super) async fn tidy(self, open: ChainId, retention: Option<Duration>) -> Done {
+    pub(super) async fn tidy(self, open: ChainId, options: RunOptions) -> Done {
         let store = &self.backup.store;
         let tidy = async {
             let catalog = store.catalog().await?;
@@ -84,9 +85,10 @@ impl Jobs {
                 return Ok(Some(open));
             }
             store.delete_abandoned();
-            let Some(retention) = retention else { return Ok(None) };
-            let (snapshots, segments) =
-                catalog.expired(times::now().saturating_sub(times::millis(retention)));
+            let Some(retention) = options.retention else { return Ok(None) };
+            let gap_max = times::millis(options.snapshot_interval).saturating_mul(2);
+            let cutoff = catalog.cutoff(times::now(), times::millis(retention), gap_max);
+            let (snapshots, segments) = catalog.expired(cutoff);
             // No snapshot may stay without its segments, because a restore could take their absence for idleness.
             store.delete(&snapshots).await?;
             store.delete(&segments).await?;

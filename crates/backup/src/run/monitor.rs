@@ -60,7 +60,7 @@ impl Monitor {
     pub fn metrics(&self) -> String {
         let status = self.lock();
         let age = |time: i64| {
-            let millis = (times::now() - if time > 0 { time } else { self.started }).max(0);
+            let millis = (times::now() - if time > 0 { time } else { self.started }).abs();
             format!(" {}.{:03}", millis / 1000, millis % 1000)
         };
         let [(source, _), (store, _)] = status.failures;
@@ -98,9 +98,9 @@ impl Monitor {
     }
 
     /// Records that the state of this revision and time is in the store.
-    pub(super) fn saved(&self, revision: i64, time: i64) {
+    pub(crate) fn saved(&self, revision: i64, time: i64) {
         let mut status = self.lock();
-        if time >= status.saved_time {
+        if time >= status.saved_time || times::is_future(status.saved_time) {
             (status.saved_revision, status.saved_time) = (revision, time);
         }
     }

@@ -58,7 +58,9 @@ impl OpenChain {
     /// The newest chain in the store, if it can be continued.
     pub(super) async fn newest(backup: &Backup, monitor: &Monitor) -> Result<Option<Self>> {
         let catalog = backup.store.catalog().await?;
-        let Some(chain) = catalog.chains.last() else { return Ok(None) };
+        let Some(chain) = catalog.chains.iter().rfind(|chain| !times::is_future(chain.last_time())) else {
+            return Ok(None);
+        };
         let Some(route) = chain.snapshots.last().map(|snapshot| chain.route(snapshot)) else {
             return Ok(None);
         };
@@ -141,12 +143,17 @@ impl OpenChain {
         self.snapshot.is_some()
     }
 
+    /// Whether users or roles have changed since the last snapshot.
+    pub(super) fn lacks_users(&self) -> bool {
+        self.observed_users.is_some() && self.observed_users != self.snapshot.and_then(|(_, users)| users)
+    }
+
     /// Why the chain needs a snapshot, if it does.
     pub(super) fn needs_snapshot(&self, interval: Duration) -> Option<&'static str> {
-        let Some((snapshot, users)) = self.snapshot else { return Some("the chain is new") };
+        let Some((snapshot, _)) = self.snapshot else { return Some("the chain is new") };
         [
             (self.is_broken, "objects of the chain are missing"),
-            (self.observed_users.is_some() && self.observed_users != users, "users or roles have changed"),
+            (self.lacks_users(), "users or roles have changed"),
             (self.position.time - snapshot.name.until >= times::millis(interval), "the last one is old"),
             (
                 self.replay_bytes > snapshot.bytes.max(REPLAY_BYTES_MIN),

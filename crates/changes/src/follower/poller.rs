@@ -15,7 +15,7 @@ use crate::{Discontinuity, HistoryHash, LeaseList, Observation, QuotaList, Resul
 
 /// `AuthStatus` is an entry in etcd's log, so only every fifth poll asks for it.
 const USERS_ROUNDS: usize = 5;
-/// Each poll lists up to this many leases. More leases are listed less often.
+/// Each poll lists up to this many leases. More leases are listed less often, and beside the polls.
 const LEASES_PER_ROUND: usize = 1000;
 const LEASE_ROUNDS_MAX: usize = 60;
 const HASH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -98,11 +98,6 @@ impl Poller {
             while let Ok(request) = requests.try_recv() {
                 self.start(request, revision);
             }
-            if self.lease_round.take_if(|round| *round <= self.round).is_some() {
-                let known = self.reported.leases.clone().unwrap_or_default();
-                let source = self.source.clone();
-                self.calls.spawn(async move { Finished::Leases(list_leases(&source, &known).await) });
-            }
             self.round += 1;
         }
     }
@@ -111,15 +106,19 @@ impl Poller {
         let (mut observation, mut snapshot) = (Observation::default(), None);
         while let Some(finished) = self.calls.try_join_next() {
             match finished.map_err(|_| client::Error::Closed)? {
-                Finished::Leases(list) => {
-                    let list = list?;
-                    let pause = (list.ids.len() / LEASES_PER_ROUND).min(LEASE_ROUNDS_MAX);
-                    self.lease_round = Some(self.round + pause);
-                    observation.leases =
-                        changed(&mut self.reported.leases, Some(list.ids.clone())).map(|_| list);
-                }
+                Finished::Leases(list) => observation.leases = self.listed(list?),
                 Finished::Hash(hash) => observation.hash = hash,
                 Finished::Snapshot(result) => snapshot = Some(result),
+            }
+        }
+        if self.lease_round.take_if(|round| *round <= self.round).is_some() {
+            let (source, known) = (self.source.clone(), self.reported.leases.clone());
+            let are_few = known.as_ref().is_some_and(|known| known.len() < LEASES_PER_ROUND);
+            let list = async move { list_leases(&source, &known.unwrap_or_default()).await };
+            if are_few {
+                observation.leases = self.listed(list.await?);
+            } else {
+                self.calls.spawn(async move { Finished::Leases(list.await) });
             }
         }
         // The reader compares the users of a snapshot with the observed ones, which must not be older.
@@ -136,6 +135,12 @@ impl Poller {
         self.compacted = self.source.compacted(self.compacted, revision).await?;
         observation.compacted = changed(&mut self.reported.compacted, Some(self.compacted));
         Ok(Poll { revision, observation, snapshot })
+    }
+
+    /// Takes a list of leases, and returns it if it has changed.
+    fn listed(&mut self, list: LeaseList) -> Option<LeaseList> {
+        self.lease_round = Some(self.round + 1 + (list.ids.len() / LEASES_PER_ROUND).min(LEASE_ROUNDS_MAX));
+        changed(&mut self.reported.leases, Some(list.ids.clone())).map(|_| list)
     }
 
     fn start(&mut self, request: Request, revision: i64) {

@@ -50,7 +50,7 @@ impl Stream {
     /// Opens the watch at the revision `first`.
     pub(super) async fn open(source: Source, start: Position, first: i64, clock: Clock) -> Result<Self> {
         let watch = source.client.watch("").prefix().start_revision(first).fragment().direct();
-        let watch = within(CALL_TIMEOUT, watch).await.map_err(|error| ended(error, first))?;
+        let watch = within(CALL_TIMEOUT, watch).await.map_err(|error| ended(error, first, &start))?;
         Ok(Self {
             received: Arc::new(AtomicI64::new(start.revision)),
             source,
@@ -102,7 +102,7 @@ impl Stream {
             bytes += response.as_ref().map_or(0, WatchResponse::encoded_len);
             result = match response {
                 Ok(response) => self.take_response(response, &mut revisions).await,
-                Err(error) => Err(ended(error, self.revision + 1)),
+                Err(error) => Err(ended(error, self.revision + 1, &self.start)),
             };
             if result.is_ok() && bytes < BATCH_BYTES {
                 next = self.watch.next().now_or_never();
@@ -128,7 +128,7 @@ impl Stream {
         let is_from_history = !(std::mem::replace(&mut self.is_current, is_current) && is_current);
         // An old etcd serves a watch from exactly the compacted revision, but without that revision's deletes.
         if self.source.loses_deletes && is_from_history && self.source.is_compacted(first - 1).await? {
-            return Err(Discontinuity::Compacted(first).into());
+            return Err(overtaken(first, &self.start));
         }
         for event in response.events {
             if self.partial.last().is_some_and(|last| revision_of(last) != revision_of(&event)) {
@@ -220,9 +220,14 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// The error of a watch that has ended before the revision `next`.
-fn ended(error: client::Error, next: i64) -> Error {
+fn ended(error: client::Error, next: i64, start: &Position) -> Error {
     match error.compact_revision() {
-        Some(_) => Discontinuity::Compacted(next).into(),
+        Some(_) => overtaken(next, start),
         None => error.into(),
     }
+}
+
+/// The error of a stream whose next revision is compacted.
+fn overtaken(next: i64, start: &Position) -> Error {
+    if next <= start.revision { Error::Interrupted(next) } else { Discontinuity::Compacted(next).into() }
 }

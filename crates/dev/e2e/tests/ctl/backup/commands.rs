@@ -160,6 +160,7 @@ fn mistakes_are_named() {
             ("export @ out.db --to-time yesterday", "is not a time"),
             ("export @ out.db --to-time 1m --to-revision 2", "either --to-time or --to-revision"),
             ("restore-keys @", "needs --prefix"),
+            ("restore-keys @ --prefix=", "must not be empty"),
         ] {
             backup.refuses(line, text);
         }

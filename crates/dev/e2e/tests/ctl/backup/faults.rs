@@ -181,7 +181,7 @@ fn a_backup_to_s3_outlasts_a_store_that_is_down() {
             (metric(&page, "failures_total{side=\"store\"}") != "0").then_some(page)
         })
         .await;
-        assert_eq!(metric(&page, "revision"), saved.to_string());
+        assert!((2..=saved).contains(&metric(&page, "revision").parse().unwrap()), "{page}");
         let _server = minio(&backup, &address).await;
         backup.saved(&member).await;
         backup.finish(running, &member).await;

@@ -444,7 +444,9 @@ impl Links {
             None => tracing::info!(peer_id = %format!("{to:x}"), "peer became active"),
             Some(status) if is_mismatch(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),
-                error = status.message(),
+                // Start scripts look for etcd's `"error":"cluster ID mismatch"`.
+                error = status.message().split(':').next(),
+                reason = status.message(),
                 "request sent was ignored by remote peer due to ID mismatch: either the peer URLs lead to another member, and must be \
                  corrected, or one of the two data directories is of another cluster; move that one aside and add its member again"
             ),

@@ -222,6 +222,10 @@ impl PeerService {
             ));
         }
         if to != self.inner.member {
+            tracing::warn!(
+                local_member_id = self.inner.member, remote_peer_id = from, called_id = to,
+                "ignored streaming request; ID mismatch"
+            );
             return refuse(format!(
                 "member {MISMATCH}the call is for {to:x}, this is {:x}",
                 self.inner.member

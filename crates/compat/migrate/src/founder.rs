@@ -7,6 +7,7 @@ use std::path::Path;
 use api::{ClusterId, MemberId};
 use backend::{Backend as _, DiskBackend};
 use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
 use state::{AppliedMeta, Entry, Life, PrefixQuotas};
 
 use crate::error::{Error, Result};
@@ -49,6 +50,14 @@ impl Founder {
         Some(kept)
     }
 
+    /// A hash of the IDs of the initial members. A migration keeps the cluster ID for any list of old members, so that ID
+    /// does not tell two clusters apart that were converted with different lists.
+    pub(crate) fn members_hash(&self) -> u64 {
+        let ids: BTreeSet<u64> = self.origin.members.iter().map(|member| member.id).collect();
+        let hash = Sha256::digest(ids.iter().flat_map(|id| id.to_be_bytes()).collect::<Vec<u8>>());
+        u64::from_be_bytes(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
+    }
+
     /// Creates the data directory of this member, and an empty `wal_dir`. `write` writes the state to the given
     /// path. The directory is created completely or not at all. Root gives the new files to the [`Owner`].
     pub(crate) async fn place<T>(
@@ -89,9 +98,9 @@ impl Founder {
     /// Records that the state has applied entry 0 of this term. The new log begins after that entry, in the next
     /// term, and with it a new [life](Life) of the cluster.
     ///
-    /// The entry does not exist and is never sent. It includes the revision, the number of keys and the last
-    /// migrated entry of etcd's log, if any. So the rolling hashes of initial members with different states differ
-    /// from the start, also from those of empty members.
+    /// The entry does not exist and is never sent. It includes the revision, the number of keys and `migrated`,
+    /// which a migration derives from the last entry of etcd's log and the initial members. So the rolling hashes of
+    /// initial members with different states differ from the start, also from those of empty members.
     pub(crate) fn precede(
         &self,
         backend: &DiskBackend,
@@ -129,6 +138,17 @@ pub(crate) fn check_empty(data_dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn different_lists_of_initial_members_have_different_hashes() {
+        let hash = |ids: &[u64]| {
+            let members = ids.iter().map(|&id| MemberRecord { id, ..MemberRecord::default() }).collect();
+            let identity = Identity::new(MemberId::new(ids[0]), ClusterId::new(2));
+            Founder::new(identity, Origin::founded(members), 5).members_hash()
+        };
+        assert_eq!(hash(&[1, 2, 3]), hash(&[3, 1, 2]));
+        assert_eq!(BTreeSet::from([hash(&[1]), hash(&[1, 2]), hash(&[2, 3]), hash(&[1, 2, 3])]).len(), 4);
+    }
 
     /// Initial members that started from different snapshots, or some from none, served different keys
     /// without detecting it.

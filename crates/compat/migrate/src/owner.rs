@@ -3,10 +3,14 @@
 //! Only root can read the files of an etcd that runs as another user. The member runs as the owner of its data
 //! directory, and could not open files that belong to root.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
+use rustix::path::Arg;
 
 const ROOT: u32 = 0;
 
@@ -28,19 +32,29 @@ impl Owner {
     /// Gives a new directory and its contents to this owner, if root has created it. Root may lack the permission,
     /// as in a container. The data is complete all the same, so that is only a warning.
     pub(crate) fn give(self, dir: &Path) {
-        if fs::symlink_metadata(dir).is_ok_and(|metadata| metadata.uid() == ROOT)
-            && let Err(error) = self.give_tree(dir)
-        {
+        if let Err(error) = self.give_tree(CWD, dir) {
             tracing::warn!(directory = %dir.display(), user = self.user, %error, "cannot change the owner");
         }
     }
 
-    /// Changes the contents first, so that the owner cannot change a directory while root walks through it.
-    fn give_tree(self, path: &Path) -> io::Result<()> {
-        if fs::symlink_metadata(path)?.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| self.give_tree(&entry?.path()))?;
+    /// The owner can replace `name` by a link at any time, so this follows no link and works on open files. It changes
+    /// the contents first, so that the owner cannot change a directory while root walks through it.
+    fn give_tree(self, parent: BorrowedFd<'_>, name: impl Arg) -> io::Result<()> {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = File::from(openat(parent, name, flags, Mode::empty())?);
+        let metadata = file.metadata()?;
+        if metadata.uid() != ROOT {
+            return Ok(());
         }
-        lchown(path, Some(self.user), Some(self.group))
+        if metadata.is_dir() {
+            for entry in Dir::read_from(&file)? {
+                let entry = entry?;
+                if ![c".", c".."].contains(&entry.file_name()) {
+                    self.give_tree(file.as_fd(), entry.file_name())?;
+                }
+            }
+        }
+        fchown(&file, Some(self.user), Some(self.group))
     }
 }
 

@@ -11,8 +11,8 @@ use api::internal::{MemberStatus, MemberStatusRequest};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode};
-use crate::grpc::{Framed, GrpcMetrics, frame};
+use super::{GrpcServer, decode, encode};
+use crate::grpc::{Framed, GrpcMetrics};
 use crate::state::MemberState;
 
 /// The time that a sample covers.
@@ -92,12 +92,15 @@ pub(super) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) 
     let members = server.member.members.list();
     let members =
         futures_util::future::join_all(members.iter().map(|record| version(server, record.id))).await;
-    Ok(frame::message(&ActivityResponse {
-        header: Some(server.member.header_now()),
-        interval: INTERVAL.as_secs().cast_signed(),
-        samples: server.activity.samples().iter().copied().collect(),
-        members,
-    }))
+    encode::response(
+        &server.member,
+        &ActivityResponse {
+            header: Some(server.member.header_now()),
+            interval: INTERVAL.as_secs().cast_signed(),
+            samples: server.activity.samples().iter().copied().collect(),
+            members,
+        },
+    )
 }
 
 /// Asks a member for its version, which is empty if there is no answer.

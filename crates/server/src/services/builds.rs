@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::activity::member_status;
 use super::caller::Caller;
-use super::{GrpcServer, decode};
+use super::{GrpcServer, decode, encode};
 use crate::config::flags::commit;
-use crate::grpc::{Framed, frame};
+use crate::grpc::Framed;
 
 pub(super) async fn builds(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let BuildsRequest { all_members } = decode(raw)?;
@@ -19,7 +19,7 @@ pub(super) async fn builds(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
         vec![server.member.member_id.get()]
     };
     let members = futures_util::future::join_all(ids.into_iter().map(|id| build(server, id))).await;
-    Ok(frame::message(&BuildsResponse { header: Some(server.member.header_now()), members }))
+    encode::response(&server.member, &BuildsResponse { header: Some(server.member.header_now()), members })
 }
 
 async fn build(server: &GrpcServer, id: u64) -> MemberBuild {

@@ -13,9 +13,9 @@ use api::internal::{HistoryQuota, PrefixQuota};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, kv};
+use super::{GrpcServer, decode, encode, kv};
 use crate::cluster::features;
-use crate::grpc::{Failure, Framed, frame};
+use crate::grpc::{Failure, Framed};
 
 /// The maximum length of a prefix. Snapshots have the format of etcd's database, which limits keys to 32 KiB.
 const PREFIX_MAX: usize = 4096;
@@ -42,7 +42,7 @@ async fn replace(server: &GrpcServer, caller: &Caller, limits: Limits) -> Framed
     let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
     features::require(&server.member, &server.peer_client, feature, what).await?;
     let header = propose(server, command).await?;
-    Ok(frame::message(&SetQuotaResponse { header: Some(header) }))
+    encode::response(&server.member, &SetQuotaResponse { header: Some(header) })
 }
 
 /// Returns the quota and its limit of history.
@@ -72,7 +72,7 @@ pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
         return Err(Failure::not_found(format!("etcd-rs: there is no quota for the prefix {prefix:?}")));
     }
     let header = propose(server, command).await?;
-    Ok(frame::message(&RemoveQuotaResponse { header: Some(header) }))
+    encode::response(&server.member, &RemoveQuotaResponse { header: Some(header) })
 }
 
 async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
@@ -85,11 +85,11 @@ async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader
 pub(super) async fn list(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let ListLimitsResponse { header, limits } = readable(server, caller, &raw).await?;
     let quotas = limits.into_iter().filter_map(|limits| limits.quota).collect();
-    Ok(frame::message(&ListQuotasResponse { header, quotas }))
+    encode::response(&server.member, &ListQuotasResponse { header, quotas })
 }
 
 pub(super) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    Ok(frame::message(&readable(server, caller, &raw).await?))
+    encode::response(&server.member, &readable(server, caller, &raw).await?)
 }
 
 /// The quotas of the prefixes that the caller may read entirely.

@@ -9,8 +9,8 @@ use mvcc::{KeySpace, ReadTxn, SpaceCursor};
 
 use super::caller::Caller;
 use super::usage::{CHILDREN_MAX, PREFIX_BYTES_MAX, authorize, limit};
-use super::{GrpcServer, decode};
-use crate::grpc::{Failure, Framed, frame};
+use super::{GrpcServer, decode, encode};
+use crate::grpc::{Failure, Framed};
 
 /// One turn reads at most this many revisions. A page ends with the key at which it has read as many.
 const ENTRIES_MAX: u64 = 50_000;
@@ -25,13 +25,16 @@ pub(super) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     };
     right.recheck(&server.member.users.rules())?;
     let SpacePage { total, children, next } = page;
-    Ok(frame::message(&SpaceResponse {
-        header: Some(server.member.header_now()),
-        total: Some(Space { prefix: request.prefix, ..total }),
-        children,
-        next,
-        compact_revision: server.member.reader.compact_revision().max(0),
-    }))
+    encode::response(
+        &server.member,
+        &SpaceResponse {
+            header: Some(server.member.header_now()),
+            total: Some(Space { prefix: request.prefix, ..total }),
+            children,
+            next,
+            compact_revision: server.member.reader.compact_revision().max(0),
+        },
+    )
 }
 
 /// The children in a part of a prefix, and their sum.

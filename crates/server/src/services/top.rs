@@ -8,8 +8,8 @@ use api::etcdrs::v1::{ClientLoad, Heat, KeyLoad, LoadResponse, TopRequest, TopRe
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode};
-use crate::grpc::{Failure, Framed, blocking, frame};
+use super::{GrpcServer, decode, encode};
+use crate::grpc::{Failure, Framed, blocking};
 use crate::state::access_sampler::{ClientName, Operation, name};
 
 /// The number of entries in a response, unless the request has another limit.
@@ -22,11 +22,11 @@ const WATCHERS_MAX: usize = 10_000;
 pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, false).await?;
     let entries = entries.into_iter().filter_map(|entry| entry.heat).collect();
-    Ok(frame::message(&TopResponse { header, entries }))
+    encode::response(&server.member, &TopResponse { header, entries })
 }
 
 pub(super) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    Ok(frame::message(&measure(server, decode(raw)?, true).await?))
+    encode::response(&server.member, &measure(server, decode(raw)?, true).await?)
 }
 
 /// `with_requests` adds the refused writes and the clients.

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use mvcc::{Child, RangeOptions, ReadTxn};
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcServer, decode};
-use crate::grpc::{Failure, Framed, frame};
+use super::{GrpcServer, decode, encode};
+use crate::grpc::{Failure, Framed};
 
 /// The number of children in a response, unless the request has another limit.
 const CHILDREN: usize = 1000;
@@ -54,7 +54,7 @@ pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     });
     let response = response.await?;
     right.recheck(&server.member.users.rules())?;
-    Ok(frame::message(&response))
+    encode::response(&server.member, &response)
 }
 
 /// Returns a page of the children, and where the next one begins.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ::auth::{Now, Passwords, Tokens};
 use api::status;
+use tokio::sync::Semaphore;
 
 use crate::admission::{ConnectionId, Pool};
 use crate::clock::Clock;
@@ -13,6 +14,8 @@ use crate::grpc::Failure;
 
 /// How often expired tokens are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Further logins are refused while this many wait. Each takes about 4 KiB.
+const WAITING_MAX: usize = 16 * 1024;
 
 /// Creates the token provider that the flags select.
 ///
@@ -33,6 +36,8 @@ pub(crate) struct Authenticator {
     /// Connections take turns for the threads of `passwords`. A login that times out during its run is not in vain,
     /// because the next attempt finds the password in the cache.
     threads: Pool,
+    /// One permit for each login that may wait.
+    places: Semaphore,
     /// How long a request may wait for bcrypt.
     request_timeout: Duration,
     clock: Clock,
@@ -51,7 +56,8 @@ impl Authenticator {
             );
         }
         let threads = Pool::new(passwords.threads());
-        Ok(Self { passwords, threads, request_timeout: config.request_timeout(), clock })
+        let places = Semaphore::new(WAITING_MAX);
+        Ok(Self { passwords, threads, places, request_timeout: config.request_timeout(), clock })
     }
 
     /// Hashes a password.
@@ -87,6 +93,7 @@ impl Authenticator {
         connection: ConnectionId,
         work: impl Future<Output = ::auth::Result<T>>,
     ) -> Result<T, Failure> {
+        let _place = self.places.try_acquire().map_err(|_| status::REQUEST_TOO_MANY_REQUESTS)?;
         let run = async {
             let _thread = self.threads.acquire(connection, 1).await;
             work.await
@@ -136,6 +143,18 @@ mod tests {
     async fn waiting_too_long_for_bcrypt_returns_a_timeout() {
         let never = std::future::pending::<::auth::Result<()>>();
         assert_eq!(authenticator(1).in_turn(MODEST, never).await, Err(status::TIMEOUT.into()));
+    }
+
+    #[tokio::test]
+    async fn a_login_is_refused_while_too_many_wait() {
+        let authenticator = Authenticator { places: Semaphore::new(1), ..authenticator(1) };
+        let mut waiting =
+            Box::pin(authenticator.in_turn(GREEDY, std::future::pending::<::auth::Result<()>>()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        let login = || authenticator.in_turn(MODEST, async { Ok(()) });
+        assert_eq!(login().await, Err(status::REQUEST_TOO_MANY_REQUESTS.into()));
+        drop(waiting);
+        assert_eq!(login().await, Ok(()));
     }
 
     /// Regression: the logins of one connection delayed the logins of all others.

@@ -34,7 +34,7 @@ pub(super) struct Waiting {
     queued: FairQueue<(Command, Waiter)>,
     /// The number of proposed entries that this member has not applied yet.
     pub(super) in_flight: usize,
-    /// The last id and the size of each proposed batch that is not small. A batch counts while that id has a waiter.
+    /// The last id and the size of each proposed batch that is not small. A batch counts while that id is awaited.
     large_batches: Vec<(u64, usize)>,
     /// The id after that of the last proposed request.
     pub(super) sent_id: u64,
@@ -83,9 +83,9 @@ impl Waiting {
 
     /// Adds a request to the open batch or to the queue.
     ///
-    /// A request enters the batch only if no request of its connection is queued, so a connection's requests keep
-    /// their order. The member's own commands pass the queue. That is safe, because a queued request has no effect and
-    /// no response yet: it could as well have arrived later.
+    /// A request enters the batch only if no request of its connection is queued, so a connection's requests get
+    /// their ids in order. The member's own commands pass the queue. That is safe, because a queued request has no effect
+    /// and no response yet: it could as well have arrived later.
     pub(super) fn push(&mut self, command: &Command, waiter: Waiter) {
         if command.own.is_some() || self.may_gather(command) {
             self.gather(command, waiter);
@@ -145,7 +145,7 @@ impl Waiting {
 
     /// Takes the batch to propose next. Batches leave in the order of their ids.
     pub(super) fn next_batch(&mut self) -> Option<Batch> {
-        self.large_batches.retain(|(id, _)| self.waiters.get(*id).is_some());
+        self.large_batches.retain(|(id, _)| self.waiters.is_awaited(*id));
         let batch = self.closed.take().or_else(|| self.fill())?;
         if batch.requests.len() >= SMALL_BYTES {
             self.large_batches.push((batch.end_id - 1, batch.requests.len()));

@@ -227,8 +227,17 @@ impl Checker {
     async fn compare(&self, own: &KvHash) -> bool {
         let members = self.member.members.list();
         let voters = voters(&members);
-        let (hashes, learners): (BTreeMap<u64, u32>, BTreeMap<u64, u32>) =
-            self.all(own, members).await.into_iter().partition(|(id, _)| voters.contains(id));
+        let ask = async || -> (BTreeMap<u64, u32>, BTreeMap<u64, u32>) {
+            self.all(own, members.clone()).await.into_iter().partition(|(id, _)| voters.contains(id))
+        };
+        let (mut hashes, mut learners) = ask().await;
+        if hashes.len() < voters.len() && minority(&hashes, voters.len()).contains(&0) {
+            // A voter that has not yet applied the compaction may decide which member differs.
+            tokio::time::sleep(NO_MAJORITY_MAX).await;
+            let again = ask().await;
+            hashes.extend(again.0);
+            learners.extend(again.1);
+        }
         let (corrupt, revision) = (minority(&hashes, voters.len()), own.hash_revision);
         if corrupt.is_empty() && hashes.len() == voters.len() {
             tracing::info!(revision, "successfully checked hash on whole cluster");

@@ -10,7 +10,6 @@ pub(crate) mod join_call;
 pub(crate) mod leader_log;
 pub(crate) mod leader_priority;
 pub(crate) mod leaderless;
-pub(crate) mod learner;
 pub(crate) mod membership;
 pub(crate) mod peer;
 pub(crate) mod peer_client;

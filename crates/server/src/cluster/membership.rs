@@ -83,13 +83,16 @@ impl Membership {
         let urls = peer_urls(&request.peer_ur_ls)?;
         let id = ids::member_id(&urls, &self.member.clock.unix().as_secs().to_string()).get();
         let peer_ur_ls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
-        self.insert(Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() }).await
+        let new = Member { id, peer_ur_ls, is_learner: request.is_learner, ..Member::default() };
+        self.insert(new, true).await
     }
 
-    async fn insert(&self, new: Member) -> Result<MembersChanged, Failure> {
+    /// Without `is_strict`, `--strict-reconfig-check` does not apply.
+    async fn insert(&self, new: Member, is_strict: bool) -> Result<MembersChanged, Failure> {
         let id = new.id;
         let record = Command::member_add(&MemberAdd { member: Some(new.clone()) });
-        let check = |cluster: ClusterView| {
+        let check = |mut cluster: ClusterView| {
+            cluster.strict &= is_strict;
             cluster.may_add(&new)?;
             Ok(Change::AddLearner { id, member: raftlog::Member { peer_urls: new.peer_ur_ls.clone() } })
         };

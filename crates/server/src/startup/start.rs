@@ -26,7 +26,6 @@ use crate::cluster::downgrade;
 use crate::cluster::leader_log;
 use crate::cluster::leader_priority;
 use crate::cluster::leaderless::Leaderless;
-use crate::cluster::learner;
 use crate::cluster::membership::Membership;
 use crate::cluster::membership::joining::JoinHandler;
 use crate::cluster::peer::{self, PeerPort};
@@ -450,13 +449,6 @@ impl Joined {
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
         server.background.spawn(Arc::clone(membership).reconcile());
-        let calls = learner::call_voters(
-            Arc::clone(member),
-            node.clone(),
-            peer_client.clone(),
-            config.election_timeout,
-        );
-        server.background.spawn(calls);
         let ready = async {
             publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {

@@ -10,7 +10,8 @@
 //! fails if a successor has taken the URL. If the leader fails between the two changes, the member asks again.
 //!
 //! The call also stops a second process with the same flags: the URL leads to one process only, and a process that has
-//! data never asks. Both changes pass the checks of `member remove` and `member add`.
+//! data never asks. Both changes pass the checks of `member remove` and `member add`, except that an observer may return
+//! while a voter is down: it does not change the quorum.
 
 use std::sync::Arc;
 
@@ -88,7 +89,9 @@ impl JoinHandler {
         }
         let needs_root = member.users.enabled() && !self.verifies_peers;
         let old = predecessor(&cluster, &new, &request.name, needs_root)?;
-        self.call_back(&urls, new.id).await?;
+        // Only a response at a URL of the old member shows that it is gone.
+        let old_urls = old.and_then(|old| cluster.members.get(&old)).map(|old| peer_urls(&old.peer_ur_ls));
+        self.call_back(&old_urls.transpose()?.unwrap_or(urls), new.id).await?;
         if let Some(old) = old {
             tracing::warn!(
                 name = request.name,
@@ -98,7 +101,7 @@ impl JoinHandler {
             );
             membership.remove(old).await?;
         }
-        membership.insert(new).await?;
+        membership.insert(new, !request.is_learner).await?;
         Ok(())
     }
 
@@ -148,10 +151,15 @@ fn predecessor(
         if cluster.connected.contains(&old.id) {
             return refuse(old, "still responds");
         }
+        match (old.is_learner, new.is_learner) {
+            (true, false) => return refuse(old, "is a learner; start with --observer, or remove it first"),
+            (false, true) => return refuse(old, "is a voter; start without --observer, or remove it first"),
+            _ => {}
+        }
     } else if let Some(namesake) = cluster.members.values().find(|member| member.name == name) {
         return refuse(namesake, "has the name of the new member; remove it first, or choose another --name");
     }
-    if needs_root && !old.is_some_and(|old| old.client_ur_ls.is_empty() && old.is_learner == new.is_learner) {
+    if needs_root && !old.is_some_and(|old| old.client_ur_ls.is_empty()) {
         return Err(JoinError::Refused(
             "authentication is enabled, and the peer port does not verify certificates (--peer-trusted-ca-file). So \
              root must run `member add` for this member, after `member remove` if it has run before"
@@ -194,7 +202,8 @@ mod tests {
             ("x", "x", true, Err("authentication is enabled")),
             ("b", "b", true, Err("authentication is enabled")),
             ("d", "d", true, Ok(Some(4))),
-            ("e", "e", true, Err("authentication is enabled")),
+            ("e", "e", true, Err("is a learner")),
+            ("e", "e", false, Err("is a learner")),
         ] {
             match (predecessor(&cluster, &member(9, "", urls), name, needs_root), expected) {
                 (Err(JoinError::Refused(text)), Err(part)) => assert!(text.contains(part), "{text}"),
@@ -202,6 +211,12 @@ mod tests {
             }
         }
         assert_eq!(predecessor(&cluster, &member(8, "", "x"), "x", false), Err(JoinError::Removed));
+        let observer = Member { is_learner: true, ..member(9, "", "b") };
+        let refused = predecessor(&cluster, &observer, "b", false);
+        assert!(
+            matches!(&refused, Err(JoinError::Refused(text)) if text.contains("is a voter")),
+            "{refused:?}"
+        );
         let unfounded = ClusterView::default();
         assert_eq!(predecessor(&unfounded, &member(9, "", "x"), "x", false), Err(JoinError::NotLeader));
     }

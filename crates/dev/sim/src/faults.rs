@@ -91,9 +91,7 @@ impl Injector {
     /// Returns when the last fault has ended and all members serve.
     pub(crate) async fn run(mut self) {
         let world = self.world;
-        if world.scenario.observers > 0 {
-            self.change.spawn(observers::add_initial(world));
-        }
+        self.change.spawn(members::add_initial(world));
         let end = system::now() + world.scenario.duration;
         while system::now() < end {
             sleep(world.number(1..=world.scenario.fault_interval)).await;

@@ -100,6 +100,9 @@ impl Scenario {
             observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
             has_priorities: random.u8(..4) == 0,
         };
+        if scenario.auto_join && scenario.founders == 1 {
+            scenario.faults.push(Fault::LoseDisks);
+        }
         if scenario.auto_join {
             scenario.faults.push(pick(random, &[Fault::LoseDisks, Fault::LoseMajority, Fault::AddMember]));
         }

@@ -56,12 +56,14 @@ pub(super) async fn replace(world: &'static World, machine: &'static Machine) {
     until(|| machine.is_serving()).await;
 }
 
-/// Returns false unless the machine lists only itself. It then loses its disks, and must learn of its cluster from the
-/// calls of the others. No other fault may be active, because that rests on time.
-pub(super) async fn replace_sole_founder(world: &'static World, machine: &'static Machine) -> bool {
-    if machine.state.get().config.initial_cluster != format!("{machine}={}", machine.peer_url()) {
-        return false;
-    }
+/// If a voter lists only itself, it may lose its disks, and must then learn of its cluster from the calls of the others.
+/// No other fault may be active, because that rests on time. Returns whether it lost them.
+pub(super) async fn replace_sole_founder(world: &'static World) -> bool {
+    let voters = world.voters();
+    let is_alone =
+        |one: &&Machine| one.state.get().config.initial_cluster == format!("{one}={}", one.peer_url());
+    let sole = voters.iter().copied().find(is_alone).filter(|_| voters.len() > 2 && world.chance(70));
+    let Some(machine) = sole else { return false };
     trace::count("sole founders that lost their disks");
     lose_disks(world, machine).await;
     Operator(world).in_time("the return of a sole founder", until(|| machine.is_serving())).await;

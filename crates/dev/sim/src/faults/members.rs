@@ -43,7 +43,7 @@ impl Injector {
                 self.calm_with_all_voters().await;
                 if !world.scenario.auto_join {
                     self.change.spawn(replace(world, target))
-                } else if auto_join::replace_sole_founder(world, target).await {
+                } else if auto_join::replace_sole_founder(world).await {
                     return true;
                 } else {
                     self.change.spawn(auto_join::replace(world, target))
@@ -129,7 +129,19 @@ async fn attempt<R: Message + Default>(world: &'static World, method: &str, requ
     }
 }
 
-pub(super) async fn add(world: &'static World, is_observer: bool) {
+/// Adds the observers. A sole founder with `--auto-join` mostly gets two more voters first.
+pub(super) async fn add_initial(world: &'static World) {
+    let scenario = &world.scenario;
+    if scenario.auto_join && scenario.founders == 1 && world.chance(70) {
+        add(world, false).await;
+        add(world, false).await;
+    }
+    for _ in 0..scenario.observers {
+        add(world, true).await;
+    }
+}
+
+async fn add(world: &'static World, is_observer: bool) {
     let (operator, machine) = (Operator(world), world.add_machine());
     machine.state.get().config.observer = is_observer;
     if world.scenario.auto_join {

@@ -1,24 +1,18 @@
-//! Observers join, and die without effect on the voters.
+//! Observers die without effect on the voters.
 
 use api::etcdrs::v1::{Limits, Quota, SetLimitsRequest, SetQuotaResponse};
 use futures_util::future::join_all;
 
-use super::{Injector, members};
+use super::Injector;
 use crate::clients::{Caller, keys};
 use crate::grpc::Client;
 use crate::machine::End;
 use crate::network::OPERATOR;
 use crate::trace::{check, note};
-use crate::world::{World, sleep, timeout};
+use crate::world::{sleep, timeout};
 
 /// Less than any request timeout, which a call would need if it waited for a dead member.
 const PATIENCE: u64 = 4000;
-
-pub(super) async fn add_initial(world: &'static World) {
-    for _ in 0..world.scenario.observers {
-        members::add(world, true).await;
-    }
-}
 
 impl Injector {
     /// Cuts the power of all observers of a healthy cluster. Returns whether there are any.

@@ -33,3 +33,23 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical}
       exp_annotations: {summary: No backup reports its metrics.}
+
+- name: the backup of one cluster ends, and that of another saves no snapshot
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_backup_age_seconds{job="one"}', values: 5x10 stale}
+  - {series: 'etcd_rs_backup_age_seconds{job="other"}', values: 5x30}
+  - {series: 'etcd_rs_backup_snapshot_age_seconds{job="other"}', values: 172500+60x30}
+  alert_rule_test:
+  - {alertname: EtcdBackupEnded, eval_time: 10m}
+  - alertname: EtcdBackupEnded
+    eval_time: 17m
+    exp_alerts:
+    - exp_labels: {severity: critical, job: one}
+      exp_annotations: {summary: "one: the backup no longer reports its metrics."}
+  - {alertname: EtcdBackupSnapshotOld, eval_time: 5m}
+  - alertname: EtcdBackupSnapshotOld
+    eval_time: 17m
+    exp_alerts:
+    - exp_labels: {severity: warning, job: other}
+      exp_annotations: {summary: "other: no snapshot was saved for two days."}

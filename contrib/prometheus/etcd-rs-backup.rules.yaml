@@ -17,3 +17,16 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: No backup reports its metrics.
+  - alert: EtcdBackupEnded
+    expr: max by (job) (max_over_time(etcd_rs_backup_age_seconds[1d])) unless max by (job) (etcd_rs_backup_age_seconds)
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.job }}: the backup no longer reports its metrics."
+  - alert: EtcdBackupSnapshotOld
+    # Twice the default of --snapshot-interval.
+    expr: min by (job) (etcd_rs_backup_snapshot_age_seconds) > 2 * 86400
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.job }}: no snapshot was saved for two days."

@@ -99,3 +99,5 @@ repair:
   fromBackup: false
   # Flags of `etcd-rs-ctl backup export`, such as --to-time=10m.
   exportFlags: []
+  # Is added to the restored revision. It must lead beyond every revision that a client has seen.
+  bumpRevision: 1000000000

@@ -57,7 +57,7 @@ spec:
     - --initial-cluster={{ $repair.member }}={{ $url }}:2380
     - --initial-advertise-peer-urls={{ $url }}:2380
     # Clients must not see a revision twice.
-    - --bump-revision=1000000000
+    - --bump-revision={{ int64 $repair.bumpRevision }}
     - --mark-compacted
     resources: {{ toJson $group.resources }}
     volumeMounts:

@@ -55,8 +55,6 @@ const BUMP_MARGIN: i64 = 1_000_000_000;
 const TIME_DISTANCE_MILLIS_MAX: i64 = 15_000;
 /// If nothing changes, it saves them every ten minutes.
 const IDLE_DISTANCE_MILLIS_MAX: i64 = 11 * 60_000;
-/// The clock of the host that ran the backup may be ahead by this much.
-const SKEW_MILLIS: i64 = 60_000;
 
 /// Each outcome that is listed, with its field in JSON and its word in a line.
 const OUTCOMES: [(KeyOutcome, &str, &str); 7] = [
@@ -88,7 +86,7 @@ fn options(parsed: &Parsed) -> Outcome<RestoreOptions> {
 fn time(text: &str) -> Outcome<i64> {
     let now = times::now();
     let time = times::parse(text, now).map_err(|error| Failure::bad_args(format!("--to-time: {error}")))?;
-    if time > now + SKEW_MILLIS {
+    if time > now + times::SKEW_MILLIS {
         let (time, ahead) = (times::format(time), span(time - now));
         return Err(Failure::bad_args(format!(
             "--to-time is {time}, {ahead} in the future; a time without a zone is UTC"
@@ -105,6 +103,13 @@ fn span(millis: i64) -> go::Duration {
 
 async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signals) -> Outcome<Restored> {
     let restored = with_progress(backup, signals, Box::pin(backup.restore(options))).await?;
+    let (revision, highest) = (restored.point().revision, restored.highest_revision());
+    if options.target == Target::Latest && options.chain.is_none() && highest > revision {
+        err_line(format!(
+            "Warning: the newest state has revision {revision}, but an earlier chain reaches {highest}. If the cluster \
+             lost its data, choose a point before that; see `backup list`"
+        ));
+    }
     let (wanted, distance_max) = match options.target {
         Target::Time(time) => (time, TIME_DISTANCE_MILLIS_MAX),
         Target::Latest => (times::now(), IDLE_DISTANCE_MILLIS_MAX),
@@ -158,8 +163,10 @@ fn shell_word(name: &[u8]) -> String {
 
 async fn restore_keys(invocation: Invocation) -> Outcome {
     let (session, parsed) = super::begin(invocation, 1)?;
-    let prefix =
-        parsed.get("prefix").ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix"))?;
+    // An empty prefix is mostly a variable that is not set, and would roll all keys back.
+    let prefix = parsed.get("prefix").filter(|prefix| !prefix.is_empty());
+    let prefix = prefix
+        .ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix, which must not be empty"))?;
     let (options, mut keys) = (options(&parsed)?, KeyOptions::new(prefix.to_owned()));
     (keys.write, keys.delete_newer) = (parsed.on("yes"), parsed.on("delete-newer"));
     keys.timeout = session.globals.command_timeout();
@@ -207,8 +214,8 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         say(format!("{verb} {} to {point}; {unchanged} unchanged", counted(changes, "key")))?;
         if !keys.write && changes > 0 {
             say(format!(
-                "Nothing was written. To write, add --yes, with --to-revision {} as the point.",
-                point.revision
+                "Nothing was written. To write, add --yes, with --to-revision {} --chain {} as the point.",
+                point.revision, point.chain
             ))?;
         }
     }

@@ -223,7 +223,9 @@ impl PeerService {
         }
         if to != self.inner.member {
             tracing::warn!(
-                local_member_id = self.inner.member, remote_peer_id = from, called_id = to,
+                local_member_id = self.inner.member,
+                remote_peer_id = from,
+                called_id = to,
                 "ignored streaming request; ID mismatch"
             );
             return refuse(format!(

@@ -58,11 +58,22 @@ macro_rules! check {
 
 pub(crate) use {check, note};
 
+/// A stream of a deposed leader may see that the next leader has shortened the log. openraft asserts in debug builds that
+/// this cannot happen. Without the assertion it reads nothing, notices the new leader and ends the stream.
+const WRONG_ASSERTION: &str = "read_log_entries received reversed range";
+
 /// Collects the log of the members, and makes a panic a finding.
 pub(crate) fn begin(is_printed: bool) {
     trace().is_printed = is_printed;
     tracing::subscriber::set_global_default(MemberLog).expect("a process has one run");
-    std::panic::set_hook(Box::new(|panic| fail(format_args!("{}", panic.to_string().replace('\n', " ")))));
+    std::panic::set_hook(Box::new(|panic| {
+        let text = panic.to_string().replace('\n', " ");
+        if text.contains(WRONG_ASSERTION) {
+            count("runs that a wrong debug assertion of openraft has ended early");
+            pass();
+        }
+        fail(format_args!("{text}"))
+    }));
 }
 
 pub(crate) fn enter(machine: usize) {

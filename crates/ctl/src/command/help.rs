@@ -28,6 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Cluster maintenance commands",
         &[
             "alarm",
+            "backup",
             "defrag",
             "downgrade",
             "du",

@@ -38,7 +38,7 @@ impl Source {
         Ok(Self { client, cluster: status.header.unwrap_or_default().cluster_id, loses_deletes, is_etcd })
     }
 
-    /// Fails if the source should not be asked for so many past revisions.
+    /// Fails if the source is an etcd and the backlog exceeds `ETCD_BACKLOG_MAX` revisions.
     pub(super) fn check_backlog(&self, revisions: i64) -> Result<(), Discontinuity> {
         if self.is_etcd && revisions > ETCD_BACKLOG_MAX {
             Err(Discontinuity::FarBehind(revisions))

@@ -58,7 +58,7 @@ faults! {
     RemoveMember,
     /// A member loses its disks, tries to start without them, and is replaced. With `--auto-join` it replaces itself.
     LoseDisks,
-    /// So many members with `--auto-join` lose their disks that no quorum is left. They must wait for the disks.
+    /// Voters with `--auto-join` lose their disks until no quorum is left. They must wait for the disks.
     LoseMajority,
     /// All observers of a healthy cluster lose their power, which must delay nothing.
     LoseObservers,

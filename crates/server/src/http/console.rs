@@ -38,7 +38,7 @@ pub(super) fn is_call(headers: &HeaderMap) -> bool {
     headers.contains_key("etcd-rs-console")
 }
 
-/// The user whom the client certificate logs in to the console, if authentication is enabled and that user exists.
+/// The user that the client certificate names, if authentication is enabled and that user exists.
 ///
 /// The browser must confirm that the page is the member's own; scripts cannot set `Sec-Fetch-Site`. A request that
 /// has passed a proxy has the certificate of the proxy, which is not that of the user.

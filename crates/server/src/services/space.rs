@@ -94,7 +94,7 @@ fn keep_largest(children: &mut Vec<Space>, limit: usize) {
     children.truncate(fitting.clamp(1, limit));
 }
 
-/// A page while it is read. One key may have so many revisions that this takes several turns.
+/// The progress of the scan for one page. The revisions of one key may take several turns.
 struct PageScan {
     request: UsageRequest,
     /// The maximum number of children.

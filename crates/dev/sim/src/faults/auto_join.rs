@@ -79,7 +79,7 @@ pub(crate) async fn lose_founder(world: &'static World) {
     until(|| world.voters().iter().all(|voter| voter.is_serving())).await;
 }
 
-/// Takes the disks of so many voters away that no quorum is left, and later puts them back, or all but one.
+/// Detaches the disks of voters until no quorum is left. Later it attaches all of them again, or all but one.
 pub(super) async fn lose_majority(world: &'static World) {
     let mut lost = world.voters();
     let (voters, first) = (lost.len(), world.pick(&lost).number);

@@ -1,7 +1,8 @@
 //! Every error that etcd returns to clients, each defined once.
 //!
 //! Clients identify etcd's errors by their text, so the texts are part of the API. The list is that of etcd
-//! 3.7 (`api/v3rpc/rpctypes/error.go`), with the codes that a client receives.
+//! 3.7 (`api/v3rpc/rpctypes/error.go`), with the codes that a client receives. The last three belong to
+//! standbys, which etcd does not have.
 
 use std::fmt;
 
@@ -148,6 +149,9 @@ statuses! {
     HEALTH_STREAM_ENDED = Canceled, "Stream has ended.";
     CONTEXT_CANCELED = Canceled, "context canceled";
     CONTEXT_DEADLINE_EXCEEDED = DeadlineExceeded, "context deadline exceeded";
+    STANDBY = FailedPrecondition, "etcd-rs: this cluster is a standby; make the change at its source";
+    STANDBY_ROLE_CHANGED = Unavailable, "etcd-rs: the cluster has become a standby, or has ceased to be one";
+    FENCED = Unavailable, "etcd-rs: the cluster is fenced, because another one takes over";
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub enum Error {
     /// A call to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] client::Error),
-    /// Following the source or applying its changes failed.
+    /// Following the source failed.
     #[error(transparent)]
     Changes(#[from] changes::Error),
     /// Reading or writing the temporary state failed.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backend::{Backend as _, DiskBackend, Table};
 use boltdb::{Reader, Writer};
-use changes::{Contents, HistoryHash, Observation, Position, Record, Users};
+use changes::{Contents, HistoryHash, Observation, Position, Record, RecordError, UsersVersion};
 use lease::{Checkpoint, Lessor};
 use mvcc::{Compaction, RangeOptions};
 use ring::digest::{Context, SHA256};
@@ -52,8 +52,8 @@ struct Observed {
     time: i64,
     leases: i64,
     quotas: i64,
-    users: (i64, Users),
-    snapshot_users: Users,
+    users: (i64, UsersVersion),
+    snapshot_users: UsersVersion,
 }
 
 impl Observed {
@@ -182,8 +182,8 @@ impl Replica {
             }
             let compaction = changes::apply(&mut txn, &self.lessor, &record, Duration::ZERO).map_err(
                 |error| match error {
-                    changes::Error::Mismatch { .. } => Error::broken(format!("{name} does not fit: {error}")),
-                    error => error.into(),
+                    RecordError::Mismatch { .. } => Error::broken(format!("{name} does not fit: {error}")),
+                    RecordError::Fatal(fatal) => Error::State(fatal.into()),
                 },
             )?;
             if matches!(record, Record::Revision(_)) {

@@ -1,7 +1,7 @@
 //! The contents of a segment: a header, and records of the change stream.
 
 use bytes::Bytes;
-use changes::{Position, Record, Users};
+use changes::{Position, Record, UsersVersion};
 use prost::Message as _;
 
 use crate::name::Name;
@@ -15,7 +15,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) start: Position,
     /// The users in the last snapshot that the writer had saved. A later `run` takes a snapshot if they have changed.
     #[prost(message, optional, tag = "2")]
-    pub(crate) users: Option<Users>,
+    pub(crate) users: Option<UsersVersion>,
 }
 
 impl SegmentHeader {

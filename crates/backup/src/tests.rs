@@ -285,7 +285,7 @@ async fn a_history_without_the_hash_of_the_source_is_refused() {
 async fn compactions_quotas_and_changed_users_count_from_their_observation_on() {
     let mut history = history();
     let quota = Some(PrefixQuota { prefix: "k".into(), bytes: 0, keys: 5 });
-    let (mut quotas, mut users) = (QuotaList::default(), changes::Users::default());
+    let (mut quotas, mut users) = (QuotaList::default(), changes::UsersVersion::default());
     quotas.quotas.push(HistoryQuota { quota, history_bytes: 0 });
     users.revision = 2;
     let observation = history.observation(11);

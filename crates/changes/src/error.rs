@@ -1,6 +1,6 @@
-//! Errors of following and of applying.
+//! Errors of following.
 
-/// Why a follower has ended, or a record was not applied.
+/// Why a follower has ended.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -19,17 +19,6 @@ pub enum Error {
     /// A snapshot could not be received or read.
     #[error("{0}")]
     Snapshot(String),
-    /// A record does not fit the copy.
-    #[error("revision {revision} does not fit the state before it: {detail}")]
-    Mismatch {
-        /// The revision of the record.
-        revision: i64,
-        /// What differs.
-        detail: String,
-    },
-    /// Reading or writing the copy failed.
-    #[error(transparent)]
-    State(#[from] state::Fatal),
 }
 
 /// Why a stream cannot be continued.
@@ -55,12 +44,6 @@ pub enum Discontinuity {
 
 /// The result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-impl From<mvcc::Error> for Error {
-    fn from(error: mvcc::Error) -> Self {
-        Self::State(error.into())
-    }
-}
 
 impl From<boltdb::Error> for Error {
     fn from(error: boltdb::Error) -> Self {

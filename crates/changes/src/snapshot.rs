@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::follower::{Clock, within};
 use crate::position::add_to_digest;
-use crate::{Error, Position, Result, Users};
+use crate::{Error, Position, Result, UsersVersion};
 
 /// The longest wait for a piece. A member measures its whole state before it sends the first one.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -29,7 +29,7 @@ pub struct Snapshot {
     /// The revision in the file.
     pub revision: i64,
     /// The users and roles in the file.
-    pub users: Users,
+    pub users: UsersVersion,
     /// The state is no older than this time, in milliseconds since 1970.
     pub since: i64,
     /// The state is no newer than this time.
@@ -65,7 +65,7 @@ pub struct Contents {
     /// The revision, with the digests of the history that is not compacted. Cluster and time are 0.
     pub position: Position,
     /// The state of users and roles.
-    pub users: Users,
+    pub users: UsersVersion,
     /// Whether the file has a record of `--bump-revision`. etcd hashes that record and a copy does not, so their
     /// `HashKV` differ.
     pub is_bumped: bool,
@@ -130,10 +130,13 @@ fn revision<S: Source>(reader: &Reader<S>) -> Result<i64> {
     Ok(last.max(compacted(reader)?))
 }
 
-fn users<S: Source>(reader: &Reader<S>) -> Result<Users> {
+fn users<S: Source>(reader: &Reader<S>) -> Result<UsersVersion> {
     let revision = get(reader, b"auth", b"authRevision")?;
     let revision = revision.and_then(|bytes| bytes.try_into().ok()).map_or(1, u64::from_be_bytes);
-    Ok(Users { revision, enabled: get(reader, b"auth", b"authEnabled")?.is_some_and(|value| value == [1]) })
+    Ok(UsersVersion {
+        revision,
+        enabled: get(reader, b"auth", b"authEnabled")?.is_some_and(|value| value == [1]),
+    })
 }
 
 #[cfg(test)]
@@ -145,6 +148,9 @@ mod tests {
         let file = include_bytes!("../../../fuzz/corpus/changes_snapshot/history");
         let contents = Contents::read(&Reader::new(file.as_slice()).unwrap()).unwrap();
         assert_eq!((contents.position.first_known(), contents.position.revision), (3, 4));
-        assert_eq!((contents.users, contents.is_bumped), (Users { revision: 3, enabled: true }, false));
+        assert_eq!(
+            (contents.users, contents.is_bumped),
+            (UsersVersion { revision: 3, enabled: true }, false)
+        );
     }
 }

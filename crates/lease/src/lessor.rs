@@ -402,6 +402,16 @@ impl Lessor {
         leases.into_iter().map(|(_, id)| id).collect()
     }
 
+    /// The leases that have a checkpoint, in the order of their ids.
+    #[must_use]
+    pub fn checkpointed(&self) -> Vec<LeaseId> {
+        let inner = self.lock();
+        let with_checkpoint = inner.leases.iter().filter(|(_, lease)| lease.remaining_ttl > 0);
+        let mut ids: Vec<_> = with_checkpoint.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
     /// The number of leases.
     #[must_use]
     pub fn len(&self) -> usize {

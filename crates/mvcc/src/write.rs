@@ -331,6 +331,14 @@ impl<'a> WriteTxn<'a> {
         self.state.revision
     }
 
+    /// Ends the current request, and skips this number of revisions. Returns the new revision, at which the caller
+    /// must [compact](Self::compact) in this transaction: readers of the history expect a change in each revision.
+    pub fn raise_revision(&mut self, skipped: i64) -> i64 {
+        // Half of the range remains for later writes.
+        self.state.revision += skipped.min(i64::MAX / 2 - self.end_request()).max(0);
+        self.state.revision
+    }
+
     /// Schedules a compaction: once this transaction is committed, reads below `revision` fail, and
     /// [`Compaction::run_chunk`] may delete that history.
     ///

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use mvcc::WriteTxn;
 use prost::Message as _;
 
+use crate::standby::{Fence, FenceKind};
 use crate::{Output, ReplicatedState, nested_txn};
 
 /// The active alarms of all members. Only the state machine writes them.
@@ -23,6 +25,8 @@ use crate::{Output, ReplicatedState, nested_txn};
 pub struct Alarms {
     /// Guards the set. Held only briefly.
     raised: RwLock<BTreeMap<(i32, u64), Origin>>,
+    /// Whether the set has the fence of a promotion. Each linearizable read asks for it.
+    is_superseded: AtomicBool,
 }
 
 /// Why an alarm is active. It is stored with the alarm, because it decides how the alarm is disarmed.
@@ -67,8 +71,34 @@ impl Alarms {
             raised.extend(alarm_of(key).map(|alarm| (alarm, Origin::of(origin))));
         }
         drop(records);
-        *self.raised.write().unwrap_or_else(PoisonError::into_inner) = raised;
+        self.change(|all| *all = raised);
         Ok(())
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Raised) -> T) -> T {
+        let result = change(&mut self.raised.write().unwrap_or_else(PoisonError::into_inner));
+        let is_superseded = self.fences().iter().any(|fence| fence.kind == FenceKind::Promotion);
+        self.is_superseded.store(is_superseded, Ordering::SeqCst);
+        result
+    }
+
+    /// The alarms that are fences.
+    pub fn fences(&self) -> Vec<Fence> {
+        self.list(AlarmType::Corrupt).iter().filter_map(Fence::of).collect()
+    }
+
+    /// Whether a standby of this cluster may have taken over. Then the keys and leases here may be out of date.
+    pub fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Ordering::SeqCst)
+    }
+
+    /// Raises or disarms a fence.
+    pub(crate) fn set_fence(&self, txn: &mut WriteTxn<'_>, fence: Fence, is_raised: bool) {
+        let alarm = (i32::from(AlarmType::Corrupt), fence.id());
+        self.change(|raised| match is_raised {
+            true => raise(raised, txn, alarm, Origin::Request),
+            false => _ = disarm(raised, txn, alarm),
+        });
     }
 
     fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<(i32, u64), Origin>> {
@@ -125,7 +155,8 @@ impl Alarms {
     }
 }
 
-fn changes_keys(command: &Command) -> bool {
+/// Whether the command can change keys, their history or the set of leases.
+pub(crate) fn changes_keys(command: &Command) -> bool {
     matches!(
         command,
         Command::Put(_)
@@ -172,19 +203,14 @@ pub fn alarm_of(key: &[u8]) -> Option<(i32, u64)> {
 pub(crate) fn apply(state: &ReplicatedState, txn: &mut WriteTxn<'_>, request: &AlarmRequest) -> Output {
     let revision = txn.revision();
     let alarm = AlarmMember { member_id: request.member_id, alarm: request.alarm };
-    let mut raised = state.alarms.raised.write().unwrap_or_else(PoisonError::into_inner);
+    let key = (alarm.alarm, alarm.member_id);
     let alarms = match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => {
-            drop(raised);
-            state.alarms.list(request.alarm)
-        }
+        Ok(AlarmAction::Get) => state.alarms.list(request.alarm),
         Ok(AlarmAction::Activate) if request.alarm != i32::from(AlarmType::None) => {
-            raise(&mut raised, txn, (alarm.alarm, alarm.member_id), Origin::Request);
+            state.alarms.change(|raised| raise(raised, txn, key, Origin::Request));
             vec![alarm]
         }
-        Ok(AlarmAction::Deactivate) if disarm(&mut raised, txn, (alarm.alarm, alarm.member_id)) => {
-            vec![alarm]
-        }
+        Ok(AlarmAction::Deactivate) if state.alarms.change(|raised| disarm(raised, txn, key)) => vec![alarm],
         _ => Vec::new(),
     };
     Output::Alarms { revision, alarms }
@@ -264,6 +290,7 @@ mod tests {
         }));
         let raised = |alarm: AlarmType| Alarms {
             raised: RwLock::new([((i32::from(alarm), 1), Origin::Request)].into()),
+            ..Alarms::default()
         };
         assert_eq!(Alarms::default().admit(&put), Ok(()));
         assert_eq!(raised(AlarmType::Nospace).admit(&put), Err(status::NO_SPACE));

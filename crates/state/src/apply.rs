@@ -7,6 +7,7 @@ mod prefix_quotas;
 mod reads;
 #[cfg(test)]
 mod rights;
+mod standby;
 mod txn;
 
 use std::time::Duration;
@@ -54,6 +55,7 @@ pub(crate) fn request(
     if request.term != 0 && request.term != position.term {
         return Err(status::LEADER_CHANGED.into());
     }
+    state.standby.admit(&command)?;
     state.alarms.admit(&command)?;
     let (username, revision) = (request.username, request.auth_revision);
     let identity = (!username.is_empty()).then(|| Identity { username: username.into(), revision });
@@ -105,6 +107,10 @@ pub(crate) fn request(
         Command::AuthChange(request) => {
             let change = request.change.as_ref().ok_or_else(|| unknown_command(position))?;
             auth::apply(cx, txn, position.index, identity.as_ref(), change)?
+        }
+        Command::Standby(request) => {
+            let step = request.step.ok_or_else(|| unknown_command(position))?;
+            standby::apply(cx, txn, request.generation, step)?
         }
         Command::ClusterVersionSet(request) => members::set_version(cx, txn, request.version),
     })

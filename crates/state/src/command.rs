@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use api::etcdserverpb;
 use api::internal::auth_change::Change;
-use api::internal::{self, AuthChange};
+use api::internal::standby_command::Step;
+use api::internal::{self, AuthChange, StandbyCommand};
 use auth::Identity;
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{
@@ -22,7 +23,7 @@ pub struct Command {
     term: u64,
     /// The user who sent the request, if authentication is enabled.
     identity: Option<Identity>,
-    /// Whether the command changes permissions. It is then the only one in its entry, so that the state machine can
+    /// Whether the command changes permissions or promotes a standby. It is then the only one in its entry, so that the state machine can
     /// commit the preceding entries first.
     alone: bool,
     /// The name of the command if the member proposes it by itself, not for a client.
@@ -87,6 +88,12 @@ impl Command {
     pub fn auth_change(change: Change) -> Self {
         let alone = !matches!(change, Change::TokenAssign(_));
         Self { alone, ..Self::encoded(60, &AuthChange { change: Some(change) }) }
+    }
+
+    /// A step of a standby in one generation of its record.
+    pub fn standby(generation: u64, step: Step) -> Self {
+        let alone = crate::standby::begins_batch(&step);
+        Self { alone, ..Self::encoded(44, &StandbyCommand { generation, step: Some(step) }) }
     }
 
     /// Encodes an entry with only this command, for which no caller waits.
@@ -262,6 +269,7 @@ mod tests {
             Command::prefix_quota_set(&Default::default()) => PrefixQuotaSet,
             Command::history_quota_set(&Default::default()) => HistoryQuotaSet,
             Command::auth_change(Change::TokenAssign(AuthTokenAssign::default())) => AuthChange,
+            Command::standby(1, Step::Begin(1)) => Standby,
         }
     }
 

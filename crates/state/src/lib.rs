@@ -32,6 +32,7 @@
 //! | `apply` | the effect of each command |
 //! | `command`, `entry`, `output`, `error` | the input and the results |
 //! | `alarms`, `members`, `life`, `users`, `prefix_quotas`, `history_limit`, `meta` | the tables |
+//! | `records`, `standby` | the change stream of another cluster, and the role of a cluster that follows it |
 //! | `permit`, `quota` | checks that also run before a request is proposed |
 //! | `hashes` | rolling hashes, which members compare |
 
@@ -58,8 +59,10 @@ mod permit;
 pub mod prefix_quotas;
 mod quota;
 mod range;
+pub mod records;
 mod replicated_state;
 mod request_counts;
+pub mod standby;
 #[cfg(test)]
 mod testing;
 mod users;
@@ -74,7 +77,7 @@ pub use history_limit::HistoryLimit;
 pub use life::Life;
 pub use machine::{Options, Outcome, StateMachine};
 pub use members::{MemberRole, Members};
-pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS};
+pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, STANDBY};
 pub use observer::{Event, Observer, Unobserved};
 pub use output::{ApplyResult, OpOutput, Output, OverQuota, Resource, TxnOutput};
 pub use permit::Permit;
@@ -83,4 +86,5 @@ pub use quota::{LEASE_COST, Quota, put_cost, txn_cost};
 pub use range::range_options;
 pub use replicated_state::ReplicatedState;
 pub use request_counts::{RequestCounts, RequestKind};
+pub use standby::Standby;
 pub use users::Users;

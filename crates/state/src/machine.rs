@@ -18,7 +18,7 @@ use prost::Message as _;
 use crate::apply::{self, Context};
 use crate::{
     Alarms, AppliedMeta, ApplyResult, Entry, Error, Event, Fatal, Life, Members, Observer, Output,
-    PrefixQuotas, Quota, ReplicatedState, RequestCounts, Unobserved, Users, request_counts,
+    PrefixQuotas, Quota, ReplicatedState, RequestCounts, Standby, Unobserved, Users, request_counts,
 };
 
 /// The settings of a state machine.
@@ -106,6 +106,7 @@ impl StateMachine {
             users: Users { store: AuthStore::open(&*empty)?, tokens },
             quota: Quota::new(quota_bytes, store.reader()),
             prefix_quotas: PrefixQuotas::default(),
+            standby: Standby::default(),
         };
         Ok(Self { store, meta: AppliedMeta::default(), state: Arc::new(state) })
     }
@@ -122,6 +123,8 @@ impl StateMachine {
         // Load the rules first, then publish the keys they protect. Otherwise users could read data written
         // after they lost the right to read it.
         state.users.reload(tables)?;
+        // Likewise, the role must show where a revision came from before that revision is visible.
+        state.standby.reload(tables, observer)?;
         self.store.replace(next);
         let mut attached = Vec::new();
         self.store.for_each_leased(|key, lease| attached.push((lease, key.to_vec())));
@@ -185,7 +188,7 @@ impl StateMachine {
             outcome.entries += 1;
             outcome.own_entries += usize::from(is_own);
         }
-        self.meta.features = self.state.prefix_quotas.features();
+        self.meta.features = self.state.prefix_quotas.features() | self.state.standby.features();
         self.meta.record(txn.tx());
         observer.notify(Event::CommitStarted);
         outcome.commit = txn.commit()?;

@@ -13,9 +13,11 @@ const MEMBERSHIP_KEY: &[u8] = b"membership";
 pub const PREFIX_QUOTAS: u64 = 1;
 /// The feature of a state in which a quota limits history.
 pub const HISTORY_QUOTAS: u64 = 2;
+/// The feature of the state of a standby.
+pub const STANDBY: u64 = 4;
 /// All features that this version knows: what a state may have that members of the first version cannot apply
 /// entries to. The bits are those of `MemberStatus.features`.
-pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS;
+pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY;
 
 /// The position of the last applied entry, and a rolling hash.
 ///

@@ -3,7 +3,7 @@ use std::fmt;
 use api::{ClusterId, MemberId};
 use lease::Lessor;
 
-use crate::{Alarms, Life, Members, PrefixQuotas, Quota, Users};
+use crate::{Alarms, Life, Members, PrefixQuotas, Quota, Standby, Users};
 
 /// The tables in memory. Only the [`StateMachine`](crate::StateMachine) changes their replicated content, and any
 /// thread may read them.
@@ -29,6 +29,8 @@ pub struct ReplicatedState {
     pub quota: Quota,
     /// The quotas by prefix.
     pub prefix_quotas: PrefixQuotas,
+    /// Whether the cluster follows another one.
+    pub standby: Standby,
 }
 
 impl fmt::Debug for ReplicatedState {

@@ -56,7 +56,8 @@ pub(crate) fn op(command: &Command) -> Option<&'static str> {
         | Command::MemberPromote(_)
         | Command::MembersKeep(_)
         | Command::PrefixQuotaSet(_)
-        | Command::HistoryQuotaSet(_) => return None,
+        | Command::HistoryQuotaSet(_)
+        | Command::Standby(_) => return None,
     })
 }
 

@@ -7,8 +7,9 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use api::internal::StandbyUsers;
 use auth::{AuthStore, Rules, Tokens};
-use backend::Backend;
+use backend::{Backend, MemBackend, Table, WriteTx};
 
 /// The rules of authentication, and the valid tokens.
 pub struct Users {
@@ -45,6 +46,28 @@ impl Users {
         if self.rules().revision() != before {
             self.tokens.drop_all();
         }
+        Ok(())
+    }
+
+    /// Replaces all users, roles and settings by those of the source of a standby.
+    ///
+    /// # Errors
+    /// As [`reload`](Self::reload).
+    pub(crate) fn replace(&self, tx: &mut WriteTx, source: &StandbyUsers) -> auth::Result<()> {
+        let write = |tx: &mut WriteTx| {
+            let tables = [Table::Auth, Table::AuthUsers, Table::AuthRoles];
+            for (table, records) in tables.into_iter().zip([&source.settings, &source.users, &source.roles]) {
+                // Names are UTF-8, which has no byte 0xff.
+                tx.delete_range(table, &[], &[0xff]);
+                records.iter().for_each(|record| tx.put(table, &record.key, &record.value));
+            }
+        };
+        let loaded = MemBackend::new();
+        let mut copy = loaded.begin();
+        write(&mut copy);
+        loaded.commit(copy)?;
+        self.reload(&loaded)?;
+        write(tx);
         Ok(())
     }
 }

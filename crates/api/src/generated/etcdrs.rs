@@ -25,7 +25,7 @@ pub struct Request {
     pub term: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 60"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 44, 60"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -82,6 +82,8 @@ pub mod request {
         /// A command of its own, because older members would ignore a new field of PrefixQuota and diverge.
         #[prost(message, tag = "43")]
         HistoryQuotaSet(super::HistoryQuota),
+        #[prost(message, tag = "44")]
+        Standby(super::StandbyCommand),
         #[prost(message, tag = "60")]
         AuthChange(super::AuthChange),
     }
@@ -223,6 +225,188 @@ pub struct HistoryQuota {
     #[prost(uint64, tag = "2")]
     pub history_bytes: u64,
 }
+/// The role of a cluster that is or was a standby, or was fenced by `standby fence`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyRecord {
+    #[prost(enumeration = "standby_record::Phase", tag = "1")]
+    pub phase: i32,
+    /// Counts how often the cluster has begun and ceased to follow a source.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(message, optional, tag = "3")]
+    pub source: ::core::option::Option<StandbySource>,
+    /// A random number that is part of the ids of this cluster's fences.
+    #[prost(uint32, tag = "4")]
+    pub tag: u32,
+    /// The number of the last fence that this cluster has raised or tried to raise.
+    #[prost(uint32, tag = "5")]
+    pub fences: u32,
+    /// The last revision that came from the source, after a promotion.
+    #[prost(int64, tag = "6")]
+    pub final_revision: i64,
+    /// Why the standby has stopped following; empty while it follows.
+    #[prost(string, tag = "7")]
+    pub stopped: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "8")]
+    pub comparison: ::core::option::Option<StandbyComparison>,
+}
+/// Nested message and enum types in `StandbyRecord`.
+pub mod standby_record {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        /// The cluster applies the writes of clients.
+        Primary = 0,
+        Following = 1,
+        /// An attempt to promote the standby may have fenced the source.
+        Promoting = 2,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Primary => "PRIMARY",
+                Self::Following => "FOLLOWING",
+                Self::Promoting => "PROMOTING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PRIMARY" => Some(Self::Primary),
+                "FOLLOWING" => Some(Self::Following),
+                "PROMOTING" => Some(Self::Promoting),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbySource {
+    #[prost(string, repeated, tag = "1")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+}
+/// Standby and source had the same data at this revision.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyComparison {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In seconds since 1970.
+    #[prost(int64, tag = "2")]
+    pub time: i64,
+}
+/// A change of a standby or of its role.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyCommand {
+    /// The command has no effect in another generation of the StandbyRecord.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(
+        oneof = "standby_command::Step",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
+    pub step: ::core::option::Option<standby_command::Step>,
+}
+/// Nested message and enum types in `StandbyCommand`.
+pub mod standby_command {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        /// Revisions of the change stream, each after its length.
+        #[prost(bytes, tag = "2")]
+        Revisions(::prost::bytes::Bytes),
+        /// An observation of the change stream.
+        #[prost(bytes, tag = "3")]
+        Observation(::prost::bytes::Bytes),
+        #[prost(message, tag = "4")]
+        Users(super::StandbyUsers),
+        /// The source has granted a lease whose id the client chose.
+        #[prost(message, tag = "5")]
+        Grant(super::super::etcdserverpb::LeaseGrantRequest),
+        /// The source has compacted this revision. This step takes effect in every generation.
+        #[prost(int64, tag = "6")]
+        Compact(i64),
+        #[prost(message, tag = "7")]
+        Compared(super::StandbyComparison),
+        /// Stops following, for this reason.
+        #[prost(string, tag = "8")]
+        Stop(::prost::alloc::string::String),
+        /// Begins or ends the attempt to promote whose fence has this number.
+        #[prost(uint32, tag = "9")]
+        Begin(u32),
+        #[prost(uint32, tag = "10")]
+        Abort(u32),
+        #[prost(message, tag = "11")]
+        Promote(super::StandbyPromotion),
+        /// Promotes without a fence, and raises the revision by this number.
+        #[prost(int64, tag = "12")]
+        Force(i64),
+        /// Fences this cluster. The number becomes its tag if it has none.
+        #[prost(uint32, tag = "13")]
+        Fence(u32),
+        #[prost(message, tag = "14")]
+        Follow(super::StandbyFollow),
+    }
+}
+/// The records of the source's tables auth, authUsers and authRoles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyUsers {
+    #[prost(message, repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<standby_users::Record>,
+    #[prost(message, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<standby_users::Record>,
+    #[prost(message, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<standby_users::Record>,
+}
+/// Nested message and enum types in `StandbyUsers`.
+pub mod standby_users {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Record {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub value: ::prost::bytes::Bytes,
+    }
+}
+/// The state of the fenced source.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyPromotion {
+    #[prost(uint32, tag = "1")]
+    pub fence: u32,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// An observation with all leases and quotas.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub observation: ::prost::bytes::Bytes,
+    /// The remaining times of long leases. The other leases get their full TTL.
+    #[prost(message, repeated, tag = "4")]
+    pub remaining: ::prost::alloc::vec::Vec<super::etcdserverpb::LeaseCheckpoint>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyFollow {
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<StandbySource>,
+    /// The data is equal at this revision. A cluster that is no standby yet must be fenced, and have that revision.
+    #[prost(message, optional, tag = "2")]
+    pub comparison: ::core::option::Option<StandbyComparison>,
+    /// Becomes the tag of the cluster if it has none.
+    #[prost(uint32, tag = "3")]
+    pub tag: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterVersionSet {
     /// In etcd's format: major.minor.0.
@@ -338,7 +522,7 @@ pub struct MemberStatus {
     #[prost(bool, tag = "3")]
     pub disk_scarce: bool,
     /// What the member can apply in addition to the commands of the first version, as bits: 1 for quotas by prefix,
-    /// 2 for quotas of history.
+    /// 2 for quotas of history, 4 for the commands of a standby.
     #[prost(uint64, tag = "4")]
     pub features: u64,
     /// The version of etcd-rs and its commit; empty from older versions.

@@ -364,6 +364,122 @@ pub struct MemberBuild {
     #[prost(string, tag = "4")]
     pub git_sha: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyStatusRequest {
+    /// Also ask the source what would stop a promotion.
+    #[prost(bool, tag = "1")]
+    pub check: bool,
+    /// Read the role from this member without asking the leader. It may lag behind.
+    #[prost(bool, tag = "2")]
+    pub serializable: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyStatusResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    #[prost(enumeration = "standby_status_response::Role", tag = "2")]
+    pub role: i32,
+    /// The client URLs of the source.
+    #[prost(string, repeated, tag = "3")]
+    pub source: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The last revision that this member has seen at the source; 0 if it has not reached the source yet.
+    #[prost(int64, tag = "4")]
+    pub source_revision: i64,
+    /// How long this member needs, or has needed so far, to reach a revision of the source.
+    #[prost(double, tag = "5")]
+    pub lag_seconds: f64,
+    /// When the data was last found equal, in seconds since 1970, and at which revision; 0 if it was not compared yet.
+    #[prost(int64, tag = "6")]
+    pub compared_time: i64,
+    #[prost(int64, tag = "7")]
+    pub compared_revision: i64,
+    /// What would stop a promotion.
+    #[prost(string, repeated, tag = "8")]
+    pub obstacles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tells clusters with equal ids apart; 0 for a cluster that never was a standby or fenced itself.
+    #[prost(uint32, tag = "9")]
+    pub tag: u32,
+}
+/// Nested message and enum types in `StandbyStatusResponse`.
+pub mod standby_status_response {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Role {
+        /// The cluster takes writes.
+        Primary = 0,
+        Following = 1,
+        Promoting = 2,
+        /// A standby that cannot follow its source any more. `obstacles` has the reason.
+        Stopped = 3,
+        /// The cluster refuses writes because of `StandbyFence`, or because of the promotion of its standby.
+        Fenced = 4,
+    }
+    impl Role {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Primary => "PRIMARY",
+                Self::Following => "FOLLOWING",
+                Self::Promoting => "PROMOTING",
+                Self::Stopped => "STOPPED",
+                Self::Fenced => "FENCED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PRIMARY" => Some(Self::Primary),
+                "FOLLOWING" => Some(Self::Following),
+                "PROMOTING" => Some(Self::Promoting),
+                "STOPPED" => Some(Self::Stopped),
+                "FENCED" => Some(Self::Fenced),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyPromoteRequest {
+    /// Do not contact the source. Writes that the standby lacks are lost, and a source that still runs takes writes, too.
+    /// The revision is raised by a billion, and the history is compacted.
+    #[prost(bool, tag = "1")]
+    pub force: bool,
+    /// Promote although other clients watch the source, or its watchers cannot be counted.
+    #[prost(bool, tag = "2")]
+    pub ignore_watchers: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyFenceRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyFollowRequest {
+    /// The client URLs of the new source.
+    #[prost(string, repeated, tag = "1")]
+    pub source: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyChangeResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// False if the cluster had this role already.
+    #[prost(bool, tag = "2")]
+    pub changed: bool,
+    /// The revision at which the role changed.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod store_client {
@@ -686,6 +802,107 @@ pub mod store_client {
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Builds");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "Builds"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the role of the cluster, and how far a standby is behind its source. Any user may call it.
+        pub async fn standby_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Fences the source of a standby, and takes over its writes. If this fails, the source is as before within a few
+        /// seconds. This call and the next two need the role root, and can be repeated.
+        pub async fn standby_promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyPromoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyPromote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyPromote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes this cluster refuse writes, so that a snapshot has all of them.
+        pub async fn standby_fence(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyFenceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyFence",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFence"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a fenced cluster the standby of a cluster that has its data, or gives a standby other URLs.
+        pub async fn standby_follow(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyFollowRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyFollow",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFollow"));
             self.inner.unary(req, path, codec).await
         }
     }

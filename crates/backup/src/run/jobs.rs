@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use changes::{Follower, Position, Users};
+use changes::{Follower, Position, UsersVersion};
 use client::Client;
 
 use super::RunOptions;
@@ -21,7 +21,7 @@ const PAUSE_TICKS_MAX: u32 = 8;
 pub(super) enum Done {
     Opened(String, changes::Result<Box<Follower>>),
     Segment(Name),
-    Snapshot(Object, Users),
+    Snapshot(Object, UsersVersion),
     /// The chain that was checked, if its end cannot be restored.
     Tidied(Option<ChainId>),
 }
@@ -52,7 +52,7 @@ impl Jobs {
         Done::Segment(name)
     }
 
-    pub(super) async fn save_snapshot(self, name: Name, file: File, users: Users) -> Done {
+    pub(super) async fn save_snapshot(self, name: Name, file: File, users: UsersVersion) -> Done {
         let file = Arc::new(file);
         let bytes = self.persist(|| self.backup.upload(&name, &file)).await;
         Done::Snapshot(Object { name, bytes }, users)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use changes::{Position, Record, Users};
+use changes::{Position, Record, UsersVersion};
 
 use super::Monitor;
 use crate::name::{ChainId, Kind, Name, Object};
@@ -31,10 +31,10 @@ pub(super) struct OpenChain {
     /// Whether the next observation is saved even if it is idle.
     wants_observation: bool,
     /// The last snapshot in the store, and the users in it if they are known.
-    snapshot: Option<(Object, Option<Users>)>,
+    snapshot: Option<(Object, Option<UsersVersion>)>,
     /// The size of the segments since the last snapshot.
     replay_bytes: u64,
-    observed_users: Option<Users>,
+    observed_users: Option<UsersVersion>,
     is_broken: bool,
 }
 
@@ -168,7 +168,7 @@ impl OpenChain {
         (self.replay_bytes, self.is_broken) = (0, false);
     }
 
-    pub(super) const fn snapshot_saved(&mut self, snapshot: Object, users: Users) {
+    pub(super) const fn snapshot_saved(&mut self, snapshot: Object, users: UsersVersion) {
         // The next segment tells a later `run` which users are saved.
         (self.snapshot, self.wants_observation) = (Some((snapshot, Some(users))), true);
     }

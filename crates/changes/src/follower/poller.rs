@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::source::Source;
 use super::{Clock, within};
-use crate::{Discontinuity, HistoryHash, LeaseList, Observation, QuotaList, Result, Snapshot, Users};
+use crate::{Discontinuity, HistoryHash, LeaseList, Observation, QuotaList, Result, Snapshot, UsersVersion};
 
 /// `AuthStatus` is an entry in etcd's log, so only every fifth poll asks for it.
 const USERS_ROUNDS: usize = 5;
@@ -63,7 +63,7 @@ struct Reported {
     compacted: Option<i64>,
     leases: Option<Vec<i64>>,
     quotas: Option<QuotaList>,
-    users: Option<Users>,
+    users: Option<UsersVersion>,
 }
 
 /// Stores and returns a value if it differs from the known one.

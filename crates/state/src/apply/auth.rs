@@ -8,13 +8,14 @@ use auth::{Identity, Now};
 use mvcc::WriteTxn;
 
 use super::Context;
-use crate::{ApplyResult, Error, Output, Users};
+use crate::{ApplyResult, Error, Output, Users, standby};
 
-/// Whether this entry changes permissions. Such a request is always alone in its entry; see
+/// Whether this entry changes permissions, or promotes a standby. Such a request is always alone in its entry; see
 /// [`Command`](crate::Command).
 pub(crate) fn changes_rules(entry: &Batch) -> bool {
     let change = |request: &Request| match &request.command {
         Some(Command::AuthChange(request)) => !matches!(request.change, Some(Change::TokenAssign(_))),
+        Some(Command::Standby(request)) => request.step.as_ref().is_some_and(standby::begins_batch),
         _ => false,
     };
     entry.requests.iter().any(change)

@@ -23,6 +23,7 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use tokio::time::Instant;
+use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -264,6 +265,13 @@ macro_rules! stubs {
             })*
         }
     };
+}
+
+impl Stub {
+    /// A client for any method.
+    pub(crate) fn any(self) -> Grpc<Channel> {
+        Grpc::new(self.channel).max_decoding_message_size(self.max_recv_bytes)
+    }
 }
 
 stubs! {

@@ -72,22 +72,24 @@ impl Client {
     /// # Errors
     /// [`api::status::LEASE_NOT_FOUND`] if the lease does not exist.
     pub async fn lease_keep_alive_once(&self, id: LeaseId) -> Result<LeaseKeepAliveResponse> {
-        let request = LeaseKeepAliveRequest { id: id.get() };
-        let call = self.core.unary(Repeat::Harmless, request, |stub, request| async move {
-            let (message, extensions) = (*request.get_ref(), request.metadata().clone());
-            let mut stream = tonic::Request::new(tokio_stream::once(message));
-            *stream.metadata_mut() = extensions;
-            let mut answers = stub.lease().lease_keep_alive(stream).await?.into_inner();
-            let answer = answers.message().await?;
-            answer
-                .map(tonic::Response::new)
-                .ok_or_else(|| tonic::Status::unavailable("the server closed the keep-alive stream"))
+        let answer = self.lease_keep_alive_each(&[id]).await?.pop().filter(|answer| answer.ttl > 0);
+        answer.ok_or_else(|| tonic::Status::not_found(api::status::LEASE_NOT_FOUND.text()).into())
+    }
+
+    /// Renews each of these leases once, on one stream. The TTL in a response is 0 if that lease does not exist.
+    pub async fn lease_keep_alive_each(&self, ids: &[LeaseId]) -> Result<Vec<LeaseKeepAliveResponse>> {
+        let call = self.core.unary(Repeat::Harmless, (), |stub, signed| async move {
+            let requests: Vec<_> = ids.iter().map(|id| LeaseKeepAliveRequest { id: id.get() }).collect();
+            let stream = signed.map(|()| tokio_stream::iter(requests));
+            let mut responses = stub.lease().lease_keep_alive(stream).await?.into_inner();
+            let mut answers = Vec::with_capacity(ids.len());
+            while answers.len() < ids.len() {
+                let closed = || tonic::Status::unavailable("the server closed the keep-alive stream");
+                answers.push(responses.message().await?.ok_or_else(closed)?);
+            }
+            Ok(tonic::Response::new(answers))
         });
-        let answer: LeaseKeepAliveResponse = call.await?;
-        if answer.ttl <= 0 {
-            return Err(tonic::Status::not_found(api::status::LEASE_NOT_FOUND.text()).into());
-        }
-        Ok(answer)
+        call.await
     }
 
     /// The remaining time to live of a lease, and with `keys` the attached keys. The time is -1 if the lease

@@ -43,6 +43,7 @@ mod client;
 mod cluster;
 mod concurrency;
 mod core;
+mod encoded;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -56,6 +57,7 @@ mod options;
 mod quotas;
 pub mod recipes;
 mod retry;
+mod standby;
 mod task;
 mod transport;
 mod txn;

@@ -67,6 +67,11 @@ impl Client {
         self.alarm(Repeat::Harmless, AlarmAction::Get, MemberId::default(), AlarmType::None).await
     }
 
+    /// Raises an alarm in the name of a member. The id may be any number.
+    pub async fn raise_alarm(&self, member: MemberId, alarm: AlarmType) -> Result<AlarmResponse> {
+        self.alarm(Repeat::Unsafe, AlarmAction::Activate, member, alarm).await
+    }
+
     /// Disarms one alarm. The response contains the alarm if it was active.
     pub async fn disarm(&self, member: MemberId, alarm: AlarmType) -> Result<AlarmResponse> {
         self.alarm(Repeat::Unsafe, AlarmAction::Deactivate, member, alarm).await

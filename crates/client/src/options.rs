@@ -3,10 +3,11 @@
 mod tls;
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 
 pub use tls::TlsOptions;
 
@@ -40,21 +41,44 @@ pub struct ConnectOptions {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) token: Option<String>,
     pub(crate) tls: Option<TlsOptions>,
-    pub(crate) in_process: Option<InProcess>,
+    pub(crate) opener: Option<Opener>,
 }
 
-/// Opens connections to a server in this process.
+/// The endpoint that stands for a server in this process.
+const IN_PROCESS: &str = "in-process";
+
+/// A connection that is no socket of the system.
+pub(crate) trait Pipe: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Pipe for T {}
+
+type Opening = Pin<Box<dyn Future<Output = io::Result<Box<dyn Pipe>>> + Send>>;
+
+/// Opens connections in place of the system.
 #[derive(Clone)]
-pub(crate) struct InProcess(pub(crate) Arc<dyn Fn() -> io::Result<DuplexStream> + Send + Sync>);
-
-impl InProcess {
-    /// The endpoint that stands for this server. Other endpoints are dialed as usual.
-    pub(crate) const ENDPOINT: &str = "in-process";
+pub(crate) struct Opener {
+    pub(crate) open: Arc<dyn Fn(String) -> Opening + Send + Sync>,
+    /// The only endpoint that it opens; `None` for all.
+    pub(crate) only: Option<&'static str>,
 }
 
-impl std::fmt::Debug for InProcess {
+impl Opener {
+    fn new<F, S>(only: Option<&'static str>, open: impl Fn(String) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: Pipe + 'static,
+    {
+        let open = move |endpoint| -> Opening {
+            let opening = open(endpoint);
+            Box::pin(async move { Ok(Box::new(opening.await?) as Box<dyn Pipe>) })
+        };
+        Self { open: Arc::new(open), only }
+    }
+}
+
+impl std::fmt::Debug for Opener {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("InProcess")
+        f.write_str("Opener")
     }
 }
 
@@ -89,14 +113,26 @@ impl ConnectOptions {
             credentials: None,
             token: None,
             tls: None,
-            in_process: None,
+            opener: None,
         }
     }
 
     /// Connects to a server in this process, without a socket and without TLS. `open` returns the client's end of a
     /// new connection. The endpoint has the name `in-process`.
     pub fn in_process(open: impl Fn() -> io::Result<DuplexStream> + Send + Sync + 'static) -> Self {
-        Self { in_process: Some(InProcess(Arc::new(open))), ..Self::new([InProcess::ENDPOINT]) }
+        let opener = Opener::new(Some(IN_PROCESS), move |_| std::future::ready(open()));
+        Self { opener: Some(opener), ..Self::new([IN_PROCESS]) }
+    }
+
+    /// Lets `open` make all connections, for example through a tunnel or a simulated network. It gets the endpoint as
+    /// it was passed. The client adds no TLS.
+    pub fn open_with<F, S>(mut self, open: impl Fn(String) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        self.opener = Some(Opener::new(None, open));
+        self
     }
 
     /// The endpoints, as they were passed.

@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, service_fn};
 
 use super::refusal::{LastRejection, Refused, Unconfirmed};
-use crate::options::InProcess;
+use crate::options::Opener;
 use crate::{ConnectOptions, Error, Result};
 
 /// The scheme of an endpoint.
@@ -124,13 +124,16 @@ impl Dialer {
         options: &ConnectOptions,
         last: &LastRejection,
     ) -> Result<Channel> {
-        if let Some(InProcess(open)) = &options.in_process
-            && endpoint == InProcess::ENDPOINT
+        if let Some(Opener { open, only }) = &options.opener
+            && only.is_none_or(|only| only == endpoint)
         {
             let transport = transport("http://localhost", options)
                 .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
-            let open = Arc::clone(open);
-            let dial = move |_| std::future::ready(open().map(TokioIo::new));
+            let (open, endpoint, limit) = (Arc::clone(open), endpoint.to_owned(), options.connect_timeout);
+            let dial = move |_| {
+                let opening = open(endpoint.clone());
+                async move { within(limit, opening).await.map(TokioIo::new) }
+            };
             return Ok(transport.connect_with_connector_lazy(service_fn(dial)));
         }
         let target = Target::parse(endpoint)?;

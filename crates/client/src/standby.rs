@@ -1,0 +1,35 @@
+//! Standbys, which etcd does not have.
+
+use api::etcdrs::v1::{
+    StandbyChangeResponse, StandbyFenceRequest, StandbyFollowRequest, StandbyPromoteRequest,
+    StandbyStatusRequest, StandbyStatusResponse,
+};
+
+use crate::retry::{Repeat, unary};
+use crate::{Client, Result};
+
+impl Client {
+    /// The role of the cluster, and how far a standby is behind its source.
+    ///
+    /// # Errors
+    /// Any of [`Error`](crate::Error), as for all methods below. The code is `Unimplemented` if the server is an etcd.
+    pub async fn standby_status(&self, request: StandbyStatusRequest) -> Result<StandbyStatusResponse> {
+        unary!(self, Repeat::Harmless, store.standby_status(request)).await
+    }
+
+    /// Fences the source of a standby, and lets the standby take its writes. The comparison of the data before that may
+    /// take minutes.
+    pub async fn standby_promote(&self, request: StandbyPromoteRequest) -> Result<StandbyChangeResponse> {
+        unary!(self, Repeat::Unsafe, store.standby_promote(request)).await
+    }
+
+    /// Makes the cluster refuse writes, so that a snapshot has all of them.
+    pub async fn standby_fence(&self) -> Result<StandbyChangeResponse> {
+        unary!(self, Repeat::Unsafe, store.standby_fence(StandbyFenceRequest {})).await
+    }
+
+    /// Makes a fenced cluster the standby of the cluster with these client URLs, or gives a standby other URLs.
+    pub async fn standby_follow(&self, source: Vec<String>) -> Result<StandbyChangeResponse> {
+        unary!(self, Repeat::Unsafe, store.standby_follow(StandbyFollowRequest { source })).await
+    }
+}

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::poller::{Poller, Request};
-use self::source::Source;
+pub use self::source::Source;
 use self::stream::Stream;
 use crate::{Discontinuity, Error, Position, Record, Result, Snapshot};
 
@@ -55,12 +55,31 @@ impl Follower {
         from: Option<Position>,
         tick: Duration,
     ) -> Result<Self> {
-        let source = Source::connect(client, endpoint).await?;
+        Self::begin(Source::connect(client, endpoint).await?, from, tick).await
+    }
+
+    /// Like [`open`](Self::open), for a copy that cannot take a new snapshot. It follows an etcd that is far ahead, and
+    /// it resumes at the compacted revision, although no revision can be compared there.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub async fn resume(client: &Client, endpoint: &str, from: Position, tick: Duration) -> Result<Self> {
+        let mut source = Source::connect(client, endpoint).await?;
+        source.is_irreplaceable = true;
+        Self::begin(source, Some(from), tick).await
+    }
+
+    async fn begin(source: Source, from: Option<Position>, tick: Duration) -> Result<Self> {
         let revision = source.revision().await?;
         let compacted = source.compacted(0, revision).await?;
         let (start, first) = match from {
             Some(position) => {
-                let first = resumption(&position, source.cluster, revision, compacted)?;
+                let first = match resumption(&position, source.cluster, revision, compacted) {
+                    Err(Discontinuity::Compacted(last)) if source.is_irreplaceable && compacted <= last => {
+                        last + 1
+                    }
+                    first => first?,
+                };
                 (position, first)
             }
             // The stream includes the current revision if it can, so that the next follower has one to compare.
@@ -137,7 +156,7 @@ pub fn unix_millis() -> i64 {
 }
 
 /// The times of one stream.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Clock(Arc<AtomicI64>);
 
 impl Clock {

@@ -1,5 +1,6 @@
 //! The calls to the member, and the differences between its versions.
 
+use std::fs::File;
 use std::time::Duration;
 
 use api::internal::{HistoryQuota, PrefixQuota};
@@ -7,8 +8,8 @@ use api::{LeaseId, status};
 use client::{Client, Code};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::within;
-use crate::{Discontinuity, Lease, QuotaList, Result, Users};
+use super::{Clock, within};
+use crate::{Discontinuity, Lease, QuotaList, Result, Snapshot, UsersVersion};
 
 /// The timeout of a short call.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,37 +19,58 @@ const LOOKUPS_IN_FLIGHT: usize = 64;
 /// writes. Beyond this many revisions a snapshot costs the source less.
 const ETCD_BACKLOG_MAX: i64 = 100_000;
 
-/// One member of the source.
+/// One member of the source. Each call has a timeout, and fails with [`Error::Source`](crate::Error::Source).
 #[derive(Clone, Debug)]
-pub(super) struct Source {
+pub struct Source {
     pub(super) client: Client,
     pub(super) cluster: u64,
     /// Whether a compaction may remove the deletes of the compacted revision from a watch, as before etcd 3.6.
     pub(super) loses_deletes: bool,
     /// Whether the member is an etcd, or an etcd-rs from before quotas.
-    is_etcd: bool,
+    pub(super) is_etcd: bool,
+    /// Whether the reader of the stream cannot take a new snapshot instead.
+    pub(super) is_irreplaceable: bool,
 }
 
 impl Source {
-    pub(super) async fn connect(client: &Client, endpoint: &str) -> Result<Self> {
+    /// Opens a connection to the member at `endpoint`, with the options of `client`.
+    pub async fn connect(client: &Client, endpoint: &str) -> Result<Self> {
         let client = within(CALL_TIMEOUT, client.only(endpoint)).await?;
         let status = within(CALL_TIMEOUT, client.status()).await?;
         let is_etcd = supported(within(CALL_TIMEOUT, client.quotas()).await)?.is_none();
         let loses_deletes = ["3.3.", "3.4.", "3.5."].iter().any(|old| status.version.starts_with(old));
-        Ok(Self { client, cluster: status.header.unwrap_or_default().cluster_id, loses_deletes, is_etcd })
+        let cluster = status.header.unwrap_or_default().cluster_id;
+        Ok(Self { client, cluster, loses_deletes, is_etcd, is_irreplaceable: false })
+    }
+
+    /// The client of this member alone.
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The id of the cluster.
+    #[must_use]
+    pub const fn cluster(&self) -> u64 {
+        self.cluster
+    }
+
+    /// Receives a snapshot into an empty file.
+    pub async fn snapshot(&self, file: File) -> Result<Snapshot> {
+        Snapshot::receive(&self.client, &Clock::default(), file).await
     }
 
     /// Fails if the source is an etcd and the backlog exceeds `ETCD_BACKLOG_MAX` revisions.
     pub(super) fn check_backlog(&self, revisions: i64) -> Result<(), Discontinuity> {
-        if self.is_etcd && revisions > ETCD_BACKLOG_MAX {
+        if self.is_etcd && !self.is_irreplaceable && revisions > ETCD_BACKLOG_MAX {
             Err(Discontinuity::FarBehind(revisions))
         } else {
             Ok(())
         }
     }
 
-    /// The current revision, by a linearizable read.
-    pub(super) async fn revision(&self) -> Result<i64> {
+    /// The current revision, by a linearizable read. An etcd-rs that a promotion has fenced serves only this read.
+    pub async fn revision(&self) -> Result<i64> {
         let response = within(CALL_TIMEOUT, self.client.get("\0").count_only()).await?;
         Ok(response.header.unwrap_or_default().revision)
     }
@@ -78,7 +100,7 @@ impl Source {
     }
 
     /// Looks up the granted TTL of leases.
-    pub(super) async fn leases(&self, ids: Vec<i64>) -> Result<Vec<Lease>> {
+    pub async fn leases(&self, ids: Vec<i64>) -> Result<Vec<Lease>> {
         let lookups = stream::iter(ids).map(|id| async move {
             let response =
                 within(CALL_TIMEOUT, self.client.lease_time_to_live(LeaseId::new(id), false)).await?;
@@ -96,13 +118,13 @@ impl Source {
     }
 
     /// The state of users and roles; `None` for etcd 3.4.
-    pub(super) async fn users(&self) -> Result<Option<Users>> {
+    pub async fn users(&self) -> Result<Option<UsersVersion>> {
         let response = supported(within(CALL_TIMEOUT, self.client.auth_status()).await)?;
-        Ok(response.map(|status| Users { revision: status.auth_revision, enabled: status.enabled }))
+        Ok(response.map(|status| UsersVersion { revision: status.auth_revision, enabled: status.enabled }))
     }
 
     /// The quotas; `None` for an etcd.
-    pub(super) async fn quotas(&self) -> Result<Option<QuotaList>> {
+    pub async fn quotas(&self) -> Result<Option<QuotaList>> {
         if self.is_etcd {
             return Ok(None);
         }

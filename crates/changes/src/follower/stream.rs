@@ -1,4 +1,8 @@
 //! Reads the watch, checks its revisions, and puts each poll behind the revision that the poll has seen.
+//!
+//! etcd sends a late watcher 1,000 revisions every 100 ms, so one watch never catches up with more than 10,000 writes a
+//! second. While the stream is behind an etcd, further watches therefore start 1,000 revisions apart. Each is read up to
+//! the start of the next one, until one starts in the future and so is never late.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,6 +13,7 @@ use api::etcdserverpb::WatchResponse;
 use api::mvccpb::Event;
 use client::DirectWatch;
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -22,10 +27,18 @@ use crate::{Discontinuity, Error, Lease, Position, Record, Result, Revision};
 const BATCH_BYTES: usize = 1 << 20;
 /// How long the watch may send nothing while the member has later revisions.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of revisions that etcd sends a late watcher at a time.
+const STRIDE: i64 = 1000;
+/// The number of watches that are not read yet. Their HTTP/2 windows together must be less than the connection's.
+const AHEAD_MAX: usize = 4;
 
 pub(super) struct Stream {
     source: Source,
     watch: DirectWatch,
+    /// The watches that follow `watch`, each with its first revision.
+    ahead: VecDeque<(i64, DirectWatch)>,
+    /// The member's revision in the last response.
+    newest: i64,
     clock: Clock,
     /// The revisions up to this position are only compared.
     start: Position,
@@ -49,12 +62,13 @@ pub(super) struct Stream {
 impl Stream {
     /// Opens the watch at the revision `first`.
     pub(super) async fn open(source: Source, start: Position, first: i64, clock: Clock) -> Result<Self> {
-        let watch = source.client.watch("").prefix().start_revision(first).fragment().direct();
-        let watch = within(CALL_TIMEOUT, watch).await.map_err(|error| ended(error, first, &start))?;
+        let watch = watch_from(&source, first).await.map_err(|error| ended(error, first, &start))?;
         Ok(Self {
             received: Arc::new(AtomicI64::new(start.revision)),
             source,
             watch,
+            ahead: VecDeque::new(),
+            newest: 0,
             clock,
             start,
             revision: first - 1,
@@ -118,8 +132,22 @@ impl Stream {
         // A poll may have waited for the comparison alone.
         if result.is_ok() {
             self.release(self.revision);
+            self.watch_ahead().await;
         }
         result
+    }
+
+    async fn watch_ahead(&mut self) {
+        if !self.source.is_etcd || self.newest - self.revision < STRIDE {
+            return;
+        }
+        let last = self.ahead.back().map_or(self.revision + 1, |(first, _)| *first);
+        let source = &self.source;
+        let starts = (1..).map(|count| last + count * STRIDE).take(AHEAD_MAX - self.ahead.len());
+        let watches =
+            starts.map(|first| watch_from(source, first).map(move |watch| Some((first, watch.ok()?))));
+        // Without them the stream is only slower.
+        self.ahead.extend(join_all(watches).await.into_iter().flatten());
     }
 
     async fn take_response(&mut self, response: WatchResponse, revisions: &mut Vec<Revision>) -> Result<()> {
@@ -130,13 +158,27 @@ impl Stream {
         if self.source.loses_deletes && is_from_history && self.source.is_compacted(first - 1).await? {
             return Err(overtaken(first, &self.start));
         }
-        for event in response.events {
+        self.newest = response.header.map_or(0, |header| header.revision);
+        let end = self.ahead.front().map_or(i64::MAX, |(first, _)| *first);
+        let reaches_end = response.events.last().is_some_and(|last| revision_of(last) >= end);
+        for event in response.events.into_iter().take_while(|event| revision_of(event) < end) {
             if self.partial.last().is_some_and(|last| revision_of(last) != revision_of(&event)) {
                 self.complete(revisions)?;
             }
             self.partial.push(event);
         }
-        if response.fragment { Ok(()) } else { self.complete(revisions) }
+        if response.fragment && !reaches_end {
+            return Ok(());
+        }
+        self.complete(revisions)?;
+        if self.revision + 1 == end
+            && let Some((_, next)) = self.ahead.pop_front()
+        {
+            (self.watch, self.is_current) = (next, false);
+        } else if self.revision >= self.newest {
+            self.ahead.clear();
+        }
+        Ok(())
     }
 
     /// Makes a revision of the partial events.
@@ -213,6 +255,10 @@ impl Stream {
             _ => self.updates.push(Update::Records(vec![record])),
         }
     }
+}
+
+async fn watch_from(source: &Source, first: i64) -> client::Result<DirectWatch> {
+    within(CALL_TIMEOUT, source.client.watch("").prefix().start_revision(first).fragment().direct()).await
 }
 
 fn revision_of(event: &Event) -> i64 {

@@ -25,11 +25,13 @@ struct MemberObserver<'a> {
     member: &'a MemberState,
     /// When the backend began to commit the batch.
     commit_began: Cell<Duration>,
+    /// Whether the batch has skipped revisions.
+    has_skipped: Cell<bool>,
 }
 
 impl<'a> MemberObserver<'a> {
     fn new(member: &'a MemberState) -> Self {
-        Self { member, commit_began: Cell::default() }
+        Self { member, commit_began: Cell::default(), has_skipped: Cell::new(false) }
     }
 }
 
@@ -51,6 +53,8 @@ impl Observer for MemberObserver<'_> {
             Event::LeaseGranted(ttl) => counters.leases_granted.add(ttl),
             Event::LeaseRevoked => counters.leases_revoked.add(1),
             Event::LeaseExpired => counters.leases_expired.add(1),
+            Event::StandbyChanged => signals.standby.send_replace(()),
+            Event::RevisionRaised => self.has_skipped.set(true),
             Event::CommitStarted => self.commit_began.set(clock.now()),
             _ => {}
         }
@@ -92,6 +96,9 @@ impl Applier {
         counters.times.commits.add(ended.saturating_sub(observer.commit_began.get()));
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
+        if observer.has_skipped.get() {
+            self.member.watches.installed();
+        }
         self.publish(outcome, began);
         Ok(applied)
     }

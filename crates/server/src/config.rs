@@ -8,6 +8,7 @@ pub mod flags;
 pub mod logging;
 mod retention;
 mod security;
+mod standby;
 mod traces;
 pub(crate) mod url;
 
@@ -23,6 +24,7 @@ pub use discovery::{Discovery, Registry};
 pub use retention::AutoCompaction;
 pub(crate) use retention::Retention;
 pub use security::{ClientTls, PeerTls};
+pub use standby::StandbyOptions;
 pub use traces::Tracing;
 
 /// The format of log lines.
@@ -111,6 +113,8 @@ pub struct Config {
     pub observer: bool,
     /// A leader transfers its leadership to a voter with a higher priority.
     pub leader_priority: u32,
+    /// The cluster that a new cluster follows, and the credentials for any source.
+    pub standby: StandbyOptions,
     /// The TLS settings for client connections.
     pub client_tls: ClientTls,
     /// The TLS settings for peer connections.
@@ -254,6 +258,7 @@ impl Default for Config {
             auto_join: false,
             observer: false,
             leader_priority: 0,
+            standby: StandbyOptions::default(),
             client_tls: ClientTls::default(),
             peer_tls: PeerTls::default(),
             self_signed_cert_validity: 1,
@@ -333,6 +338,7 @@ impl Config {
                 "--auto-join needs --initial-cluster instead of discovery, whose list of members may be incomplete",
             ));
         }
+        self.standby.check()?;
         self.client_tls.check()?;
         self.peer_tls.check()?;
         self.auto_compaction.retention()?;

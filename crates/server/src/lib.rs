@@ -25,6 +25,7 @@
 //! | `startup` | starts a member and stops it; the only folder that knows all others |
 //! | `http` | the JSON gateway, health checks and metrics |
 //! | `services` | the gRPC services: one handler for each method |
+//! | `standby` | follows another cluster, forwards writes to it, and takes over from it |
 //! | `migrate` | the settings of the offline tools, which the crate `etcd-rs-migrate` implements |
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
@@ -62,6 +63,7 @@ mod net;
 mod propose;
 mod services;
 mod spans;
+mod standby;
 mod startup;
 mod state;
 mod watch_hub;
@@ -69,7 +71,7 @@ mod watch_hub;
 pub use config::flags::Launch;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
-    Registry, Tracing,
+    Registry, StandbyOptions, Tracing,
 };
 pub use config::{flags, logging};
 pub use error::{Error, Result};

@@ -33,6 +33,7 @@ mod range_stream;
 mod reflection;
 mod snapshot;
 mod space;
+pub(crate) mod standby;
 mod top;
 mod traced;
 mod usage;
@@ -69,6 +70,7 @@ use crate::grpc::frame::Encoding;
 use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
 use crate::net::Access;
 use crate::spans::{self, Tracer};
+use crate::standby::Standby;
 use crate::state::MemberState;
 
 /// The state that all handlers share.
@@ -77,6 +79,7 @@ pub(crate) struct GrpcServer {
     pub(crate) node: Node,
     pub(crate) peer_client: PeerClient,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) standby: Arc<Standby>,
     pub(crate) limits: Limits,
     /// The metrics of the gRPC calls.
     pub(crate) metrics: Arc<GrpcMetrics>,

@@ -70,7 +70,8 @@ impl Watches {
         }
     }
 
-    /// Notifies the hub that a snapshot replaced the state, so the commits in between are never published.
+    /// Notifies the hub that a snapshot replaced the state or that revisions were skipped, so the revisions in between
+    /// are never published.
     pub(crate) fn installed(&self) {
         self.hub_handle.inbox().skip_commits();
         self.hub_handle.wake.notify_one();

@@ -181,6 +181,11 @@ impl DataDir {
         )))
     }
 
+    /// Whether a log was ever created for this member.
+    pub fn has_had_log(&self) -> bool {
+        self.member.join(LOG).exists()
+    }
+
     /// Records that the log was created, and its current location.
     pub fn remember_log(&self, wal_dir: Option<&Path>) -> Result<()> {
         let log = self.log(wal_dir);

@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use api::{ClusterId, MemberId};
-use backend::{Backend as _, DiskBackend};
+use backend::Backend;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
-use state::{AppliedMeta, Entry, Life, PrefixQuotas};
+use state::{AppliedMeta, Entry, Life, PrefixQuotas, Standby};
 
 use crate::error::{Error, Result};
 use crate::owner::{Owner, first_missing};
@@ -103,14 +103,14 @@ impl Founder {
     /// initial members with different states differ from the start, also from those of empty members.
     pub(crate) fn precede(
         &self,
-        backend: &DiskBackend,
+        backend: &dyn Backend,
         term: u64,
         revision: i64,
         keys: u64,
         migrated: u64,
     ) -> Result<()> {
         let mut meta = AppliedMeta::default();
-        meta.features = PrefixQuotas::open(backend)?.features();
+        meta.features = PrefixQuotas::open(backend)?.features() | Standby::open(backend)?.features();
         let entry = Entry::new(term, 0, Bytes::new());
         meta.advance(&entry, [revision.cast_unsigned(), keys, migrated]);
         let mut tx = backend.begin();
@@ -137,6 +137,8 @@ pub(crate) fn check_empty(data_dir: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use backend::DiskBackend;
+
     use super::*;
 
     #[test]

@@ -159,7 +159,7 @@ async fn replay(
     let mut tx = disk.begin();
     AppliedMeta::forget(&mut tx);
     disk.commit(tx)?;
-    founder.precede(&disk, source.term, revision, keys, source.last ^ founder.members_hash())?;
+    founder.precede(&*disk, source.term, revision, keys, source.last ^ founder.members_hash())?;
     Ok(revision)
 }
 

@@ -36,12 +36,18 @@ pub(crate) fn create(
     bump: Option<i64>,
 ) -> Result<(Arc<DiskBackend>, Imported)> {
     let disk = Arc::new(DiskBackend::open(path, options(reader.len_bytes()))?);
+    let imported = fill(&*disk, reader, bump)?;
+    Ok((disk, imported))
+}
+
+/// Like [`create`], for an empty backend.
+pub(crate) fn fill(backend: &dyn Backend, reader: &Reader<File>, bump: Option<i64>) -> Result<Imported> {
     let (scheduled, finished) = compactions(reader)?;
-    let mut import = Import::new(&*disk, scheduled, finished);
+    let mut import = Import::new(backend, scheduled, finished);
     each(reader, KEY, |record| Ok(import.add(record.key, record.value)?))?;
     let imported = import.finish(bump)?;
-    small_tables(reader, &*disk)?;
-    Ok((disk, imported))
+    small_tables(reader, backend)?;
+    Ok(imported)
 }
 
 /// Creates the tables of a snapshot at `path`, without members or a log, for a tool that changes them and
@@ -121,7 +127,7 @@ fn small_tables(reader: &Reader<File>, backend: &dyn Backend) -> Result<()> {
 
 /// With a small write buffer, most data is flushed during the import, and less memory is needed. But each flush
 /// creates a file, so a large database gets the usual buffer: a member keeps only some hundred files open.
-fn options(database_bytes: u64) -> backend::Options {
+pub(crate) fn options(database_bytes: u64) -> backend::Options {
     let usual = backend::Options::default();
     let quarter = usize::try_from(database_bytes / 4).unwrap_or(usize::MAX);
     let write_buffer_bytes = quarter.clamp(WRITE_BUFFER_BYTES_MIN, usual.write_buffer_bytes);

@@ -5,6 +5,7 @@
 //! | [`DataDir`] | the layout, lock and format version of a member's directory |
 //! | [`restore()`], [`verify_snapshot`] | creates a directory from a snapshot; checks a snapshot |
 //! | [`Migration`] | creates a directory from that of a stopped etcd |
+//! | [`standby`] | creates the state of a standby from a snapshot of its source |
 //! | [`StoppedMember`] | reads the directory of a stopped etcd-rs |
 //! | [`write_snapshot`] | writes a state in etcd's format |
 //!
@@ -46,6 +47,7 @@ mod log_types;
 mod member_record;
 mod owner;
 mod restore;
+pub mod standby;
 mod stopped;
 mod v2_keys;
 mod verify;

@@ -93,7 +93,7 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
             };
             import::adopt_quota_alarms(&*backend, &ever_known(&reader)?)?;
             // As in etcd, terms begin at 0 again.
-            founder.precede(&backend, 0, revision, keys, 0)?;
+            founder.precede(&*backend, 0, revision, keys, 0)?;
             Ok(Restored { revision, keys, v2_index: v2_store.map(|store| store.index()), v2_error })
         })
         .await;

@@ -26,6 +26,7 @@ const LAYERS: &[&str] = &[
     "apply",
     "maintenance",
     "migrate",
+    "standby",
     "services",
     "http",
     "startup",

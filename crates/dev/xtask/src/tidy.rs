@@ -50,6 +50,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "auth",
             "backend",
             "boltdb",
+            "changes",
             "client",
             "console",
             "dns",

@@ -65,6 +65,9 @@ pub(crate) async fn identity(
         ClusterState::New => found(config, InitialCluster::of(config).await?, dial, peers).await?,
         ClusterState::Existing => join::join(config, InitialCluster::of(config).await?, dial).await?,
     };
+    if !origin.joined {
+        check_standby(config, origin.members.len())?;
+    }
     data_dir.remember(identity, &origin)?;
     auto_join::JoiningFile::remove(data_dir)?;
     Ok((identity, origin))
@@ -105,11 +108,23 @@ async fn found(
         cluster = registry::join(registry, member_id, &cluster).await?;
     }
     let members = cluster.members(token)?;
+    check_standby(config, members.len())?;
     let cluster_id = initial_cluster::cluster_id(&members);
     peers.found(cluster_id, members.clone());
     let identity = Identity::new(member_id, cluster_id);
     founders::agree(dial, &cluster, &config.name, identity).await?;
     Ok((identity, Origin::founded(members)))
+}
+
+/// Initial members must have the same state, and each would get another snapshot of the source.
+fn check_standby(config: &Config, founders: usize) -> Result<()> {
+    if founders > 1 && !config.standby.of.is_empty() {
+        return Err(Error::config(
+            "a standby begins with one member: list only that one in --initial-cluster, and start all members with \
+             --auto-join",
+        ));
+    }
+    Ok(())
 }
 
 /// The error for a member that has lost its data: it cannot rejoin with the same id.

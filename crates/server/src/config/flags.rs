@@ -24,6 +24,7 @@ mod monitoring;
 mod notices;
 #[cfg(test)]
 mod reference;
+mod standby;
 mod startup;
 mod table;
 mod tls;
@@ -502,7 +503,7 @@ mod tests {
     /// Regression: with an environment file that had CRLF, the member started an empty cluster in `data\r`.
     #[test]
     fn every_variable_has_the_same_effect_with_white_space_or_quotes_around_it() {
-        for flag in table::all().filter(|flag| flag.name != "discovery-password") {
+        for flag in table::all().filter(|flag| !flag.name.ends_with("-password")) {
             let name = variable_name(flag.name);
             let effect = |value: &str| run(&[], &[(&name, value)]).ok().map(|config| format!("{config:?}"));
             let text = matches!(flag.kind, Kind::Text | Kind::Path | Kind::List).then_some("x");

@@ -50,6 +50,10 @@ impl Failure {
         Self::new(Code::FailedPrecondition, text)
     }
 
+    pub(crate) fn unavailable(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(Code::Unavailable, text)
+    }
+
     pub(crate) fn not_found(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::NotFound, text)
     }
@@ -118,6 +122,47 @@ impl From<::state::Error> for Failure {
         match error {
             ::state::Error::Refused(status) => status.into(),
             ::state::Error::Fatal(fatal) => Error::from(fatal).into(),
+        }
+    }
+}
+
+/// The failure of a call to the source of a standby. A status of the source stays as it is.
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
+        use Code::*;
+        const CODES: [Code; 16] = [
+            Canceled,
+            Unknown,
+            InvalidArgument,
+            DeadlineExceeded,
+            NotFound,
+            AlreadyExists,
+            PermissionDenied,
+            ResourceExhausted,
+            FailedPrecondition,
+            Aborted,
+            OutOfRange,
+            Unimplemented,
+            Internal,
+            Unavailable,
+            DataLoss,
+            Unauthenticated,
+        ];
+        match error {
+            client::Error::Rpc { code, message } => Self::new(
+                CODES.into_iter().find(|known| *known as i32 == code as i32).unwrap_or(Unknown),
+                message,
+            ),
+            other => Self::unavailable(format!("etcd-rs: a call to the source failed: {other}")),
+        }
+    }
+}
+
+impl From<changes::Error> for Failure {
+    fn from(error: changes::Error) -> Self {
+        match error {
+            changes::Error::Source(error) => error.into(),
+            other => Self::unavailable(format!("etcd-rs: {other}")),
         }
     }
 }

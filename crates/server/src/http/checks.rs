@@ -69,7 +69,7 @@ impl Check {
             // The index is in memory, so this cannot fail while the member runs.
             CheckKind::SerializableRead => None,
             CheckKind::LinearizableRead => {
-                server.barrier().await.err().map(|failure| failure.text.into_owned())
+                server.key_barrier().await.err().map(|failure| failure.text.into_owned())
             }
             CheckKind::NonLearner => {
                 member.refuses_as_learner().then(|| "not supported for learner".to_owned())

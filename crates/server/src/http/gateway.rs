@@ -98,6 +98,10 @@ const PATHS: &[(&str, &str)] = &[
     ("/etcdrs/v1/limits/set", "etcdrs.v1.Store/SetLimits"),
     ("/etcdrs/v1/limits/list", "etcdrs.v1.Store/ListLimits"),
     ("/etcdrs/v1/builds", "etcdrs.v1.Store/Builds"),
+    ("/etcdrs/v1/standby/status", "etcdrs.v1.Store/StandbyStatus"),
+    ("/etcdrs/v1/standby/promote", "etcdrs.v1.Store/StandbyPromote"),
+    ("/etcdrs/v1/standby/fence", "etcdrs.v1.Store/StandbyFence"),
+    ("/etcdrs/v1/standby/follow", "etcdrs.v1.Store/StandbyFollow"),
 ];
 
 /// The descriptor of each method, by path.

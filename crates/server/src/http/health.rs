@@ -47,7 +47,7 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
     }
-    match server.barrier().await {
+    match server.key_barrier().await {
         Ok(()) => String::new(),
         Err(failure) => format!("RANGE ERROR:{}", failure.text),
     }

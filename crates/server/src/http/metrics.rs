@@ -6,6 +6,7 @@ mod calls;
 mod page;
 mod process;
 mod quotas;
+mod standby;
 
 use std::sync::atomic::Ordering;
 
@@ -31,6 +32,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     store(&mut page, server, watches);
     prefixes(&mut page, server);
     quotas::write(&mut page, server);
+    standby::write(&mut page, server);
     compactions(&mut page, server);
     leases(&mut page, server);
     disk(&mut page, server, &log);

@@ -95,7 +95,8 @@ pub(crate) async fn run(member: Arc<MemberState>, node: Node, retention: Retenti
     let mut schedule = Schedule::new(retention, clock.now(), member.reader.revision());
     loop {
         tokio::time::sleep(schedule.interval()).await;
-        let leads = node.leadership().borrow().is_leader;
+        // A standby compacts when its source does.
+        let leads = node.leadership().borrow().is_leader && !member.standby.is_active();
         if let Some(revision) = schedule.due(clock.now(), member.reader.revision(), leads) {
             compact(&member, &mut schedule, retention, revision).await;
         }

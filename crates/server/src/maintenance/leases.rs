@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ::state::Command;
+use ::state::standby::Phase;
 use api::LeaseId;
 use api::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
@@ -47,7 +48,7 @@ pub(crate) struct LeaseExpirer {
 impl LeaseExpirer {
     /// Creates the expirer and takes the first step.
     pub(crate) fn new(member: Arc<MemberState>, node: Node, election_timeout: Duration) -> Arc<Self> {
-        let leader_term = Mutex::new(LeaderTerm { term: 0, extend: election_timeout });
+        let leader_term = Mutex::new(LeaderTerm { term: 0, generation: 0, extend: election_timeout });
         let this = Self { member, node, leader_term };
         this.step();
         Arc::new(this)
@@ -86,6 +87,8 @@ impl LeaseExpirer {
 struct LeaderTerm {
     /// The newest known term.
     term: u64,
+    /// The newest known generation of the standby's record.
+    generation: u64,
     /// How much each lease is extended when this member becomes the leader, so that clients have time to find it. At
     /// least an election timeout: a predecessor of an older version renews leases for that long after it was
     /// replaced.
@@ -107,7 +110,13 @@ impl LeaderTerm {
             lessor.demote();
             self.term = term;
         }
-        if !leadership.is_leader || member.applied.term() != term {
+        let standby = member.standby.record();
+        if std::mem::replace(&mut self.generation, standby.generation) != standby.generation {
+            // The source has renewed leases meanwhile.
+            lessor.demote();
+        }
+        // The source of a standby measures the TTLs.
+        if !leadership.is_leader || member.applied.term() != term || standby.phase() != Phase::Primary {
             lessor.pause(now);
             return None;
         }
@@ -183,7 +192,8 @@ fn renew_in_lessor(member: &MemberState, lease: LeaseId) -> lease::Result<i64> {
 /// Renews a lease if that needs no waiting, and returns its TTL in seconds. Only the sole member of a cluster needs
 /// no confirmation.
 pub(crate) fn renew_at_once(member: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
-    let ttl = node.leads_alone().then(|| renew_in_lessor(member, lease))?.ok()?;
+    let is_fenced = member.alarms.is_superseded() || member.standby.is_active();
+    let ttl = (node.leads_alone() && !is_fenced).then(|| renew_in_lessor(member, lease))?.ok()?;
     member.counters.leases_renewed.add(1);
     Some(ttl)
 }
@@ -229,8 +239,15 @@ pub(crate) async fn renew_many(
         ids.iter().map(renew).collect()
     };
     // A lease must not expire while its renewal waits for the confirmation.
-    renew_all()?;
+    if !member.standby.is_active() {
+        renew_all()?;
+    }
     confirmed(node).await?;
+    // The cluster that takes over would not learn of the renewal.
+    if member.alarms.is_superseded() {
+        return Err(status::FENCED.into());
+    }
+    refuse_as_standby(member)?;
     let mut renewed = renew_all()?;
     // Clear the checkpoint first. Otherwise the next leader would use the old remaining TTL.
     let is_stored = |id: &LeaseId| !member.checkpointing.borrow().contains(id);
@@ -257,6 +274,11 @@ pub(crate) async fn renew_many(
     Ok(renewed.into_iter().map(ttl).collect())
 }
 
+/// The member that asks would have called the source if it had known the role.
+fn refuse_as_standby(member: &MemberState) -> Result<(), Status> {
+    if member.standby.is_active() { Err(status::STANDBY_ROLE_CHANGED) } else { Ok(()) }
+}
+
 /// Waits until a quorum has confirmed that this member still leads, and until it has applied all grants and
 /// revocations that any member acknowledged before the call.
 async fn confirmed(node: &Node) -> Result<(), Status> {
@@ -276,10 +298,11 @@ pub(crate) async fn time_to_live(
     node: &Node,
     request: &LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Failure> {
-    if !member.lessor.is_primary() {
+    if !member.lessor.is_primary() && !member.standby.is_active() {
         return Err(status::NOT_PRIMARY_LESSOR.into());
     }
     confirmed(node).await?;
+    refuse_as_standby(member)?;
     let mut response = LeaseTimeToLiveResponse {
         header: Some(member.header_now()),
         id: request.id,
@@ -332,7 +355,7 @@ mod tests {
     impl Member {
         fn new() -> Self {
             let replica = testing::Member::new(1, &Arc::default());
-            Self { replica, leader_term: LeaderTerm { term: 0, extend: at(1) } }
+            Self { replica, leader_term: LeaderTerm { term: 0, generation: 0, extend: at(1) } }
         }
 
         /// Creates the leader of term 1 from 0 s on, with a lease of 100 s that was renewed at 0 s.

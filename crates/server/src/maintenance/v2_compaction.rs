@@ -91,6 +91,7 @@ pub(crate) async fn run(member: Arc<MemberState>, node: Node, quota_bytes: Optio
     loop {
         // The first v2 write creates a key that is never deleted. A new leader applies an entry, too.
         if node.leadership().borrow().is_leader
+            && !member.standby.is_active()
             && member.reader.count(&key, &range_end) > 0
             && let Err(error) = compact_if_due(&member, &mut spans).await
         {

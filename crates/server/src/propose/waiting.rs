@@ -87,7 +87,7 @@ impl Waiting {
     /// their ids in order. The member's own commands pass the queue. That is safe, because a queued request has no effect
     /// and no response yet: it could as well have arrived later.
     pub(super) fn push(&mut self, command: &Command, waiter: Waiter) {
-        if command.own.is_some() || self.may_gather(command) {
+        if (command.own.is_some() && !command.is_alone()) || self.may_gather(command) {
             self.gather(command, waiter);
         } else {
             let (connection, bytes) =

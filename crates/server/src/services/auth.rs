@@ -50,7 +50,7 @@ async fn authorize_write(server: &GrpcServer, caller: &Caller, change: Change) -
 /// Makes a change. The responses to all changes consist only of the header.
 pub(super) async fn change(server: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
     let command = authorize_write(server, caller, change).await?;
-    match server.member.proposals.propose(command).await? {
+    match server.propose_unfenced(command).await? {
         Output::Revision(revision) => encode::response(
             &server.member,
             &pb::AuthEnableResponse { header: Some(server.member.header(revision)) },

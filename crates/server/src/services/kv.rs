@@ -14,7 +14,7 @@ use bytes::Bytes;
 use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcResponse, GrpcServer, check, clients, decode, encode, list};
+use super::{GrpcResponse, GrpcServer, check, clients, decode, encode, list, standby};
 use crate::admission::{SMALL_BYTES, Share};
 use crate::grpc::{Failure, Framed};
 use crate::maintenance::space;
@@ -60,7 +60,7 @@ pub(super) async fn answer_range(
     }
     check::range(&request)?;
     if !request.serializable {
-        server.barrier().await?;
+        server.range_barrier(&request).await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
@@ -224,10 +224,14 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     let cost = ::state::put_cost(&request.key, &request.value);
     admit(server, cost).await?;
     check::put(request)?;
-    let command = server.authorize_write(caller, Command::put(raw), |permit| permit.put(request)).await?;
+    let command =
+        server.authorize_write(caller, Command::put(raw.clone()), |permit| permit.put(request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
+    }
+    if let Some(response) = standby::forward(server, "/etcdserverpb.KV/Put", &command, &raw).await? {
+        return Ok(share.hold(response));
     }
     match propose(server, cost, command).await? {
         Output::Put { revision, prev } => {
@@ -253,7 +257,7 @@ async fn answer_delete_range(
     raw: Bytes,
 ) -> Framed {
     check::delete_range(request)?;
-    let command = Command::delete_range(raw);
+    let command = Command::delete_range(raw.clone());
     let command = server.authorize_write(caller, command, |permit| permit.delete_range(request)).await?;
     let mut share = Share::default();
     if request.prev_kv {
@@ -264,6 +268,9 @@ async fn answer_delete_range(
             weigh(&reader, &deleted, 0)
         };
         share = server.reserve(caller, bytes).await;
+    }
+    if let Some(response) = standby::forward(server, "/etcdserverpb.KV/DeleteRange", &command, &raw).await? {
+        return Ok(share.hold(response));
     }
     match server.member.proposals.propose(command).await? {
         Output::DeleteRange { revision, deleted, prevs } => {
@@ -295,8 +302,11 @@ async fn answer_txn(
         read_txn(server, caller, Arc::clone(&request)).await?
     } else {
         let command =
-            server.authorize_write(caller, Command::txn(raw), |permit| permit.txn(&request)).await?;
+            server.authorize_write(caller, Command::txn(raw.clone()), |permit| permit.txn(&request)).await?;
         let (share, _) = reserve(server, caller, &request).await?;
+        if let Some(response) = standby::forward(server, "/etcdserverpb.KV/Txn", &command, &raw).await? {
+            return Ok(share.hold(response));
+        }
         (propose(server, cost, command).await?, share)
     };
     match answer {
@@ -335,7 +345,7 @@ async fn read_txn(
     request: Arc<TxnRequest>,
 ) -> Result<(Output, Share), Failure> {
     if !check::serializable(&request) {
-        server.barrier().await?;
+        server.key_barrier().await?;
     }
     let right = server.authorize_read(caller, |permit| permit.txn(&request)).await?;
     let (share, bytes) = reserve(server, caller, &request).await?;
@@ -355,7 +365,13 @@ async fn read_txn(
 
 pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: CompactionRequest = decode(raw)?;
-    match server.member.proposals.propose(caller.command(Command::compaction(&request))).await {
+    let command = caller.command(Command::compaction(&request));
+    if server.member.standby.is_active()
+        && let Some(response) = standby::compact(server, &command, &request).await?
+    {
+        return Ok(response);
+    }
+    match server.member.proposals.propose(command).await {
         Ok(Output::Compaction { revision, running }) => {
             if request.physical {
                 server.member.compactions.finished(running.revision()).await;

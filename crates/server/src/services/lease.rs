@@ -25,7 +25,7 @@ use prost::Message;
 
 use super::caller::Caller;
 use super::methods::Opened;
-use super::{GrpcServer, decode, encode, kv, traced};
+use super::{GrpcServer, decode, encode, kv, standby, traced};
 use crate::cluster::peer_client;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, Frames};
@@ -46,6 +46,12 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     }
     let command =
         server.authorize_write(caller, Command::lease_grant(&request), |permit| permit.user()).await?;
+    if server.member.standby.is_active()
+        && let Some(response) =
+            Box::pin(standby::grant(server, &command, &raw, |id| renew_alone(server, id))).await?
+    {
+        return Ok(response);
+    }
     match kv::propose(server, LEASE_COST, command).await? {
         Output::LeaseGrant { revision, id, ttl } => {
             let header = Some(server.member.header(revision));
@@ -60,6 +66,11 @@ pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
     let command = Command::lease_revoke(&request);
     let command =
         server.authorize_write(caller, command, |permit| permit.lease(Access::Write, request.id)).await?;
+    if let Some(response) =
+        standby::forward(server, "/etcdserverpb.Lease/LeaseRevoke", &command, &raw).await?
+    {
+        return Ok(response);
+    }
     match server.member.proposals.propose(command).await? {
         Output::Revision(revision) => encode::response(
             &server.member,
@@ -72,7 +83,11 @@ pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
 pub(super) async fn time_to_live(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: LeaseTimeToLiveRequest = decode(raw)?;
     let with_keys = request.keys;
-    let response = match leases::time_to_live(&server.member, &server.node, &request).await {
+    let known = match standby::time_to_live(server, &request).await? {
+        Some(response) => Ok(response),
+        None => leases::time_to_live(&server.member, &server.node, &request).await,
+    };
+    let response = match known {
         Err(failure) if failure == status::NOT_PRIMARY_LESSOR.into() => {
             match server.peer_client.ask_leader_in_time(&Request::LeaseTimeToLive(request)).await? {
                 Response::LeaseTimeToLive(response) => {
@@ -97,7 +112,7 @@ pub(super) async fn time_to_live(server: &Arc<GrpcServer>, caller: &Caller, raw:
 
 pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> Framed {
     decode::<LeaseLeasesRequest>(&raw)?;
-    let leases = server.member.lessor.leases();
+    let leases = standby::leases(server).await?;
     let ask = |permit: Permit<'_>| leases.iter().try_for_each(|id| permit.lease(Access::Read, id.get()));
     let right = server.authorize_read(caller, ask).await?;
     right.recheck(&server.member.users.rules())?;
@@ -226,7 +241,10 @@ async fn renew(server: Arc<GrpcServer>, caller: Caller, leases: Vec<i64>) -> Res
         }
     }
     let (many, alone) = (|ids| renew_many(&server, ids), |id| renew_alone(&server, id));
-    let ttls = renew_together(&leases[..permitted], many, alone).await?;
+    let ttls = match standby::renew(&server, &leases[..permitted]).await? {
+        Some(ttls) => ttls.into_iter().map(Some).collect(),
+        None => renew_together(&leases[..permitted], many, alone).await?,
+    };
     Ok(leases.into_iter().zip(ttls.into_iter().chain(iter::repeat(None))).collect())
 }
 

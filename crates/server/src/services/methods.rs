@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use super::caller::Caller;
 use super::{
     GrpcServer, activity, auth, builds, cluster, decode, election, health, kv, lease, lock, maintenance,
-    prefix_quotas, range_stream, reflection, snapshot, space, top, usage, watch,
+    prefix_quotas, range_stream, reflection, snapshot, space, standby, top, usage, watch,
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 
@@ -206,6 +206,10 @@ static METHODS: &[Method] = &[
     retried!("/etcdrs.v1.Store/SetLimits", Root, prefix_quotas::set_limits),
     retried!("/etcdrs.v1.Store/ListLimits", User, prefix_quotas::list_limits),
     unary!("/etcdrs.v1.Store/Builds", User, builds::builds).on_learner(),
+    unary!("/etcdrs.v1.Store/StandbyStatus", User, standby::status),
+    unary!("/etcdrs.v1.Store/StandbyPromote", Root, standby::promote),
+    unary!("/etcdrs.v1.Store/StandbyFence", Root, standby::fence),
+    unary!("/etcdrs.v1.Store/StandbyFollow", Root, standby::follow),
     unary!("/grpc.health.v1.Health/Check", Nothing, health::check),
     unary!("/grpc.health.v1.Health/List", Nothing, health::list),
     stream!(health::WATCH, Nothing, health::watch),

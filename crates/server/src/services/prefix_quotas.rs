@@ -76,7 +76,7 @@ pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
 }
 
 async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
-    match server.member.proposals.propose(command).await? {
+    match server.propose_unfenced(command).await? {
         Output::Revision(revision) => Ok(server.member.header(revision)),
         other => Err(kv::mismatched(&other)),
     }

@@ -44,7 +44,7 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
         })));
     }
     if !request.serializable {
-        server.barrier().await?;
+        server.key_barrier().await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     super::clients::read(server, caller, &request);

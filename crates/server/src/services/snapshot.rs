@@ -53,7 +53,15 @@ fn stream(
 /// Waits for a turn and sends the snapshot.
 async fn serve(member: Arc<MemberState>, client: Client) -> Result<(), Failure> {
     let turn = client.turns.acquire(client.connection, 1).await;
-    // This thread waits for the client, which a simulated host cannot do.
+    if member.host.is_simulated() {
+        // A simulation has no thread that could wait for the client, so it queues all pieces.
+        let (sender, mut pieces) = mpsc::channel(1 << 20);
+        send(&*member.backend.get(), &Client { sender, turns: client.turns.clone(), ..client })?;
+        while let Some(piece) = pieces.recv().await {
+            client.sender.send(piece).await.map_err(|_| Failure::canceled())?;
+        }
+        return Ok(());
+    }
     let sent = blocking(Host::REAL, move || {
         let _turn = turn;
         let began = member.clock.now();
@@ -146,7 +154,9 @@ impl SnapshotPieces<'_> {
             blob,
             version: migrate::STORAGE_VERSION.to_owned(),
         };
-        Handle::current().block_on(self.client.room())?.send(Ok(frame::message(&response)));
+        let room =
+            self.client.sender.try_reserve().or_else(|_| Handle::current().block_on(self.client.room()))?;
+        room.send(Ok(frame::message(&response)));
         Ok(())
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn authorize(
         if server.member.refuses_as_learner() {
             return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
         }
-        server.barrier().await?;
+        server.key_barrier().await?;
     }
     let range = RangeOptions::prefix(request.prefix.clone());
     server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await

@@ -43,10 +43,12 @@ use crate::net::Access;
 use crate::net::listener::{Binding, Listener, Network};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity, MemoryLimit, Traffic};
+use crate::propose::read;
 use crate::services::activity::Activity;
 use crate::services::peer_handler::PeerHandler;
 use crate::services::{self, GrpcServer, Limits};
 use crate::spans::Tracer;
+use crate::standby::{SourceDialer, Standby, first_copy};
 use crate::state::MemberState;
 use crate::state::compactor::Worker;
 use crate::state::disk::Disk;
@@ -118,6 +120,7 @@ pub(super) async fn start(
     ports: Ports,
 ) -> Result<Server> {
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
+    let source_dialer = SourceDialer::new(&config.standby, environment.network.map(|network| network as _))?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let data_dir = open_dir(&config.data_dir)?;
     let mut state_size = Size::default();
@@ -128,8 +131,12 @@ pub(super) async fn start(
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
-    let known = Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers));
-    // Waiting for other members may take long. Serve metrics and health meanwhile, so that a supervisor does not
+    let known = Box::pin(async {
+        let (identity, origin) = bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers).await?;
+        first_copy::create(&source_dialer, host, &data_dir, (identity, &origin), given_state.clone()).await?;
+        Ok::<_, Error>((identity, origin))
+    });
+    // Waiting for other members or for a source may take long. Serve metrics and health meanwhile, so that a supervisor does not
     // restart this member.
     let (identity, origin) =
         serve::metrics_during(&ports.metrics, &ports.memory, crate::http::serve_waiting, known).await?;
@@ -142,7 +149,7 @@ pub(super) async fn start(
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
     announce(&config, &data_dir, &parts.member);
     let (mut server, starting) = open_log(config, given_log, dial, ports, data_dir, origin, parts).await?;
-    if let Err(error) = starting.finish(&mut server).await {
+    if let Err(error) = starting.finish(&mut server, source_dialer).await {
         drop(server.shutdown().await);
         return Err(error);
     }
@@ -365,12 +372,12 @@ struct Serving {
 impl Starting {
     /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
     /// down.
-    async fn finish(self, server: &mut Server) -> Result<()> {
+    async fn finish(self, server: &mut Server, source_dialer: SourceDialer) -> Result<()> {
         let Self { joined, founders, initialized, hub, compactor, failed, serving } = self;
         joined.start_threads(&mut server.threads, hub, compactor, failed)?;
         let Serving { clients, in_process, metrics, connections_max, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
-        let grpc_server = joined.grpc_server(server, stop.clone(), alive);
+        let grpc_server = joined.grpc_server(server, source_dialer, stop.clone(), alive);
         // Serve metrics and health first, because the member may wait long for others.
         for listener in metrics {
             tracing::info!(address = listener.to_string(), "serving metrics");
@@ -384,7 +391,9 @@ impl Starting {
             )));
         }
         joined.get_ready(server, founders, initialized).await?;
+        joined.check_role().await?;
         joined.start_tasks(server)?;
+        server.background.spawn(Arc::clone(&grpc_server.standby).run());
         server.background.spawn(services::expire_directories(Arc::clone(&grpc_server)));
         tracing::info!("ready to serve client requests");
         for (listener, traffic) in clients {
@@ -465,6 +474,25 @@ impl Joined {
         }
     }
 
+    /// A cluster that ignored `--standby-of` would take writes beside the source.
+    async fn check_role(&self) -> Result<()> {
+        let was_never_standby = || self.member.standby.record().generation == 0;
+        while !self.config.standby.of.is_empty() && was_never_standby() {
+            // This member may lag behind `standby follow`.
+            match read::barrier(&self.node, self.config.request_timeout()).await {
+                Ok(()) if was_never_standby() => {
+                    return Err(Error::config(
+                        "--standby-of is set, but this cluster has its own data and is no standby. Remove the flag, \
+                         or choose an empty --data-dir for a new standby",
+                    ));
+                }
+                Err(api::status::STOPPED) => return Err(self.node.failed().await.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Starts the background tasks.
     fn start_tasks(&self, server: &mut Server) -> Result<()> {
         let Self { config, member, node, peer_client, .. } = self;
@@ -498,6 +526,7 @@ impl Joined {
     fn grpc_server(
         &self,
         server: &mut Server,
+        source_dialer: SourceDialer,
         stopping: watch::Receiver<bool>,
         alive: mpsc::Sender<()>,
     ) -> Arc<GrpcServer> {
@@ -519,6 +548,7 @@ impl Joined {
             node: node.clone(),
             peer_client: peer_client.clone(),
             membership: Arc::clone(membership),
+            standby: Arc::new(Standby::new(config, Arc::clone(member), node.clone(), source_dialer)),
             limits: limits(config),
             gateway: config.enable_grpc_gateway,
             console: config.console || config.console_write,

@@ -15,6 +15,8 @@ pub(crate) struct Signals {
     pub(crate) member_upgraded: Notify,
     /// Notified when an applied write exceeds the quota.
     pub(crate) quota_exceeded: Notify,
+    /// Notified when the record of the standby has changed.
+    pub(crate) standby: watch::Sender<()>,
 }
 
 impl Signals {
@@ -25,6 +27,7 @@ impl Signals {
             leader: KnownLeader::default(),
             member_upgraded: Notify::new(),
             quota_exceeded: Notify::new(),
+            standby: watch::Sender::default(),
         }
     }
 

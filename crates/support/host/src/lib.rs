@@ -74,6 +74,12 @@ impl Host {
         Self { simulation: Some(simulation) }
     }
 
+    /// Whether the machine is simulated.
+    #[must_use]
+    pub const fn is_simulated(self) -> bool {
+        self.simulation.is_some()
+    }
+
     /// Runs `work` on a thread of its own, where it may block. `work` is outside any tokio runtime: it may use
     /// tokio's channels, but only the timers of this host.
     ///

@@ -46,9 +46,23 @@ bugs! {
     WatchMissesSnapshot,
     /// A follower proposes an entry again although the leader may have got it.
     ProposalRepeated,
+    /// A linearizable read on a standby does not wait for the revision of the source.
+    StandbyReadsAlone,
+    /// A standby acknowledges a renewal at the source without learning its own role from a quorum.
+    StandbyRenewsUnconfirmed,
+    /// A promotion takes the revision of the source from before the fence.
+    PromotionWithoutDrain,
+    /// The leader of a standby disarms the fence of an attempt that is still in progress.
+    FenceDisarmedEarly,
 }
 
 impl Bug {
+    /// Whether only a run with a standby can find the bug.
+    #[must_use]
+    pub const fn needs_standby(self) -> bool {
+        self as u8 >= Self::StandbyReadsAlone as u8
+    }
+
     /// Plants this bug in all members of the process, unless another one is planted.
     pub fn plant(self) {
         PLANTED.get_or_init(|| self);

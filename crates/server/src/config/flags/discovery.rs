@@ -3,14 +3,6 @@
 use super::table::{Flag, Kind, flag, flags};
 use super::value::{boolean, duration, path, put, sorted_list, text};
 
-/// Flags whose values are never logged. The user and the URLs may include a password, and the token lets
-/// others join the cluster.
-pub(super) const SECRETS: &[&str] =
-    &["discovery-user", "discovery-password", "discovery-token", "discovery-endpoints"];
-
-/// What the log shows in place of a secret value.
-pub(super) const HIDDEN: &str = "(not shown)";
-
 pub(super) const FLAGS: &[Flag] = flags! {
     "discovery-srv", Kind::Text, "", [discovery.srv: |v| text(v.trim())],
         "DNS domain whose SRV records list the initial members.";

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use super::discovery::{HIDDEN, SECRETS};
+use super::table::{HIDDEN, SECRETS};
 use super::{startup, variable_name};
 
 /// The largest recommended request limit, as in etcd. Larger requests delay all others.

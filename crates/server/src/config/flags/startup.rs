@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::discovery::{HIDDEN, SECRETS};
 use super::table::{Flag, Kind};
+use super::table::{HIDDEN, SECRETS};
 use super::value::{bare, boolean, list, number};
 use super::{ETCD_VERSION, commit};
 

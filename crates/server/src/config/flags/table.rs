@@ -3,6 +3,20 @@
 use super::value::{bare, choice, path_in_use};
 use crate::config::Config;
 
+/// Flags whose values are never logged. The user and the URLs may include a password, and the token lets
+/// others join the cluster.
+pub(super) const SECRETS: &[&str] = &[
+    "discovery-user",
+    "discovery-password",
+    "discovery-token",
+    "discovery-endpoints",
+    "standby-user",
+    "standby-password",
+];
+
+/// What the log shows in place of a secret value.
+pub(super) const HIDDEN: &str = "(not shown)";
+
 /// Applies the text of a flag to the configuration. The error says which values are allowed.
 pub(super) type Set = fn(&mut Config, &str) -> Result<(), String>;
 
@@ -71,7 +85,7 @@ impl Flag {
     /// The value is invalid. The text says which values are allowed.
     pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
         let has_password =
-            self.name == "discovery-password" || (self.name == "discovery-user" && value.contains(':'));
+            self.name.ends_with("-password") || (self.name.ends_with("-user") && value.contains(':'));
         let value = match self.kind {
             // Blanks and quotes may be part of a password.
             _ if has_password => value.trim_end_matches(['\r', '\n']),
@@ -109,6 +123,7 @@ pub(super) const SECTIONS: &[(&str, &[Flag])] = &[
     ("Member", super::member::FLAGS),
     ("Clustering", super::clustering::FLAGS),
     ("Discovery of the initial members", super::discovery::FLAGS),
+    ("Standby", super::standby::FLAGS),
     ("Security", super::tls::FLAGS),
     ("Authentication", super::auth::FLAGS),
     ("Limits for clients", super::limits::FLAGS),

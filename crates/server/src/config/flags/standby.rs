@@ -1,0 +1,20 @@
+//! Flags of a standby.
+
+use super::table::{Flag, Kind, flag, flags};
+use super::value::{list, path, put, text};
+
+pub(super) const FLAGS: &[Flag] = flags! {
+    "standby-of", Kind::List, "", [standby.of: list],
+        "Client URLs of an etcd or etcd-rs. A new cluster copies it, follows it, and forwards writes to it until \
+         `standby promote` (only in etcd-rs, as the next flags).";
+    "standby-cacert", Kind::Path, "", [standby.cacert: path],
+        "CA certificates that verify the source of a standby.";
+    "standby-cert", Kind::Path, "", [standby.cert: path],
+        "Client certificate for the source.";
+    "standby-key", Kind::Path, "", [standby.key: path],
+        "Private key of --standby-cert.";
+    "standby-user", Kind::Text, "", [standby.user: text],
+        "User of the source with the role root, or USER:PASSWORD.";
+    "standby-password", Kind::Text, "", [standby.password: text],
+        "Password of --standby-user.";
+};

@@ -1,0 +1,174 @@
+//! A standby: a cluster that follows another one, its *source*, and can take over from it.
+//!
+//! ```text
+//! client ── write ──► any member ── forward ──► source
+//!    ▲                    │                        │ watch and polls
+//!    └── response, once this member has applied ◄── log ◄── leader
+//! ```
+//!
+//! | file | job |
+//! |---|---|
+//! | `first_copy` | creates the state of the first member from a snapshot of the source |
+//! | `dialer`, `link` | connects to the source, and keeps one member of it that responds |
+//! | `forward` | reads, writes and renewals of clients |
+//! | `leader` | proposes the changes of the source, and disarms obsolete fences |
+//! | `compare` | compares the data |
+//! | `obstacles`, `promote` | takes over from the source |
+//! | `handover` | fences this cluster, and makes it a standby again |
+//!
+//! # Why only one cluster takes writes
+//!
+//! The [role](::state::standby) is replicated state. A standby becomes primary only by the step `promote` of an attempt
+//! whose fence the source has acknowledged. A fence is disarmed only after its attempt was aborted, or after the cluster
+//! has become a standby again, and the log decides between `promote` and `abort`. Each attempt has its own fence, so a
+//! late request to disarm cannot hit a later attempt. Of two standbys of one source, at least one finds the fence of the
+//! other, and gives up. Timers only decide when an attempt is aborted, so pauses and late messages cost time alone.
+
+mod compare;
+mod dialer;
+pub(crate) mod first_copy;
+mod forward;
+mod handover;
+mod leader;
+mod link;
+mod obstacles;
+mod promote;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::state::standby::Phase;
+use ::state::{Command, Output};
+use api::internal::StandbyRecord;
+use api::internal::standby_command::Step;
+use api::status::{self, Status};
+use raftlog::Node;
+
+pub(crate) use self::dialer::SourceDialer;
+pub(crate) use self::forward::Forwarded;
+use self::link::Link;
+use crate::config::Config;
+use crate::grpc::Failure;
+use crate::propose;
+use crate::state::MemberState;
+
+/// The pause before a call to the source is repeated.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// What a member does for a standby. While the cluster is none, its task waits for a change of the role.
+pub(crate) struct Standby {
+    member: Arc<MemberState>,
+    node: Node,
+    link: Link,
+    request_timeout: Duration,
+    /// The interval of polls: an election timeout.
+    tick: Duration,
+}
+
+/// The result of a command that changes the role.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoleChange {
+    /// False if the cluster had the role already.
+    pub(crate) is_new: bool,
+    pub(crate) revision: i64,
+}
+
+impl Standby {
+    pub(crate) fn new(config: &Config, member: Arc<MemberState>, node: Node, dialer: SourceDialer) -> Self {
+        let link = Link::new(dialer, member.clock, 2 * config.election_timeout);
+        Self { member, node, link, request_timeout: config.request_timeout(), tick: config.election_timeout }
+    }
+
+    /// Runs until the member stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            let record = self.record_where(|record| record.phase() != Phase::Primary).await;
+            // Members spread their writes over the members of the source.
+            let first = usize::try_from(self.member.member_id.get() % 255).unwrap_or(0);
+            let follow = async {
+                tokio::join!(
+                    self.link.run(&record, &self.member.reader, first),
+                    self.measure_lag(record.generation),
+                    self.abort_stalled_attempts(),
+                    self.lead(record.generation),
+                )
+            };
+            tokio::select! {
+                biased;
+                _ = self.record_where(|now| now.generation != record.generation) => self.link.reset(),
+                _ = Box::pin(follow) => return,
+            }
+        }
+    }
+
+    /// Waits for a revision of the source once a tick. That also shows the link whether its connection works.
+    async fn measure_lag(&self, generation: u64) {
+        loop {
+            let measured =
+                self.link.measure(async { self.reach(self.link.revision(generation).await).await });
+            if measured.await.is_err() {
+                return;
+            }
+            tokio::time::sleep(self.tick).await;
+        }
+    }
+
+    /// The last revision that this member has seen at the source, and how long the member needs to reach one.
+    pub(crate) fn lag(&self) -> (i64, Duration) {
+        self.link.lag()
+    }
+
+    fn record(&self) -> Arc<StandbyRecord> {
+        self.member.standby.record()
+    }
+
+    /// Waits until the record has a property.
+    async fn record_where(&self, has_it: impl Fn(&StandbyRecord) -> bool) -> Arc<StandbyRecord> {
+        let mut changes = self.member.signals.standby.subscribe();
+        loop {
+            let record = self.record();
+            if has_it(&record) {
+                return record;
+            }
+            changes.changed().await.expect("the member has the sender");
+        }
+    }
+
+    /// Waits until no attempt to promote is in progress.
+    pub(crate) async fn settled(&self) -> Arc<StandbyRecord> {
+        self.record_where(|record| record.phase() != Phase::Promoting).await
+    }
+
+    /// Waits until this member has a revision.
+    async fn reach(&self, revision: i64) -> Result<(), Failure> {
+        let mut applied = self.node.applied();
+        let reached = applied.wait_for(|_| self.member.reader.revision() >= revision).await.is_ok();
+        if reached { Ok(()) } else { Err(status::STOPPED.into()) }
+    }
+
+    /// Waits until this member knows each change of the role that was committed before.
+    async fn learn_role(&self) -> Result<Arc<StandbyRecord>, Failure> {
+        propose::read::barrier(&self.node, self.request_timeout).await?;
+        Ok(self.record())
+    }
+
+    async fn propose(&self, generation: u64, step: Step) -> Result<Output, Status> {
+        self.member.proposals.propose(Command::standby(generation, step).own("standby")).await
+    }
+}
+
+/// Limits the time of a call.
+async fn within<T, E: Into<Failure>>(
+    limit: Duration,
+    call: impl IntoFuture<Output = Result<T, E>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(limit, call).await {
+        Ok(result) => result.map_err(Into::into),
+        Err(_) => Err(status::TIMEOUT.into()),
+    }
+}
+
+/// The text of a failure, for use inside another message.
+fn cause(failure: &Failure) -> &str {
+    failure.text.trim_start_matches("etcd-rs: ")
+}

@@ -1,0 +1,128 @@
+//! The way back: fences this cluster, and makes it the standby of one that has its data.
+
+use ::state::standby::{Fence, FenceKind, Phase};
+use ::state::{Output, STANDBY};
+use api::internal::standby_command::Step;
+use api::internal::{StandbyFollow, StandbyRecord, StandbySource};
+use api::status;
+use changes::Source;
+use host::Host;
+
+use super::{RoleChange, Standby, cause, within};
+use crate::cluster::features;
+use crate::cluster::peer_client::PeerClient;
+use crate::grpc::Failure;
+
+/// The number of leases that one call renews.
+const RENEWED_MAX: usize = 1000;
+
+/// A random tag other than 0.
+pub(super) fn new_tag(host: Host) -> u32 {
+    u32::try_from(host.random() % u64::from(Fence::TAG_MAX)).unwrap_or(0) + 1
+}
+
+impl Standby {
+    /// Makes this cluster refuse writes.
+    pub(crate) async fn fence(&self, peer_client: &PeerClient) -> Result<RoleChange, Failure> {
+        let record = self.learn_role().await?;
+        if record.phase() != Phase::Primary {
+            return Err(Failure::precondition(
+                "etcd-rs: cannot fence: this cluster is a standby, and takes no writes",
+            ));
+        }
+        if !self.member.alarms.fences().is_empty() {
+            return Ok(RoleChange { is_new: false, revision: self.member.reader.revision() });
+        }
+        features::require(&self.member, peer_client, STANDBY, "standbys").await?;
+        match self.propose(record.generation, Step::Fence(new_tag(self.member.host))).await? {
+            Output::Revision(revision) => Ok(RoleChange { is_new: true, revision }),
+            _ => Err(status::STANDBY_ROLE_CHANGED.into()),
+        }
+    }
+
+    /// Makes this cluster the standby of the source with these endpoints.
+    pub(crate) async fn follow_source(
+        &self,
+        peer_client: &PeerClient,
+        endpoints: &[String],
+    ) -> Result<RoleChange, Failure> {
+        let urls = self
+            .link
+            .dialer
+            .options
+            .urls(endpoints)
+            .map_err(|why| Failure::invalid(format!("etcd-rs: {why}")))?;
+        if urls.is_empty() {
+            return Err(Failure::invalid("etcd-rs: the source needs at least one URL"));
+        }
+        self.learn_role().await?;
+        let record = within(self.request_timeout, async { Ok::<_, Failure>(self.settled().await) }).await?;
+        let revision = self.member.reader.revision();
+        if record.phase() == Phase::Primary {
+            if self.member.alarms.fences().is_empty() {
+                return Err(refusal("this cluster takes writes; fence it first with `standby fence`"));
+            }
+            features::require(&self.member, peer_client, STANDBY, "standbys").await?;
+        }
+        let source = self.link.dialer.connect_any(&urls).await?;
+        let named = StandbySource { urls, cluster_id: source.cluster() };
+        let is_new = record.source.as_ref() != Some(&named) || !record.stopped.is_empty();
+        if is_new {
+            self.check_source(&source, &record).await?;
+            let comparison = match self.compare(&source, revision).await {
+                Err(failure) if failure == status::COMPACTED.into() => Err(format!(
+                    "the source has compacted revision {revision}; start a new standby with --standby-of"
+                )),
+                compared => compared?,
+            };
+            let comparison = Some(comparison.map_err(|difference| refusal(&difference))?);
+            if self.member.alarms.fences().iter().any(|fence| fence.kind == FenceKind::Handover) {
+                self.renew_all(&source).await.map_err(|failure| refusal(cause(&failure)))?;
+            }
+            let follow = StandbyFollow { source: Some(named), comparison, tag: new_tag(self.member.host) };
+            self.propose(record.generation, Step::Follow(follow)).await?;
+        }
+        // The leader disarms the source, too, so a client that goes now leaves nothing undone but the users.
+        let generation = record.generation + u64::from(is_new);
+        let member =
+            within(self.request_timeout, async { Ok::<_, Failure>(self.link.member(generation).await) })
+                .await?;
+        self.disarm(&member).await?;
+        // Equal auth revisions prove nothing for clusters that have changed their users separately.
+        self.copy_users(&member).await?;
+        Ok(RoleChange { is_new, revision })
+    }
+
+    async fn check_source(&self, source: &Source, record: &StandbyRecord) -> Result<(), Failure> {
+        let status = self.status_of(source.client()).await?;
+        if status.as_ref().is_some_and(|status| status.tag != 0 && status.tag == record.tag) {
+            return Err(refusal("the URL belongs to this cluster"));
+        }
+        self.refusal_of(source.client(), status.as_ref(), record)
+            .await?
+            .map_or(Ok(()), |why| Err(refusal(&why)))
+    }
+
+    /// Renews all leases of this cluster at a source that was restored from its snapshot.
+    pub(super) async fn renew_all(&self, source: &Source) -> Result<(), Failure> {
+        for ids in self.member.lessor.leases().chunks(RENEWED_MAX) {
+            let renewed = match within(self.request_timeout, source.client().lease_keep_alive_each(ids)).await
+            {
+                // The renewal waits for a revocation, which the fence refuses.
+                Err(failure) if failure == status::TIMEOUT.into() => Err(Failure::precondition(
+                    "leases have run out at the source. Restart its members, which gives each lease its full TTL, and \
+                     repeat this command at once",
+                )),
+                renewed => renewed,
+            };
+            if let Some(lost) = renewed?.iter().find(|lease| lease.ttl <= 0) {
+                return Err(Failure::precondition(format!("the source lacks the lease {:x}", lost.id)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn refusal(reason: &str) -> Failure {
+    Failure::precondition(format!("etcd-rs: cannot follow: {reason}"))
+}

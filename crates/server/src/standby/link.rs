@@ -1,0 +1,212 @@
+//! The connection of this member to its source, and the rounds that read the source's revision.
+//!
+//! One task owns the connection, so no client can hold it up. The task moves to the next URL when a round fails. As with
+//! the read index, one round serves all reads that began before it.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use api::etcdserverpb::{RangeRequest, RangeResponse};
+use api::internal::StandbyRecord;
+use api::status;
+use changes::Source;
+use prost::Message as _;
+use tokio::sync::{Notify, watch};
+
+use super::{RETRY, SourceDialer, cause, within};
+use crate::clock::Clock;
+use crate::grpc::Failure;
+
+/// The shortest time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A member of the source that has responded.
+#[derive(Debug)]
+pub(super) struct SourceMember {
+    pub(super) source: Source,
+    pub(super) url: String,
+    /// The generation of the record that names this source.
+    pub(super) generation: u64,
+}
+
+/// The result of the last round that has succeeded.
+#[derive(Clone, Copy, Debug, Default)]
+struct SourceRound {
+    number: u64,
+    generation: u64,
+    revision: i64,
+}
+
+/// What an operator is told.
+#[derive(Debug, Default)]
+struct LinkHealth {
+    /// The last failure, until a round succeeds.
+    problem: Option<String>,
+    warned: Option<Duration>,
+    /// The duration of the last measurement, and the start of the current one.
+    lag: Duration,
+    measuring: Option<Duration>,
+}
+
+pub(super) struct Link {
+    pub(super) dialer: SourceDialer,
+    clock: Clock,
+    /// The time after which a member of the source counts as silent.
+    pub(super) patience: Duration,
+    member: watch::Sender<Option<Arc<SourceMember>>>,
+    /// The number of rounds that have begun.
+    begun: AtomicU64,
+    wanted: Notify,
+    round: watch::Sender<SourceRound>,
+    /// Held only briefly.
+    health: Mutex<LinkHealth>,
+}
+
+impl Link {
+    pub(super) fn new(dialer: SourceDialer, clock: Clock, patience: Duration) -> Self {
+        let (member, round, health) = Default::default();
+        Self {
+            dialer,
+            clock,
+            patience,
+            member,
+            begun: AtomicU64::new(0),
+            wanted: Notify::new(),
+            round,
+            health,
+        }
+    }
+
+    fn health(&self) -> MutexGuard<'_, LinkHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the source of a generation that has ended.
+    pub(super) fn reset(&self) {
+        self.member.send_replace(None);
+        self.round.send_replace(SourceRound::default());
+        *self.health() = LinkHealth::default();
+    }
+
+    /// Keeps a connection to the source of this record, beginning with the URL number `first`.
+    pub(super) async fn run(&self, record: &StandbyRecord, reader: &mvcc::Reader, first: usize) {
+        for url in record.source.iter().flat_map(|source| &source.urls).cycle().skip(first) {
+            let Err(failure) = self.serve(record, reader, url).await;
+            self.member.send_replace(None);
+            self.report(format!("{url}: {}", cause(&failure)));
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Runs rounds at one member until one fails.
+    async fn serve(
+        &self,
+        record: &StandbyRecord,
+        reader: &mvcc::Reader,
+        url: &str,
+    ) -> Result<Infallible, Failure> {
+        let (generation, source) = (record.generation, self.dialer.connect(url).await?);
+        let cluster_id = record.source.as_ref().map_or(0, |source| source.cluster_id);
+        check_cluster(source.cluster(), cluster_id)?;
+        let member = Arc::new(SourceMember { source, url: url.to_owned(), generation });
+        self.member.send_replace(Some(Arc::clone(&member)));
+        // Unlike `Source::revision`, this read fails at an etcd-rs from which another standby has taken over.
+        let request =
+            RangeRequest { key: "\0".into(), keys_only: true, ..RangeRequest::default() }.encode_to_vec();
+        loop {
+            let (number, own) = (self.begun.fetch_add(1, Ordering::SeqCst) + 1, reader.revision());
+            let read = member.source.client().call_encoded("/etcdserverpb.KV/Range", request.clone().into());
+            let response = match within(self.patience, read).await {
+                // The promotion of this standby needs the connection.
+                Err(failure) if failure == status::FENCED.into() => {
+                    self.health().problem = Some(format!("{url}: {}", cause(&failure)));
+                    tokio::time::sleep(RETRY).await;
+                    continue;
+                }
+                response => RangeResponse::decode(response?).map_err(|error| Failure::undecodable(&error))?,
+            };
+            let header = response.header.unwrap_or_default();
+            check_cluster(header.cluster_id, cluster_id)?;
+            if header.revision < own {
+                return Err(Failure::unavailable(format!(
+                    "it has gone back to revision {}",
+                    header.revision
+                )));
+            }
+            self.health().problem = None;
+            self.round.send_replace(SourceRound { number, generation, revision: header.revision });
+            self.wanted.notified().await;
+        }
+    }
+
+    /// Records a failure of the work with the source, and logs some of them.
+    pub(super) fn report(&self, problem: String) {
+        let (now, mut health) = (self.clock.now(), self.health());
+        if health.warned.is_none_or(|warned| now >= warned + WARNING_INTERVAL) {
+            health.warned = Some(now);
+            tracing::warn!(error = problem, "a call to the source of the standby failed");
+        }
+        health.problem = Some(problem);
+    }
+
+    /// Why the source cannot be used, as far as that is known.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.health().problem.clone()
+    }
+
+    /// Waits for a member of the source of this generation.
+    pub(super) async fn member(&self, generation: u64) -> Arc<SourceMember> {
+        let mut members = self.member.subscribe();
+        let found =
+            members.wait_for(|now| now.as_ref().is_some_and(|member| member.generation == generation));
+        found.await.ok().and_then(|member| member.clone()).expect("the link has the sender")
+    }
+
+    /// Waits until the link has given up this member.
+    pub(super) async fn loses(&self, member: &Arc<SourceMember>) {
+        let mut members = self.member.subscribe();
+        drop(members.wait_for(|now| !now.as_ref().is_some_and(|now| Arc::ptr_eq(now, member))).await);
+    }
+
+    /// Starts a round, because a call has failed.
+    pub(super) fn doubt(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Waits for a revision that the source of this generation has had since the call began.
+    pub(super) async fn revision(&self, generation: u64) -> i64 {
+        let (next, mut rounds) = (self.begun.load(Ordering::SeqCst) + 1, self.round.subscribe());
+        self.wanted.notify_one();
+        let found = rounds.wait_for(|round| round.number >= next && round.generation == generation);
+        found.await.expect("the link has the sender").revision
+    }
+
+    /// Takes the duration of `work` as the lag.
+    pub(super) async fn measure<T>(&self, work: impl Future<Output = T>) -> T {
+        let began = self.clock.now();
+        self.health().measuring = Some(began);
+        let result = work.await;
+        let mut health = self.health();
+        (health.lag, health.measuring) = (self.clock.now().saturating_sub(began), None);
+        result
+    }
+
+    /// The revision of the last round, and the lag.
+    pub(super) fn lag(&self) -> (i64, Duration) {
+        let (revision, health) = (self.round.borrow().revision, self.health());
+        let waited = health.measuring.map_or(Duration::ZERO, |began| self.clock.now().saturating_sub(began));
+        (revision, health.lag.max(waited))
+    }
+}
+
+/// Fails unless a response is from the source.
+pub(super) fn check_cluster(found: u64, expected: u64) -> Result<(), Failure> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(Failure::unavailable(format!(
+        "etcd-rs: cluster {found:x} responds instead of the source, {expected:x}"
+    )))
+}

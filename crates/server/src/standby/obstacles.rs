@@ -1,0 +1,170 @@
+//! What would stop a promotion.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ::state::standby::Fence;
+use api::etcdrs::v1::standby_status_response::Role;
+use api::etcdrs::v1::{StandbyStatusRequest, StandbyStatusResponse};
+use api::etcdserverpb::AlarmType;
+use api::internal::StandbyRecord;
+use api::status::Code;
+use client::Client;
+
+use super::{Standby, cause, within};
+use crate::grpc::Failure;
+
+/// With a longer lag the writes would pause for too long.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+impl Standby {
+    /// The obstacles that this member knows without a call.
+    pub(crate) fn known_obstacles(&self, record: &StandbyRecord) -> Vec<String> {
+        let mut obstacles = self.own_obstacles(record);
+        if record.stopped.is_empty() && self.lag().1 > LAG_MAX {
+            obstacles.push(self.late());
+        }
+        obstacles
+    }
+
+    fn late(&self) -> String {
+        let cause = self.link.problem().map_or(String::new(), |problem| format!(" ({problem})"));
+        format!("the standby is more than {LAG_MAX:?} behind the source{cause}")
+    }
+
+    fn own_obstacles(&self, record: &StandbyRecord) -> Vec<String> {
+        let stopped = (!record.stopped.is_empty())
+            .then(|| format!("the standby has stopped, because {}", record.stopped));
+        let alarms = self.member.alarms.list(AlarmType::None).into_iter();
+        let alarms = alarms.map(|alarm| format!("the standby has the alarm {}", alarm.alarm().as_str_name()));
+        let is_spent = record.fences == Fence::NUMBER_MAX;
+        let spent =
+            is_spent.then(|| format!("the standby has made its {} attempts; start a new one", record.fences));
+        stopped.into_iter().chain(alarms).chain(spent).collect()
+    }
+
+    /// All obstacles for the standby with this record.
+    pub(crate) async fn obstacles(&self, record: &StandbyRecord, counts_watchers: bool) -> Vec<String> {
+        let mut obstacles = self.own_obstacles(record);
+        if !record.stopped.is_empty() {
+            return obstacles;
+        }
+        let Ok(member) = tokio::time::timeout(self.link.patience, self.link.member(record.generation)).await
+        else {
+            let problem = self.link.problem().unwrap_or_else(|| "it does not respond".to_owned());
+            obstacles.push(format!("the source cannot be reached: {problem}"));
+            return obstacles;
+        };
+        let client = member.source.client();
+        let asked = async {
+            let status = self.status_of(client).await?;
+            obstacles.extend(self.refusal_of(client, status.as_ref(), record).await?);
+            if counts_watchers && !(status.is_some() && self.refuses_stale_reads(client).await?) {
+                obstacles.extend(self.other_watchers(client, record).await?);
+            }
+            Ok::<_, Failure>(())
+        };
+        if let Err(failure) = asked.await {
+            obstacles.push(format!("a call to the source failed: {}", cause(&failure)));
+        }
+        if obstacles.is_empty() && within(LAG_MAX, self.barrier()).await.is_err() {
+            obstacles.push(self.late());
+        }
+        obstacles
+    }
+
+    /// The role of a source; `None` if it knows no standbys.
+    pub(super) async fn status_of(&self, client: &Client) -> Result<Option<StandbyStatusResponse>, Failure> {
+        match within(self.request_timeout, client.standby_status(StandbyStatusRequest::default())).await {
+            Err(failure) if failure.code == Code::Unimplemented => Ok(None),
+            status => status.map(Some),
+        }
+    }
+
+    /// Why a source does not take writes, unless a fence of this cluster is the only reason.
+    pub(super) async fn refusal_of(
+        &self,
+        client: &Client,
+        status: Option<&StandbyStatusResponse>,
+        record: &StandbyRecord,
+    ) -> Result<Option<String>, Failure> {
+        if status.is_some_and(|status| ![Role::Primary, Role::Fenced].contains(&status.role())) {
+            return Ok(Some("the source is a standby itself".to_owned()));
+        }
+        let alarms = within(self.request_timeout, client.alarms()).await?.alarms;
+        let mut corrupt = alarms.iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt).map(Fence::of);
+        Ok(corrupt.find(|fence| fence.is_none_or(|fence| fence.tag != record.tag)).map(|fence| match fence {
+            Some(_) => "another cluster has fenced the source".to_owned(),
+            None => "the source has the alarm CORRUPT".to_owned(),
+        }))
+    }
+
+    /// Whether all members of an etcd-rs know the fence of a promotion. Their clients may then stay.
+    async fn refuses_stale_reads(&self, client: &Client) -> Result<bool, Failure> {
+        let builds = within(self.request_timeout, client.builds(true)).await?;
+        Ok(builds.members.iter().all(|member| !member.responds || !member.version.is_empty()))
+    }
+
+    /// A fenced etcd serves its old data without an error. Watchers are the clients that can be counted.
+    async fn other_watchers(
+        &self,
+        client: &Client,
+        record: &StandbyRecord,
+    ) -> Result<Option<String>, Failure> {
+        let mut counts = BTreeMap::new();
+        for url in record.source.iter().flat_map(|source| &source.urls) {
+            counts.extend(self.link.dialer.metrics(url).await.ok().as_deref().and_then(watchers));
+        }
+        let mut total = 0;
+        for member in within(self.request_timeout, client.members()).await?.members {
+            for url in &member.client_ur_ls {
+                if !counts.contains_key(&member.id) {
+                    counts.extend(self.link.dialer.metrics(url).await.ok().as_deref().and_then(watchers));
+                }
+            }
+            let Some(count) = counts.get(&member.id) else {
+                return Ok(Some(format!(
+                    "member {:x} of the source shows no /metrics, so its watchers cannot be counted (--ignore-watchers \
+                     skips this check)",
+                    member.id
+                )));
+            };
+            total += count;
+        }
+        // One is that of the leader.
+        Ok((total > 1).then(|| {
+            format!(
+                "other clients watch the source (watchers: {}), and would get old data without an error; move them to \
+                 the standby (--ignore-watchers skips this check)",
+                total - 1
+            )
+        }))
+    }
+}
+
+/// The id of a member and the number of its watchers, from its metrics.
+fn watchers(metrics: &str) -> Option<(u64, u64)> {
+    let after = |start: &str| metrics.lines().find_map(|line| line.strip_prefix(start));
+    let (id, _) = after("etcd_server_id{server_id=\"")?.split_once('"')?;
+    // Go writes large numbers with an exponent.
+    let count: f64 = after("etcd_debugging_mvcc_watcher_total ")?.trim().parse().ok()?;
+    Some((u64::from_str_radix(id, 16).ok()?, format!("{count:.0}").parse::<u32>().ok()?.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watchers_are_read_from_the_metrics_of_a_member() {
+        let page = |count: &str| {
+            let help = "# HELP etcd_debugging_mvcc_watcher_total 7\netcd_debugging_mvcc_watcher_total";
+            watchers(&format!("{help} {count}\netcd_server_id{{server_id=\"ab\"}} 1\n"))
+        };
+        assert_eq!(
+            ["3", "1.2e+06", "-1", "NaN"].map(page),
+            [Some((0xab, 3)), Some((0xab, 1_200_000)), None, None]
+        );
+        assert_eq!(watchers("404 page not found"), None);
+    }
+}

@@ -38,6 +38,7 @@ mod restore;
 mod role;
 mod session;
 mod snapshot;
+mod standby;
 mod tokens;
 mod top;
 mod txn;
@@ -96,7 +97,7 @@ static VERSION: Flag = Flag::bool("version", "show the version");
 
 /// The commands that etcdctl does not have. Their names must be complete, so that abbreviations such as `h` and
 /// `u` still mean commands of etcdctl.
-const ADDED: [&str; 7] = ["backup", "du", "history", "quota", "restore", "top", "undelete"];
+const ADDED: [&str; 8] = ["backup", "du", "history", "quota", "restore", "standby", "top", "undelete"];
 
 /// The root command of etcdctl.
 pub(crate) static ROOT: Command = Command::new(
@@ -130,6 +131,7 @@ pub(crate) static ROOT: Command = Command::new(
         &restore::RESTORE,
         &role::COMMAND,
         &snapshot::COMMAND,
+        &standby::COMMAND,
         &top::COMMAND,
         &txn::COMMAND,
         &restore::UNDELETE,

@@ -37,6 +37,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "move-leader",
             "quota",
             "snapshot",
+            "standby",
             "top",
         ],
     ),

@@ -1,0 +1,160 @@
+//! `standby status`, `promote`, `fence` and `follow`: which of two clusters takes the writes.
+
+use api::etcdrs::v1::standby_status_response::Role;
+use api::etcdrs::v1::{
+    StandbyChangeResponse, StandbyPromoteRequest, StandbyStatusRequest, StandbyStatusResponse,
+};
+use backup::times;
+use client::{Client, Code, Error};
+
+use super::{Action, Command, Invocation, Session, say};
+use crate::failure::{Failure, Outcome};
+use crate::flags::Flag;
+use crate::go::printable;
+use crate::output::err_line;
+use crate::printer::{Format, json_message};
+
+pub(super) static COMMAND: Command = Command::new(
+    "standby",
+    "<subcommand>",
+    "Shows and changes the role of a cluster that follows another one",
+    Action::Parent(&[&FENCE, &FOLLOW, &PROMOTE, &STATUS]),
+);
+
+static STATUS: Command =
+    Command::new("status", "", "Shows the role, the lag, and what would stop a promotion", run!(status));
+
+static PROMOTE: Command = Command::new(
+    "promote",
+    "[options]",
+    "Lets a standby take over from its source",
+    run!(promote),
+)
+.long(
+    "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
+         revision, and takes over the writes. If that fails, the source takes writes\n\
+         again. Do not disarm the alarm of the old source: two clusters would take writes.",
+)
+.flags(&[
+    Flag::bool(
+        "force",
+        "take over without the source, which is lost; the writes that the standby lacks are lost, too",
+    ),
+    Flag::bool("ignore-watchers", "take over although other clients watch the source"),
+]);
+
+static FENCE: Command = Command::new("fence", "", "Makes this cluster refuse writes", run!(fence)).long(
+    "A snapshot then has all writes, and a cluster that is restored from it refuses\n\
+     writes, too, until `standby follow`. `alarm disarm` takes the fence back.",
+);
+
+static FOLLOW: Command = Command::new(
+    "follow",
+    "<url>[,<url>...]",
+    "Makes a fenced cluster the standby of another one",
+    run!(follow),
+)
+.long(
+    "The other cluster must have all data of this one. The command also gives a\n\
+         standby new URLs for its source. The members log in there with their flags\n\
+         --standby-cert or --standby-user.",
+);
+
+async fn connect(invocation: Invocation, name: &str) -> Outcome<(Session, Client)> {
+    if !invocation.args().is_empty() {
+        return Err(Failure::bad_args(format!("standby {name} command accepts no arguments")));
+    }
+    invocation.connect().await
+}
+
+/// Makes a call that may read all data. Only an explicit `--command-timeout` limits it.
+async fn call<T>(
+    session: &Session,
+    client: &Client,
+    call: impl Future<Output = client::Result<T>>,
+) -> Outcome<T> {
+    let first = client.standby_status(StandbyStatusRequest { check: false, serializable: true });
+    session.within(first).await.map_err(|error| match error {
+        Error::Rpc { code: Code::Unimplemented, .. } => {
+            Failure::error("the server knows no standbys; it is an etcd, or an older etcd-rs")
+                .with_hint("Give --endpoints the members of the standby, not those of its source.")
+        }
+        error => error.into(),
+    })?;
+    Ok(if session.globals.explicit_timeout().is_some() { session.within(call).await } else { call.await }?)
+}
+
+async fn status(invocation: Invocation) -> Outcome {
+    let (session, client) = connect(invocation, "status").await?;
+    // Without a quorum the member still tells what it knows.
+    let request = StandbyStatusRequest { check: true, serializable: true };
+    let status = call(&session, &client, client.standby_status(request)).await?;
+    match session.format() {
+        Format::Json => say(json_message("etcdrs.v1.StandbyStatusResponse", &status)),
+        _ => lines(&status).into_iter().try_for_each(|line| say(printable(line.as_bytes()))),
+    }
+}
+
+fn lines(status: &StandbyStatusResponse) -> Vec<String> {
+    let revision = status.header.unwrap_or_default().revision;
+    let mut lines = vec![format!("role: {}", status.role().as_str_name().to_ascii_lowercase())];
+    if [Role::Primary, Role::Fenced].contains(&status.role()) {
+        lines.push(format!("revision: {revision}"));
+        return lines;
+    }
+    lines.push(format!("source: {}", status.source.join(",")));
+    lines.push(match status.source_revision {
+        0 => format!("revision: {revision}"),
+        seen => format!("revision: {revision} of {}", seen.max(revision)),
+    });
+    lines.push(format!("lag: {:.3} s", status.lag_seconds));
+    lines.push(match status.compared_time {
+        0 => "data: not compared yet".to_owned(),
+        time => {
+            let time = times::format(time.saturating_mul(1000)).replace(".000", "");
+            format!("data: equal at revision {}, compared {time}", status.compared_revision)
+        }
+    });
+    lines.extend(status.obstacles.iter().map(|obstacle| format!("obstacle: {obstacle}")));
+    lines.extend(status.obstacles.is_empty().then(|| "obstacles: none".to_owned()));
+    lines
+}
+
+/// Prints the result of a change. `texts` are those for a new role and for one that the cluster had already.
+fn print(session: &Session, response: &StandbyChangeResponse, texts: [&str; 2]) -> Outcome {
+    match session.format() {
+        Format::Json => say(json_message("etcdrs.v1.StandbyChangeResponse", response)),
+        _ => say(texts[usize::from(!response.changed)].replace("{}", &response.revision.to_string())),
+    }
+}
+
+async fn promote(invocation: Invocation) -> Outcome {
+    let (force, ignore_watchers) = (invocation.parsed.on("force"), invocation.parsed.on("ignore-watchers"));
+    let (session, client) = connect(invocation, "promote").await?;
+    let response =
+        call(&session, &client, client.standby_promote(StandbyPromoteRequest { force, ignore_watchers }))
+            .await?;
+    if force && response.changed {
+        err_line(
+            "Warning: the source is not fenced. If it runs again, two clusters take writes. The revision was raised \
+             and the history compacted, so clients read their keys again.",
+        );
+    }
+    print(&session, &response, ["Promoted at revision {}", "Already promoted at revision {}"])
+}
+
+async fn fence(invocation: Invocation) -> Outcome {
+    let (session, client) = connect(invocation, "fence").await?;
+    let response = call(&session, &client, client.standby_fence()).await?;
+    print(&session, &response, ["Fenced at revision {}", "Already fenced at revision {}"])
+}
+
+async fn follow(invocation: Invocation) -> Outcome {
+    let source: Vec<String> = (0..invocation.args().len()).map(|index| invocation.text(index)).collect();
+    if source.is_empty() {
+        return Err(Failure::bad_args("standby follow command needs the client URLs of the source"));
+    }
+    let (session, client) = invocation.connect().await?;
+    let response = call(&session, &client, client.standby_follow(source)).await?;
+    print(&session, &response, ["Following from revision {}", "Already following, at revision {}"])
+}

@@ -16,13 +16,24 @@ const ALARMS = {
     CORRUPT: "The members have different data. The cluster refuses writes.",
 };
 
+const FENCE =
+    "This alarm is a fence: another cluster takes the writes, or is about to. `etcd-rs-ctl standby follow` makes this cluster its standby.";
+
+/**
+ * The page does not offer to disarm a fence, because two clusters would take writes.
+ * @param {Alarm} alarm
+ */
+function isFence({ alarm, memberID }) {
+    return alarm === "CORRUPT" && [0xfe4cedn, 0xfe4ceen].includes(BigInt(memberID) >> 40n);
+}
+
 /** @param {Alarm[]} alarms */
 export function showAlarms(alarms) {
     return alarms.map((alarm) =>
         h(
             "div",
             { class: "alarm", role: "alert" },
-            h("p", {}, h("b", {}, alarm.alarm), ` ${ALARMS[alarm.alarm] ?? ""}`),
+            h("p", {}, h("b", {}, alarm.alarm), ` ${isFence(alarm) ? FENCE : (ALARMS[alarm.alarm] ?? "")}`),
             alarm.alarm === "NOSPACE" &&
                 h(
                     "a",
@@ -31,7 +42,9 @@ export function showAlarms(alarms) {
                 ),
             alarm.alarm === "NOSPACE" &&
                 h("a", { class: "button", href: link("space") }, "Find large history"),
-            settings.write && h("button", { type: "button", click: () => disarm(alarm) }, "Disarm"),
+            settings.write &&
+                !isFence(alarm) &&
+                h("button", { type: "button", click: () => disarm(alarm) }, "Disarm"),
         ),
     );
 }

@@ -1,6 +1,7 @@
 // Reads the state of the cluster as this member sees it. Each call has a response without a quorum, too.
 
 import { call, unavailable } from "./api.js";
+import { readStandby } from "./standby.js";
 
 /**
  * `build` is the version of etcd-rs, or empty if the member does not tell it.
@@ -18,6 +19,7 @@ export async function readCluster(signal) {
     ]);
     // A learner refuses to list the members.
     const list = status.isLearner ? [] : (await call("/v3/cluster/member/list", {}, signal)).members;
+    const standby = status.isLearner ? null : await readStandby(signal);
     /** @type {Member[]} */
     const members = list.map((/** @type {any} */ member) => {
         const build = builds.members?.find((/** @type {any} */ { ID }) => ID === member.ID);
@@ -37,6 +39,7 @@ export async function readCluster(signal) {
         alarms: alarms(status.errors ?? []),
         /** Why this member cannot serve a linearizable read; empty if it can. */
         reason,
+        standby,
         hasLeader: Boolean(status.leader),
         isLearner: Boolean(status.isLearner),
         version: status.storageVersion ?? "",

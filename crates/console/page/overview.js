@@ -8,6 +8,7 @@ import { gauge, h } from "./dom.js";
 import { health } from "./health.js";
 import { showMembers } from "./members.js";
 import { largest } from "./space.js";
+import { showStandby } from "./standby.js";
 import { plural, size } from "./units.js";
 import { follow, part } from "./view.js";
 
@@ -31,11 +32,12 @@ export function overview(root, _, signal) {
         h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), SPACE, signal)),
     );
     const [alarms, trouble, members] = [part(showAlarms), part(showTrouble), part(showMembers)];
-    const summary = h("div");
+    const [summary, standby] = [h("div"), part(showStandby)];
     const parts = [
         alarms.place,
         trouble.place,
         summary,
+        standby.place,
         h("section", {}, h("h2", {}, "Members"), members.place),
     ];
     follow(
@@ -46,6 +48,7 @@ export function overview(root, _, signal) {
         (cluster) => {
             alarms.show(cluster.alarms);
             trouble.show(health(cluster));
+            standby.show(cluster.standby);
             members.show(cluster.members);
             summary.replaceChildren(showSummary(cluster));
             return summary.isConnected ? null : parts;

@@ -68,6 +68,7 @@ const FILES: &[(&str, &str)] = files! {
     "route.js"
     "settings.js"
     "space.js"
+    "standby.js"
     "style.css"
     "tree.js"
     "units.js"

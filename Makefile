@@ -7,7 +7,7 @@ CARGO ?= cargo
 # The commit that `etcd-rs --version` prints.
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
-.PHONY: help prepare build run cluster test lint doc bench sim sim-planted chaos fuzz install dist clean
+.PHONY: help prepare build run cluster test lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
 
 help: ## List these commands.
 	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -60,6 +60,9 @@ SIM = $(CARGO) run --locked --profile sim --package etcd-rs-sim -- $(if $(BUG),-
 
 sim: prepare ## Simulate clusters with faults: SEEDS=1000 FROM=1; SEED=7 prints one trace; BUG=NAME plants a bug.
 	$(SIM) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))
+
+sim-standby: prepare ## Simulate standbys that take over from each other under faults: SEEDS=100.
+	$(SIM) --seeds $(or $(SEEDS),100) --from 1000000001
 
 sim-planted: prepare ## Plant each known bug in turn, and check that the simulator finds it.
 	$(SIM) --planted --seeds $(or $(SEEDS),1000)

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::{Backend, Cursor, Error, MemBackend, ReadTx, Result, Size, Table, WriteTx};
+use backend::{Backend, Cursor, Error, MemBackend, Operation, ReadTx, Result, Size, Table, WriteTx};
 use bytes::Bytes;
 use raftlog::MemoryLog;
 
@@ -24,7 +24,7 @@ impl Disks {
             log: self.log.copy(),
             state: StateDisk {
                 is_in_history: self.state.is_in_history,
-                ..StateDisk::with(self.state.world, crashed)
+                ..StateDisk::with(self.state.world, self.state.cluster, crashed)
             },
         }
     }
@@ -34,6 +34,7 @@ impl Disks {
 #[derive(Clone)]
 pub(crate) struct StateDisk {
     world: &'static World,
+    cluster: usize,
     tables: Arc<MemBackend>,
     drive: Arc<Shared<Drive>>,
     is_in_history: bool,
@@ -46,14 +47,14 @@ struct Drive {
 }
 
 impl StateDisk {
-    pub(crate) fn new(world: &'static World) -> Self {
-        Self::with(world, MemBackend::forgetful())
+    pub(crate) fn new(world: &'static World, cluster: usize) -> Self {
+        Self::with(world, cluster, MemBackend::forgetful())
     }
 
-    fn with(world: &'static World, tables: MemBackend) -> Self {
+    fn with(world: &'static World, cluster: usize, tables: MemBackend) -> Self {
         let tables = Arc::new(tables);
         let drive = Drive { installed: Arc::clone(&tables), fails_next_flush: false };
-        Self { world, tables, drive: Arc::new(Shared::new(drive)), is_in_history: true }
+        Self { world, cluster, tables, drive: Arc::new(Shared::new(drive)), is_in_history: true }
     }
 
     /// Puts a restored state on an empty disk.
@@ -92,8 +93,14 @@ impl std::fmt::Debug for StateDisk {
 
 impl Backend for StateDisk {
     fn commit(&self, tx: WriteTx) -> Result<()> {
+        // The first member of a standby imports a snapshot, which has only parts of old revisions.
+        let is_position =
+            |operation| matches!(operation, Operation::Put { table: Table::Meta, key: b"applied", .. });
+        if self.tables.get(Table::Meta, b"applied")?.is_none() && !tx.operations().any(is_position) {
+            return self.tables.commit(tx);
+        }
         if self.is_in_history {
-            self.world.history.get().committed(&tx, &self.tables);
+            self.world.history.get().committed(&tx, &self.tables, self.cluster);
         }
         self.tables.commit(tx)?;
         // RocksDB also flushes by itself.

@@ -72,6 +72,23 @@ faults! {
     TimedFailover,
 }
 
+impl Fault {
+    /// Whether this is a fault of links, processes or disks, which [`disturb`] injects.
+    pub(crate) fn is_disturbance(self) -> bool {
+        self as u8 <= Self::MoveLeader as u8
+    }
+}
+
+/// Draws the duration of a disturbance.
+pub(crate) fn duration(world: &World) -> u64 {
+    let election = world.scenario.election;
+    match world.number(1..=10) {
+        1..=2 => world.skewed(election),
+        3..=5 => world.number(election / 4..=election),
+        _ => world.number(election..=4 * election),
+    }
+}
+
 /// Injects the faults of a scenario.
 pub(crate) struct Injector {
     world: &'static World,
@@ -136,12 +153,7 @@ impl Injector {
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,
             _ => {
-                let election = world.scenario.election;
-                let millis = match world.number(1..=10) {
-                    1..=2 => world.skewed(election),
-                    3..=5 => world.number(election / 4..=election),
-                    _ => world.number(election..=4 * election),
-                };
+                let millis = duration(world);
                 note!("FAULT {fault:?} of {target} for {millis} ms");
                 let may_depose =
                     matches!(fault, Fault::Isolate | Fault::Partition | Fault::LookDead | Fault::Pause);
@@ -164,7 +176,7 @@ impl Injector {
 }
 
 /// Injects a fault of links, processes or disks, and returns when it has ended.
-async fn disturb(world: &'static World, fault: Fault, target: &'static Machine, millis: u64) {
+pub(crate) async fn disturb(world: &'static World, fault: Fault, target: &'static Machine, millis: u64) {
     let outage = async |machine: &'static Machine, end| {
         let outage = machine.interrupt(end).await;
         sleep(millis).await;

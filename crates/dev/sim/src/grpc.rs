@@ -95,9 +95,9 @@ impl Client {
         requests.send_data(frame(request), is_last).map_err(broken)?;
         let (head, body) = response.await.map_err(broken)?.into_parts();
         if head.headers.contains_key("grpc-status") {
-            return Err(status(&head.headers));
+            return Err(status(self.world, &head.headers));
         }
-        Ok(Stream { requests, body, buffer: BytesMut::new() })
+        Ok(Stream { world: self.world, requests, body, buffer: BytesMut::new() })
     }
 
     async fn connect(&mut self) -> Result<SendRequest<Bytes>, CallError> {
@@ -119,6 +119,7 @@ impl Client {
 
 /// Both directions of a call.
 pub(crate) struct Stream {
+    world: &'static World,
     requests: SendStream<Bytes>,
     body: RecvStream,
     buffer: BytesMut,
@@ -138,7 +139,10 @@ impl Stream {
                 return Ok(R::decode(&self.buffer.split_to(length)[5..]).expect("a response is valid"));
             }
             let Some(data) = self.body.data().await.transpose().map_err(broken)? else {
-                return Err(status(&self.body.trailers().await.map_err(broken)?.unwrap_or_default()));
+                return Err(status(
+                    self.world,
+                    &self.body.trailers().await.map_err(broken)?.unwrap_or_default(),
+                ));
             };
             self.body.flow_control().release_capacity(data.len()).map_err(broken)?;
             self.buffer.extend_from_slice(&data);
@@ -153,10 +157,14 @@ fn frame(message: &impl Message) -> Bytes {
     frame.into()
 }
 
-fn status(headers: &HeaderMap) -> CallError {
+fn status(world: &World, headers: &HeaderMap) -> CallError {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (code, message) = (text("grpc-status"), text("grpc-message").replace("%20", " "));
     // InvalidArgument, Unimplemented, Internal and DataLoss. No fault may cause them for a valid request.
-    check!(!["3", "12", "13", "15"].contains(&code), "a valid call failed with code {code}: {message}");
+    let is_fenced = !world.scenario.standbys.is_empty() && message == api::status::CORRUPT.text();
+    check!(
+        is_fenced || !["3", "12", "13", "15"].contains(&code),
+        "a valid call failed with code {code}: {message}"
+    );
     CallError(message)
 }

@@ -7,12 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::internal::StandbyRecord;
+use api::internal::standby_record::Phase;
 use api::mvccpb::KeyValue;
-use backend::{MemBackend, Operation, Table, WriteTx};
+use backend::{Backend as _, MemBackend, Operation, Table, WriteTx};
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use prost::encoding::decode_varint;
 
+use crate::standby::Roles;
 use crate::system;
 use crate::trace::{check, note};
 
@@ -38,6 +41,7 @@ pub(crate) struct History {
     /// The number of revisions, grants and ends of leases.
     news: u64,
     newest_state: Arc<MemBackend>,
+    pub(crate) roles: Roles,
 }
 
 #[derive(Default)]
@@ -65,6 +69,7 @@ impl History {
             drift,
             news: 0,
             newest_state: Arc::default(),
+            roles: Roles::default(),
         }
     }
 
@@ -83,10 +88,13 @@ impl History {
     }
 
     /// Records what a member commits to its state.
-    pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>) {
+    pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>, cluster: usize) {
         let before = self.news;
         let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
         let mut ended = Vec::new();
+        let role = |record: &[u8]| StandbyRecord::decode(record).expect("a record is valid");
+        let stored = state.get(Table::Meta, b"standby").expect("the state is in memory");
+        let mut phase = role(&stored.unwrap_or_default()).phase();
         for operation in tx.operations() {
             match operation {
                 Operation::Put { table: Table::Rev, mut key, value } => {
@@ -98,10 +106,19 @@ impl History {
                     self.news +=
                         u64::from(!std::mem::replace(&mut self.lease(key.get_i64()).is_granted, true));
                 }
-                Operation::Delete { table: Table::Lease, mut key } => ended.push(key.get_i64()),
+                // A standby may forget a lease without keys for a moment.
+                Operation::Delete { table: Table::Lease, mut key } if phase == Phase::Primary => {
+                    ended.push(key.get_i64());
+                }
+                Operation::Put { table: Table::Meta, key: b"standby", value } => {
+                    let record = role(value.as_slice());
+                    phase = record.phase();
+                    self.roles.changed(cluster, &record);
+                }
                 _ => {}
             }
         }
+        revisions.keys().for_each(|revision| self.roles.reached(cluster, *revision));
         revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
         ended.into_iter().for_each(|id| self.lease_ends(id));
         if self.news != before {

@@ -24,6 +24,8 @@ pub(crate) struct Machine {
     world: &'static World,
     /// From 1. It is also the address in the network.
     pub(crate) number: usize,
+    /// 0 for the first cluster. Each standby has the next number.
+    pub(crate) cluster: usize,
     /// The milliseconds of its monotonic clock in a thousand true ones.
     rate: u64,
     pub(crate) state: Shared<MachineState>,
@@ -73,7 +75,7 @@ pub(crate) enum End {
 }
 
 impl Machine {
-    pub(crate) fn new(world: &'static World, number: usize) -> &'static Self {
+    pub(crate) fn new(world: &'static World, number: usize, cluster: usize) -> &'static Self {
         let (peer, client) = (vec![url(number, PEER_PORT)], vec![url(number, network::CLIENT_PORT)]);
         let config = Config {
             name: format!("m{number}"),
@@ -87,7 +89,7 @@ impl Machine {
         };
         let state = MachineState {
             config,
-            disks: Disks { log: MemoryLog::default(), state: StateDisk::new(world) },
+            disks: Disks { log: MemoryLog::default(), state: StateDisk::new(world, cluster) },
             is_enabled: false,
             outages: 0,
             status: Status::Down { until: 0 },
@@ -103,7 +105,7 @@ impl Machine {
         };
         let drift = world.scenario.drift;
         let rate = world.number(1000 - drift..=1000 + drift);
-        Box::leak(Box::new(Self { world, number, rate, state: Shared::new(state) }))
+        Box::leak(Box::new(Self { world, number, cluster, rate, state: Shared::new(state) }))
     }
 
     /// Lets the member start, as a founder of `cluster` or to join it.
@@ -190,7 +192,7 @@ impl Machine {
     /// Like [`lose_disks`](Self::lose_disks), but the disks can be put back.
     pub(crate) fn detach_disks(&self) -> Volume {
         let mut state = self.state.get();
-        let empty = Disks { log: MemoryLog::default(), state: StateDisk::new(self.world) };
+        let empty = Disks { log: MemoryLog::default(), state: StateDisk::new(self.world, self.cluster) };
         let files = PathBuf::from(format!("{self}-detached-{}", system::now()));
         // The member may not have run yet.
         fs::create_dir_all(&state.config.data_dir).expect("a directory can be created");
@@ -220,7 +222,9 @@ impl Machine {
             started = Box::pin(Server::start_in(config, environment)) => started?,
             _ = &mut stop => return Ok(()),
         };
-        self.world.ids.get().serves(&self.state.get().config.data_dir);
+        if self.cluster == 0 {
+            self.world.ids.get().serves(&self.state.get().config.data_dir);
+        }
         self.state.get().status = Status::Serving;
         self.state.get().config.force_new_cluster = false;
         let failed = tokio::select! {

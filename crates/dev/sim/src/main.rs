@@ -23,6 +23,7 @@ mod operator;
 mod run;
 mod scenario;
 mod search;
+mod standby;
 mod system;
 mod trace;
 mod world;
@@ -42,7 +43,7 @@ struct Arguments {
     /// Run this many seeds, after those in pinned-seeds.txt.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of these seeds.
+    /// The first of these seeds. From 1000000000 on, a run has standbys that take over from each other.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Plant each bug in turn, and fail unless one of the seeds finds it.

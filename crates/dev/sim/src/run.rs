@@ -1,5 +1,7 @@
 //! One run: a cluster is founded, suffers faults under load, and must then recover.
 
+use std::sync::Arc;
+
 use server::ClusterState;
 use tokio::task::JoinSet;
 
@@ -7,9 +9,9 @@ use crate::clients::watches::Watcher;
 use crate::clients::{Caller, keys, leases};
 use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
-use crate::system;
 use crate::trace::{self, check, note};
 use crate::world::{World, timeout, until};
+use crate::{standby, system};
 
 /// Runs a seed in the current directory, and ends the process with the verdict.
 pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
@@ -17,7 +19,11 @@ pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
     trace::begin(is_printed);
     let world = World::new(seed);
     note!("seed {seed}: {:?}", world.scenario);
-    world.run(plan(world));
+    if world.scenario.standbys.is_empty() {
+        world.run(plan(world));
+    } else {
+        world.run(standby::plan(world));
+    }
     unreachable!("the plan ends the process")
 }
 
@@ -33,7 +39,15 @@ async fn plan(world: &'static World) {
         operator.settle().await;
     }
 
-    let mut clients = JoinSet::new();
+    let (clients, watchers) = start_clients(world);
+    Injector::new(world).run().await;
+    stop_clients(world, clients).await;
+    check_end(world, &watchers).await;
+}
+
+/// Starts the clients. The watchers go on to the end of the run.
+pub(crate) fn start_clients(world: &'static World) -> (JoinSet<()>, Vec<Arc<Watcher>>) {
+    let (scenario, mut clients) = (&world.scenario, JoinSet::new());
     for number in 1..=scenario.key_clients {
         clients.spawn(keys::run(Caller::new(world, format!("client {number}"))));
     }
@@ -45,8 +59,12 @@ async fn plan(world: &'static World) {
     for watcher in &watchers {
         tokio::spawn(watcher.clone().run());
     }
+    (clients, watchers)
+}
 
-    Injector::new(world).run().await;
+/// Stops the clients, and waits for the end of their leases.
+pub(crate) async fn stop_clients(world: &'static World, mut clients: JoinSet<()>) {
+    let scenario = &world.scenario;
     clients.shutdown().await;
     note!("the clients have stopped");
 
@@ -58,7 +76,11 @@ async fn plan(world: &'static World) {
         live.is_empty(),
         "no progress: the leases {live:x?} have not ended {limit} ms after their last renewal"
     );
+}
 
+/// Checks the final state, and ends the run.
+pub(crate) async fn check_end(world: &'static World, watchers: &[Arc<Watcher>]) {
+    let operator = Operator(world);
     operator.in_time("the comparison of hashes", operator.compare_hashes()).await;
     let last = world.history.get().last();
     let orphans = world.history.get().range(&("l".into(), "m".into()), last);

@@ -54,13 +54,16 @@ pub(crate) struct Scenario {
     pub(crate) observers: usize,
     /// Whether the members have different values of `--leader-priority`.
     pub(crate) has_priorities: bool,
+    /// The number of members of each standby.
+    pub(crate) standbys: Vec<usize>,
+}
+
+fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
+    choices[random.usize(..choices.len())]
 }
 
 impl Scenario {
     pub(crate) fn draw(random: &mut Rng) -> Self {
-        fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
-            choices[random.usize(..choices.len())]
-        }
         let (heartbeat, election) = pick(random, &[(50, 250), (50, 500), (100, 500), (100, 1000)]);
         let mut faults = vec![pick(random, Fault::ALL)];
         // Most consensus bugs need a leader that was replaced without knowing it.
@@ -99,6 +102,7 @@ impl Scenario {
             lists_all: random.bool(),
             observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
             has_priorities: random.u8(..4) == 0,
+            standbys: Vec::new(),
         };
         if scenario.auto_join && scenario.founders == 1 {
             scenario.faults.push(Fault::LoseDisks);
@@ -108,6 +112,18 @@ impl Scenario {
         }
         scenario.faults.extend((scenario.observers > 0).then_some(Fault::LoseObservers));
         scenario
+    }
+
+    /// Adds one or two standbys. The members of each cluster then stay the same.
+    pub(crate) fn add_standbys(&mut self, random: &mut Rng) {
+        self.founders = pick(random, &[1, 3]);
+        self.standbys = pick(random, &[&[1][..], &[3], &[3], &[1, 1]]).to_vec();
+        (self.auto_join, self.observers, self.has_priorities) = (false, 0, false);
+        self.faults.retain(|fault| fault.is_disturbance());
+        self.faults.push(pick(random, &[Fault::Isolate, Fault::HoldConnections, Fault::Kill, Fault::Pause]));
+        self.fault_interval = pick(random, &[1000, 2500, 8000]);
+        self.lease_holders = self.lease_holders.max(1);
+        self.think = self.think.min(600);
     }
 
     /// The settings that all members share.

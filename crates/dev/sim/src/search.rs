@@ -14,6 +14,8 @@ use std::time::Instant;
 use host::planted::Bug;
 use rustix::process::{Resource, Rlimit, setrlimit};
 
+use crate::standby;
+
 /// A run that takes more seconds of CPU time than this is in an endless loop.
 const CPU_SECONDS_MAX: u64 = 20;
 /// A run that takes more seconds than this, even on a busy machine, is in a deadlock.
@@ -142,6 +144,9 @@ pub(crate) fn find_planted(seeds: Range<u64>, only: Option<Bug>) -> bool {
     let mut missed = 0;
     for bug in Bug::ALL.iter().filter(|bug| only.is_none_or(|only| only == **bug)) {
         let mut first: Option<(u64, String)> = None;
+        let skipped =
+            if bug.needs_standby() && seeds.start < standby::FIRST_SEED { standby::FIRST_SEED } else { 0 };
+        let seeds = seeds.start + skipped..seeds.end + skipped;
         run_all(
             seeds.clone(),
             |seed| run(seed, Some(*bug), false),

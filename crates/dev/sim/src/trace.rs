@@ -35,6 +35,8 @@ const COUNTED: &[&str] = &[
     "a member has returned without data; replacing it",
     "all listed members are new; founding a cluster",
     "applied snapshot",
+    "disarmed a fence at the source",
+    "fenced the source",
     "finished scheduled compaction",
     "membership changed",
     "replaying committed entries",

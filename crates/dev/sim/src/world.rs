@@ -12,7 +12,7 @@ use crate::ids::Ids;
 use crate::machine::{Machine, Process};
 use crate::network::Network;
 use crate::scenario::Scenario;
-use crate::system;
+use crate::{standby, system};
 
 /// A value of the simulation. There is one thread; the lock only satisfies the `Sync` bounds of the members.
 #[derive(Default)]
@@ -49,7 +49,10 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64) -> &'static Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let scenario = Scenario::draw(&mut random);
+        let mut scenario = Scenario::draw(&mut random);
+        if seed >= standby::FIRST_SEED {
+            scenario.add_standbys(&mut random);
+        }
         Box::leak(Box::new(Self {
             network: Shared::new(Network::new(&scenario, random.fork())),
             history: Shared::new(History::new(scenario.drift)),
@@ -62,8 +65,13 @@ impl World {
 
     /// Adds a machine with empty disks, which does not run yet.
     pub(crate) fn add_machine(&'static self) -> &'static Machine {
+        self.add_machine_to(0)
+    }
+
+    /// Like [`add_machine`](Self::add_machine), for any cluster.
+    pub(crate) fn add_machine_to(&'static self, cluster: usize) -> &'static Machine {
         let number = self.machines.get().len() + 1;
-        let machine = Machine::new(self, number);
+        let machine = Machine::new(self, number, cluster);
         self.machines.get().push(machine);
         machine
     }

@@ -188,6 +188,11 @@ impl Caller {
 
     async fn compact(&mut self) -> Result<(), CallError> {
         let revision = 1.max(self.floor() - self.world.skewed(64).cast_signed());
+        self.compact_at(revision).await
+    }
+
+    pub(crate) async fn compact_at(&mut self, revision: i64) -> Result<(), CallError> {
+        let revision = self.world.history.get().roles.compactable(revision);
         let compacted = self.world.history.get().compacted;
         self.world.history.get().compacted = compacted.max(revision);
         let request = CompactionRequest { revision, physical: self.world.chance(30) };

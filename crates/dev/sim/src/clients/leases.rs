@@ -99,6 +99,10 @@ impl Caller {
             let response: LeaseTimeToLiveResponse =
                 self.call(&format!("TTL of {id:x}"), "Lease/LeaseTimeToLive", &request).await?;
             note!("{} is told that {id:x} has {} of {} s", self.name, response.ttl, response.granted_ttl);
+            // A fenced cluster tells the remaining times that it knows, because its standby needs them.
+            if self.world.history.get().roles.was_superseded_since(begun) {
+                return Ok(true);
+            }
             response.granted_ttl > 0
         };
         self.world.history.get().lease_answered(id, begun, exists);

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use backend::{Backend as _, DiskBackend, Table};
@@ -113,11 +114,16 @@ impl Replica {
     /// Imports the snapshot with this name into an empty directory.
     pub(crate) fn load(snapshot: Name, file: File, directory: TempDir) -> Result<Self> {
         let reader = Reader::new(file)?;
-        let Contents { position, users, is_bumped, .. } = Contents::read(&reader)?;
+        let (contents, imported) = thread::scope(|scope| {
+            let contents = scope.spawn(|| Contents::read(&reader));
+            let imported = migrate::import_snapshot(directory.path(), &reader);
+            (contents.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), imported)
+        });
+        let Contents { position, users, is_bumped, .. } = contents?;
         if position.revision != snapshot.last {
             return Err(Error::broken(format!("{snapshot} has revision {}", position.revision)));
         }
-        let backend = migrate::import_snapshot(directory.path(), &reader)?;
+        let backend = imported?;
         drop(reader);
         let store = mvcc::Store::open(backend.clone())?;
         store.interrupted_compaction().as_ref().map(compact).transpose()?;

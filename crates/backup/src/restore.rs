@@ -4,6 +4,7 @@ use std::fs::File;
 
 use changes::Record;
 use futures_util::{StreamExt as _, stream};
+use tokio::sync::mpsc;
 
 use crate::catalog::Route;
 use crate::name::{Name, Object};
@@ -189,16 +190,28 @@ impl Backup {
             let backup = self.clone();
             async move { (object, joined(tokio::spawn(async move { backup.segment(&object).await }).await)) }
         });
-        let (mut reads, mut done) = (stream::iter(reads).buffered(READ_AHEAD), 0);
-        while let Some((Object { name, bytes }, segment)) = reads.next().await {
-            self.show("applying changes", done, total);
-            let before =
-                Point { revision: name.start.max(base.revision), time: name.since.max(base.time), ..base };
-            let applied = blocking(move || replica.apply(segment?, limit).map(|()| replica)).await;
-            replica = applied.map_err(|error| error.after(Some(before)))?;
-            done += bytes;
-        }
-        Ok(replica)
+        let (sender, mut received) = mpsc::channel(1);
+        let read = async move {
+            let mut reads = stream::iter(reads).buffered(READ_AHEAD);
+            while let Some(segment) = reads.next().await
+                && sender.send(segment).await.is_ok()
+            {}
+        };
+        // One thread applies all segments. Each of many threads would keep the memory of its parts of the index.
+        let backup = self.clone();
+        let apply = blocking(move || {
+            let mut done = 0;
+            while let Some((Object { name, bytes }, segment)) = received.blocking_recv() {
+                backup.show("applying changes", done, total);
+                let before =
+                    Point { revision: name.start.max(base.revision), time: name.since.max(base.time), ..base };
+                let applied = Result::and_then(segment, |segment| replica.apply(segment, limit));
+                applied.map_err(|error| error.after(Some(before)))?;
+                done += bytes;
+            }
+            Ok(replica)
+        });
+        tokio::join!(read, apply).1
     }
 
     /// The last point that a snapshot from before this time leads to. It is found by restoring it.

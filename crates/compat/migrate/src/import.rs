@@ -56,7 +56,11 @@ pub(crate) fn fill(backend: &dyn Backend, reader: &Reader<File>, bump: Option<i6
 /// # Errors
 /// The snapshot is damaged, or the tables cannot be written.
 pub fn import_snapshot(path: &Path, reader: &Reader<File>) -> Result<Arc<DiskBackend>> {
-    Ok(create(path, reader, None)?.0)
+    // The tool reads its tables in order, so a cache would not help.
+    let options = backend::Options { cache_bytes: 8 << 20, write_buffer_bytes: 2 * WRITE_BUFFER_BYTES_MIN };
+    let disk = Arc::new(DiskBackend::open(path, options)?);
+    fill(&*disk, reader, None)?;
+    Ok(disk)
 }
 
 /// Fails if [`create`] would refuse the database. The keys are imported in pieces, and each piece is dropped.

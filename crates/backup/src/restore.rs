@@ -203,8 +203,11 @@ impl Backup {
             let mut done = 0;
             while let Some((Object { name, bytes }, segment)) = received.blocking_recv() {
                 backup.show("applying changes", done, total);
-                let before =
-                    Point { revision: name.start.max(base.revision), time: name.since.max(base.time), ..base };
+                let before = Point {
+                    revision: name.start.max(base.revision),
+                    time: name.since.max(base.time),
+                    ..base
+                };
                 let applied = Result::and_then(segment, |segment| replica.apply(segment, limit));
                 applied.map_err(|error| error.after(Some(before)))?;
                 done += bytes;

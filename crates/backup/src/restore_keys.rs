@@ -27,6 +27,8 @@ pub struct KeyOptions {
     pub delete_newer: bool,
     /// Whether to write. Otherwise the outcomes are what would happen.
     pub write: bool,
+    /// Keys that were put after this revision of the cluster stay as they are.
+    pub unchanged_since: i64,
     /// The timeout of each call.
     pub timeout: Duration,
 }
@@ -34,7 +36,8 @@ pub struct KeyOptions {
 impl KeyOptions {
     /// Options that only compare the keys with this prefix.
     pub fn new(prefix: impl Into<Bytes>) -> Self {
-        Self { prefix: prefix.into(), delete_newer: false, write: false, timeout: Duration::from_secs(5) }
+        let (prefix, timeout) = (prefix.into(), Duration::from_secs(5));
+        Self { prefix, delete_newer: false, write: false, unchanged_since: i64::MAX, timeout }
     }
 
     async fn within<T>(&self, call: impl IntoFuture<Output = client::Result<T>>) -> client::Result<T> {
@@ -60,7 +63,7 @@ pub enum KeyOutcome {
     Newer,
     /// The key's lease has ended. Without the lease, a lock would be held for ever.
     LeaseEnded,
-    /// Another client changed the key after it was compared.
+    /// Another client changed the key after it was compared, or after [`KeyOptions::unchanged_since`].
     Conflict,
     /// The value fitted into a put, but does not fit into a transaction.
     TooLarge,
@@ -144,6 +147,9 @@ async fn restore(
         (None, _) if options.delete_newer => (KeyOutcome::Deleted, Delete::new(key.clone()).into()),
         (None, _) => return Ok(KeyOutcome::Newer),
     };
+    if live.as_ref().is_some_and(|live| live.mod_revision > options.unchanged_since) {
+        return Ok(KeyOutcome::Conflict);
+    }
     if !options.write {
         return Ok(outcome);
     }

@@ -39,7 +39,7 @@ pub(super) static EXPORT: [Flag; 6] = [
     TO_TIME,
 ];
 
-pub(super) static RESTORE_KEYS: [Flag; 9] = [
+pub(super) static RESTORE_KEYS: [Flag; 10] = [
     CHAIN,
     Flag::bool("delete-newer", "also delete the keys with the prefix that did not exist then"),
     KEY_FILE,
@@ -48,5 +48,6 @@ pub(super) static RESTORE_KEYS: [Flag; 9] = [
     TEMP_DIR,
     TO_REVISION,
     TO_TIME,
+    Flag::int("unchanged-since", "leave out the keys that were put after this revision of the cluster"),
     Flag::bool("yes", "write the changes; without this flag they are only shown"),
 ];

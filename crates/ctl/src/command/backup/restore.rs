@@ -169,11 +169,15 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         .ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix, which must not be empty"))?;
     let (options, mut keys) = (options(&parsed)?, KeyOptions::new(prefix.to_owned()));
     (keys.write, keys.delete_newer) = (parsed.on("yes"), parsed.on("delete-newer"));
+    if parsed.is_set("unchanged-since") {
+        keys.unchanged_since = parsed.int("unchanged-since");
+    }
     keys.timeout = session.globals.command_timeout();
     let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
     let client = session.connect().await?;
     // The replay may take long, so a cluster that does not answer is reported first.
-    session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
+    let first = session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
+    let seen = first.header.unwrap_or_default().revision.min(keys.unchanged_since);
     let mut signals = Signals::listen()?;
     let restored = restore(&backup, &options, &mut signals).await?;
 
@@ -203,6 +207,7 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
     let (point, unchanged) = (restored.point(), count(KeyOutcome::Unchanged));
     if is_json {
         let mut json = json!({ "point": point_json(&point), "written": keys.write, "unchanged": unchanged });
+        json["unchanged_since"] = seen.into();
         for (outcome, field, _) in OUTCOMES {
             json[field] =
                 listed.iter().filter(|(known, _)| *known == outcome).map(|(_, key)| key.as_str()).collect();
@@ -214,7 +219,8 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         say(format!("{verb} {} to {point}; {unchanged} unchanged", counted(changes, "key")))?;
         if !keys.write && changes > 0 {
             say(format!(
-                "Nothing was written. To write, add --yes, with --to-revision {} --chain {} as the point.",
+                "Nothing was written. To write this, add --yes --unchanged-since {seen}, with --to-revision {} --chain {} \
+                 as the point.",
                 point.revision, point.chain
             ))?;
         }

@@ -117,6 +117,13 @@ fn restore_keys_shows_its_changes_and_writes_them_only_with_yes() {
         assert_eq!((&json["unchanged"], &json["deleted"][0]), (&303.into(), &"YXBwL25ldw==".into()));
         assert_eq!((member.get("app/new").await, member.get("other").await), (None, None));
         assert_eq!(member.revision().await, last + 5);
+
+        // The preview names a revision that protects the keys which are put after it.
+        assert!(shown.contains(&format!("add --yes --unchanged-since {last}, ")), "{shown}");
+        member.put("app/changed", "after the preview").await;
+        let said = backup.ask(&format!("{line} --yes --unchanged-since {last}"));
+        assert!(said.err.contains("could not write 1 key"), "{said:?}");
+        assert_eq!(member.revision().await, last + 6);
     });
 }
 

@@ -72,6 +72,7 @@ use crate::net::Access;
 use crate::spans::{self, Tracer};
 use crate::standby::Standby;
 use crate::state::MemberState;
+use crate::watch_hub::SharedLines;
 
 /// The state that all handlers share.
 pub(crate) struct GrpcServer {
@@ -95,6 +96,7 @@ pub(crate) struct GrpcServer {
     pub(crate) pprof: bool,
     /// Whether the API is also served as JSON over plain HTTP.
     pub(crate) gateway: bool,
+    pub(crate) gateway_lines: SharedLines,
     /// Whether to serve the console.
     pub(crate) console: bool,
     /// Whether the console offers changes.

@@ -31,6 +31,7 @@ use self::inbox::{HubHandle, IDLE_COMMITS, Message, WatchedRanges};
 pub(crate) use self::outbox::Stream;
 use self::outbox::StreamOutbox;
 use self::shared_events::SharedEvents;
+pub(crate) use self::shared_events::SharedLines;
 use self::thread::Thread;
 use crate::clock::Clock;
 use crate::grpc::KnownLeader;

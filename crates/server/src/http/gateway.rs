@@ -33,6 +33,7 @@ use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
 use crate::net::CommonName;
 use crate::services::{GrpcResponse, GrpcServer, reserves_memory};
+use crate::watch_hub::SharedLines;
 
 /// The path of each method, and its gRPC name. Paths of etcd's API are below `/v3/`.
 const PATHS: &[(&str, &str)] = &[
@@ -152,7 +153,7 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
             Ok(body) => ok(body),
             Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
         },
-        Ok(GrpcResponse::Many(frames)) => many(method.output(), frames).await,
+        Ok(GrpcResponse::Many(frames)) => many(method.output(), frames, server.gateway_lines.clone()).await,
         Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),
         Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
     }
@@ -196,12 +197,16 @@ async fn one(
 
 /// The response of a streaming method. It begins with the first message, so that a call that fails before it
 /// gets its own HTTP status.
-async fn many(message: MessageDescriptor, mut frames: Box<dyn Frames>) -> Response<Body> {
+async fn many(
+    message: MessageDescriptor,
+    mut frames: Box<dyn Frames>,
+    shared: SharedLines,
+) -> Response<Body> {
     let first = std::future::poll_fn(|cx| frames.poll_frames(cx)).await;
     if let Some(Err(failure)) = &first {
         return refuse(status(failure.code), last_line(failure));
     }
-    ok(Body::Plain(Box::new(JsonLines { message, frames, next: Some(first), rest: Bytes::new() })))
+    ok(Body::Plain(Box::new(JsonLines { message, frames, shared, next: Some(first), rest: Bytes::new() })))
 }
 
 /// Converts framed messages to lines of JSON. Each line is returned separately and becomes its own HTTP
@@ -209,6 +214,7 @@ async fn many(message: MessageDescriptor, mut frames: Box<dyn Frames>) -> Respon
 struct JsonLines {
     message: MessageDescriptor,
     frames: Box<dyn Frames>,
+    shared: SharedLines,
     /// The first result, which was read to determine the HTTP status.
     next: Option<Option<Result<Bytes, Failure>>>,
     /// Messages that arrived together with the last one.
@@ -229,7 +235,7 @@ impl Frames for JsonLines {
             }
         }
         Poll::Ready(match line(&self.message, &mut self.rest) {
-            Ok(line) => Some(Ok(line)),
+            Ok(line) => Some(Ok(self.shared.share(line))),
             Err(failure) => self.end(&failure),
         })
     }
@@ -244,14 +250,18 @@ impl JsonLines {
 }
 
 /// Converts the first of these framed messages to a line, and removes it from `frames`.
-fn line(message: &MessageDescriptor, frames: &mut Bytes) -> Result<Bytes, Failure> {
+fn line(message: &MessageDescriptor, frames: &mut Bytes) -> Result<Vec<u8>, Failure> {
     frames.advance(1);
     let length = frames.get_u32() as usize;
     let mut line = Vec::with_capacity(2 * length);
     line.extend_from_slice(b"{\"result\":");
     json::write(message, frames.split_to(length), &mut line)?;
     line.extend_from_slice(b"}\n");
-    Ok(line.into())
+    // An empty rest would keep the whole buffer.
+    if frames.is_empty() {
+        *frames = Bytes::new();
+    }
+    Ok(line)
 }
 
 fn last_line(failure: &Failure) -> String {
@@ -334,11 +344,30 @@ mod tests {
             let answer = LeaseKeepAliveResponse { id, ..Default::default() };
             push_frame(&mut frames, &[&answer.encode_to_vec()]);
         }
-        let answer = many(METHODS["lease/keepalive"].output(), Box::new(AtOnce(Some(frames.into())))).await;
+        let frames = Box::new(AtOnce(Some(frames.into())));
+        let answer = many(METHODS["lease/keepalive"].output(), frames, SharedLines::default()).await;
         let (mut body, mut chunks) = (answer.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
             chunks.push(frame.unwrap().into_data().unwrap());
         }
         assert_eq!(chunks, ["{\"result\":{\"ID\":\"1\"}}\n", "{\"result\":{\"ID\":\"2\"}}\n"]);
+    }
+
+    /// Regression: each paused watcher had its own text of a large event.
+    #[tokio::test]
+    async fn watchers_share_the_text_of_a_large_event() {
+        let shared = SharedLines::default();
+        let line = async |value: u8| {
+            let kv = Some(api::mvccpb::KeyValue { value: vec![value; 1 << 16].into(), ..Default::default() });
+            let events = vec![api::mvccpb::Event { kv, ..Default::default() }];
+            let frame = crate::grpc::frame::message(&api::etcdserverpb::WatchResponse {
+                events,
+                ..Default::default()
+            });
+            let answer = many(METHODS["watch"].output(), Box::new(AtOnce(Some(frame))), shared.clone()).await;
+            answer.into_body().frame().await.unwrap().unwrap().into_data().unwrap()
+        };
+        let (first, same, other) = (line(1).await, line(1).await, line(2).await);
+        assert!(first.as_ptr() == same.as_ptr() && first != other);
     }
 }

@@ -54,7 +54,7 @@ use crate::state::compactor::Worker;
 use crate::state::disk::Disk;
 use crate::state::life;
 use crate::state::parts::Parts;
-use crate::watch_hub::Watches;
+use crate::watch_hub::{SharedLines, Watches};
 
 /// The size of the recent log entries kept in memory, from which they are applied.
 const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -551,6 +551,7 @@ impl Joined {
             standby: Arc::new(Standby::new(config, Arc::clone(member), node.clone(), source_dialer)),
             limits: limits(config),
             gateway: config.enable_grpc_gateway,
+            gateway_lines: SharedLines::default(),
             console: config.console || config.console_write,
             console_write: config.console_write,
             v2: config.enable_v2.then(v2::Service::default),

@@ -11,7 +11,7 @@ use host::Host;
 use watch::Outbox;
 
 use super::inbox::{HubHandle, Message, StreamRequest};
-use super::shared_events::SharedEvents;
+use super::shared_events::{EventBytes, SHARED_BYTES, SharedEvents};
 use crate::grpc::pieces::PIECE_BYTES;
 use crate::grpc::{SEND_BYTES, frame, push_frame};
 
@@ -21,8 +21,6 @@ const OUTBOX_BYTES: usize = 1024 * 1024;
 /// From this size on the connection is woken at once instead of after the hub's turn. Otherwise the outbox
 /// could fill up meanwhile.
 const WAKE_BYTES: usize = OUTBOX_BYTES / 4;
-/// Outboxes share the events of a response of this size or more.
-const SHARED_BYTES: usize = 64 * 1024;
 
 /// The responses for one client that are not sent yet.
 #[derive(Debug)]
@@ -40,15 +38,6 @@ enum OutboxPart {
     Own(Bytes),
     /// Shared events, and how many of their bytes were taken.
     Shared(Arc<Vec<u8>>, usize),
-}
-
-/// Lets [`Bytes`] own shared events.
-struct EventBytes(Arc<Vec<u8>>);
-
-impl AsRef<[u8]> for EventBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 #[derive(Debug, Default)]

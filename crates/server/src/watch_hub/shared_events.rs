@@ -5,10 +5,36 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use bytes::Bytes;
+
+/// Events and lines of this size or more are shared.
+pub(super) const SHARED_BYTES: usize = 64 * 1024;
 /// How many bytes at the beginning are hashed. They contain the first key and its revision.
 const HASHED_BYTES: usize = 1024;
+
+/// Lets [`Bytes`] own shared events.
+pub(super) struct EventBytes(pub(super) Arc<Vec<u8>>);
+
+impl AsRef<[u8]> for EventBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Keeps one copy of equal lines that the JSON gateway sends to watchers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedLines(Arc<Mutex<SharedEvents>>);
+
+impl SharedLines {
+    pub(crate) fn share(&self, line: Vec<u8>) -> Bytes {
+        if line.len() < SHARED_BYTES {
+            return line.into();
+        }
+        Bytes::from_owner(EventBytes(self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&[&line])))
+    }
+}
 
 /// The events that outboxes hold, by length and hash.
 #[derive(Debug, Default)]

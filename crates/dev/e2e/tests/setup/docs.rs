@@ -247,6 +247,7 @@ pages! {
     recovery_commands_work: "docs/recovery.md"
     security_commands_work: "docs/security.md"
     space_commands_work: "docs/space.md"
+    standby_commands_work: "docs/standby.md"
     testing_commands_work: "docs/testing.md"
     troubleshooting_commands_work: "docs/troubleshooting.md"
     v2_api_commands_work: "docs/v2-api.md"

@@ -54,7 +54,24 @@ etcd-rs-ctl() {
     all_ready || return
     # The page starts this command in the background, and `$!` must be its process.
     if [ "${1:-} ${2:-}" = 'backup run' ]; then exec setpriv --pdeathsig KILL etcd-rs-ctl "$@"; fi
-    command etcd-rs-ctl "$@"
+    case " $* " in
+        # The page ends this command with Ctrl-C, and a hidden step does so with this file.
+        *' make-mirror '*) echo "$BASHPID" >mirror.pid && exec etcd-rs-ctl "$@" ;;
+        *' standby '*) repeat_while_late "$@" ;;
+        *) command etcd-rs-ctl "$@" ;;
+    esac
+}
+# On a busy machine a standby lags, or the source has not yet dropped the watcher of a former leader.
+repeat_while_late() {
+    local late='not compared yet|behind the source|cannot be reached|timed out|other clients watch'
+    local output status
+    for _ in {1..100}; do
+        output=$(command etcd-rs-ctl "$@" 2>&1) && status=0 || status=$?
+        [[ $output =~ $late ]] || break
+        sleep 0.2
+    done
+    echo "$output"
+    return "$status"
 }
 etcdctl() { all_ready && command etcdctl "$@"; }
 curl() { all_ready && command curl --silent --show-error "$@"; }

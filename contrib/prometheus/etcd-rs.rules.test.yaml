@@ -108,3 +108,33 @@ tests:
   - {series: 'up{job="etcd-rs/shop/etcd/voter", instance="a"}', values: 1x30}
   alert_rule_test:
   - {alertname: EtcdQuorumLost, eval_time: 20m}
+
+- name: a standby lags for a moment, then for long, and then stops
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_standby_lag_seconds{job="etcd", instance="a"}', values: 0.01x4 9 0.01x4 60+60x20}
+  - {series: 'etcd_rs_standby_role{job="etcd", instance="a", role="following"}', values: 1x19 stale}
+  - {series: 'etcd_rs_standby_role{job="etcd", instance="a", role="stopped"}', values: _x20 1x10}
+  promql_expr_test:
+  - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+  - expr: count by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 15m
+    exp_samples: [{labels: '{alertname="EtcdStandbyBehind"}', value: 1}]
+  - expr: count by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 25m
+    exp_samples: [{labels: '{alertname="EtcdStandbyStopped"}', value: 1}]
+
+- name: a fence is not reported as damage, and a short one not at all
+  interval: 1m
+  input_series:
+  - {series: 'etcd_debugging_server_alarms{job="etcd-old", alarm_type="CORRUPT", server_id="fe4ced00a1b20001"}', values: 1x10}
+  - {series: 'etcd_debugging_server_alarms{job="etcd-back", alarm_type="CORRUPT", server_id="fe4cee00a1b20002"}', values: 1x10}
+  - {series: 'etcd_debugging_server_alarms{job="etcd-swap", alarm_type="CORRUPT", server_id="fe4ced00c3d40001"}', values: _x5 1 stale}
+  - {series: 'etcd_debugging_server_alarms{job="etcd-bad", alarm_type="CORRUPT", server_id="fe4ced1"}', values: 1x10}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="EtcdFenced", job="etcd-old"}', value: 1}
+    - {labels: '{alertname="EtcdFenced", job="etcd-back"}', value: 1}
+    - {labels: '{alertname="EtcdAlarmRaised", job="etcd-bad"}', value: 1}

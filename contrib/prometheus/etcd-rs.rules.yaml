@@ -61,11 +61,35 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for heartbeats to {{ $labels.To }}."
   - alert: EtcdAlarmRaised
-    expr: max by (job, alarm_type, server_id) (etcd_debugging_server_alarms) > 0
+    # A fence has its own alert, because it must not be disarmed.
+    expr: max by (job, alarm_type, server_id) (etcd_debugging_server_alarms{server_id!~"fe4ce[de].{10}"}) > 0
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }}: member {{ $labels.server_id }} has raised the alarm {{ $labels.alarm_type }}."
       description: NOSPACE stops puts, CORRUPT all writes. docs/space.md and docs/recovery.md say how to end them.
+
+- name: etcd-rs.standby
+  rules:
+  - alert: EtcdStandbyBehind
+    expr: etcd_rs_standby_lag_seconds > 5 unless on (job, instance) etcd_rs_standby_role{role="stopped"}
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: "The standby {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source."
+      description: Its writes and linearizable reads are slow or fail. etcd-rs-ctl standby status shows the cause.
+  - alert: EtcdStandbyStopped
+    expr: max by (job) (etcd_rs_standby_role{role="stopped"}) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: "The standby {{ $labels.job }} has stopped following its source."
+      description: etcd-rs-ctl standby status shows the cause. docs/standby.md says how to replace the standby.
+  - alert: EtcdFenced
+    expr: max by (job) (etcd_debugging_server_alarms{server_id=~"fe4ce[de].{10}"}) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.job }} is fenced and refuses writes."
+      description: Do not disarm the alarm. If another cluster has taken over, stop this one or make it a standby; see docs/standby.md.
 
 - name: etcd-rs.requests
   rules:

@@ -48,6 +48,12 @@ impl Dialler {
         Ok(Self(Arc::new(security)))
     }
 
+    /// Like [`new`](Self::new), for HTTP/1.1. A client port of etcd speaks only the protocol of the TLS handshake.
+    pub(crate) fn http1(settings: Settings) -> Result<Self> {
+        let connector = Connector::http1(settings.clone())?.into();
+        Ok(Self(Arc::new(DialSecurity { settings, connector })))
+    }
+
     async fn connect(self, url: String) -> io::Result<Box<dyn Io>> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         let url = Url::parse(&url).map_err(invalid)?;

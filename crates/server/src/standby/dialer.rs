@@ -72,7 +72,7 @@ impl SourceDialer {
     pub(super) async fn metrics(&self, url: &str) -> Result<String, String> {
         let dial = match &self.network {
             Some(network) => Arc::clone(network),
-            None => Arc::new(Dialler::new(self.options.tls()).map_err(|error| error.to_string())?),
+            None => Arc::new(Dialler::http1(self.options.tls()).map_err(|error| error.to_string())?),
         };
         let url = Url::parse(url)?;
         let fetched =

@@ -58,7 +58,8 @@ pub(crate) fn all(products: &[Product], results: &Results) -> Vec<Plot> {
 
 fn pairs<'a>(rows: impl Iterator<Item = &'a Row>, products: usize, show: Show) -> Vec<Pair> {
     rows.map(|row| {
-        let bars = (0..products).map(|product| row.median(product).and_then(|figure| show(row.unit, figure)));
+        let bars =
+            (0..products).map(|product| row.median(product).and_then(|figure| show(row.unit, &figure)));
         (row.load.clone(), bars.collect::<Vec<_>>())
     })
     .filter(|(_, bars)| bars.iter().any(Option::is_some))

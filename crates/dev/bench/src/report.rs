@@ -72,7 +72,7 @@ pub(crate) fn markdown(flags: &Flags, products: &[Product], results: &Results) -
 fn table_line(row: &Row, products: usize) -> String {
     let cell = |show: &dyn Fn(&Figure) -> Option<String>| {
         let shown: Vec<Option<String>> =
-            (0..products).map(|product| row.median(product).and_then(show)).collect();
+            (0..products).map(|product| row.median(product).as_ref().and_then(show)).collect();
         if shown.iter().all(Option::is_none) {
             return String::new();
         }
@@ -175,6 +175,8 @@ pub(crate) fn value(unit: Unit, value: f64) -> String {
         Unit::PerSecond => format!("{} /s", digits(value)),
         Unit::Seconds => time(Duration::from_secs_f64(value.clamp(0.0, 1e9))),
         Unit::Bytes => bytes(value),
+        Unit::Share => format!("{:.1} %", 100.0 * value),
+        Unit::Count => value.to_string(),
     }
 }
 

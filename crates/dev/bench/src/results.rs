@@ -18,6 +18,10 @@ pub(crate) enum Unit {
     Seconds,
     /// Memory or disk space; lower is better.
     Bytes,
+    /// A part of a whole, shown in percent; lower is better.
+    Share,
+    /// A number of failures; lower is better.
+    Count,
 }
 
 /// The result of one load in one round.
@@ -41,6 +45,26 @@ pub(crate) struct Figure {
     pub(crate) note: Option<String>,
 }
 
+impl Figure {
+    /// The means of the numbers of two figures, with the longer pause and both notes.
+    pub(crate) fn mean(&self, other: &Self) -> Self {
+        let time = |a: Option<Duration>, b: Option<Duration>| Some((a? + b?) / 2);
+        let number = |a: Option<f64>, b: Option<f64>| Some(f64::midpoint(a?, b?));
+        let mut notes: Vec<&str> = self.note.iter().chain(&other.note).map(String::as_str).collect();
+        notes.dedup();
+        Self {
+            value: f64::midpoint(self.value, other.value),
+            p50: time(self.p50, other.p50),
+            p99: time(self.p99, other.p99),
+            max: time(self.max, other.max),
+            cpu_micros: number(self.cpu_micros, other.cpu_micros),
+            written: number(self.written, other.written),
+            pause: self.pause.max(other.pause),
+            note: (!notes.is_empty()).then(|| notes.join("; ")),
+        }
+    }
+}
+
 /// The figures of one load, for each product and round.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
@@ -50,17 +74,22 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// The median figure of a product.
-    pub(crate) fn median(&self, product: usize) -> Option<&Figure> {
+    /// The median figure of a product. With an even number of rounds, its numbers are the means of the middle two.
+    pub(crate) fn median(&self, product: usize) -> Option<Figure> {
         let mut figures: Vec<&Figure> = self.figures.get(product)?.iter().collect();
         figures.sort_by(|a, b| a.value.total_cmp(&b.value));
-        figures.get(figures.len().checked_sub(1)? / 2).copied()
+        Some(figures[figures.len().checked_sub(1)? / 2].mean(figures[figures.len() / 2]))
     }
 
     /// How many times better the first product is than the second.
     pub(crate) fn ratio(&self) -> Option<f64> {
         let (ours, peer) = (self.median(0)?.value, self.median(1)?.value);
-        let ratio = if self.unit == Unit::PerSecond { ours / peer } else { peer / ours };
+        let ratio = match self.unit {
+            Unit::PerSecond => ours / peer,
+            Unit::Seconds | Unit::Bytes => peer / ours,
+            // These figures are often zero, or differ from zero only by noise.
+            Unit::Share | Unit::Count => return None,
+        };
         ratio.is_finite().then_some(ratio)
     }
 }
@@ -122,5 +151,23 @@ impl Meter {
             max: Some(latencies.max()),
             ..self.figure(server, outcome.rate(), latencies.count())?
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_of_an_even_number_of_rounds_is_between_the_middle_two() {
+        // Regression: the median of two rounds was the lower value.
+        let median = |values: &[f64]| {
+            let figures = values.iter().map(|value| Figure { value: *value, ..Figure::default() }).collect();
+            let row = Row { load: String::new(), unit: Unit::Seconds, figures: vec![figures] };
+            row.median(0).map(|figure| figure.value)
+        };
+        let rounds = [4.0, 2.0, 9.0, 5.0];
+        let medians = [0, 1, 2, 3, 4].map(|count| median(&rounds[..count]));
+        assert_eq!(medians, [None, Some(4.0), Some(3.0), Some(4.0), Some(4.5)]);
     }
 }

@@ -24,13 +24,18 @@ pub(crate) struct Flags {
     /// Run only these loads.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) only: Vec<LoadName>,
-    /// The number of keys for the loads `keys` and `snapshot` [default: 1000000, with --quick 50000]
+    /// The number of keys for the loads `keys`, `snapshot` and `backup`; `standby` has a tenth as many keys, and a
+    /// hundredth as many leases [default: 1000000, with --quick 50000]
     #[arg(long)]
     keys: Option<u64>,
+    /// The number of changes in the load `backup` [default: the number of keys]
+    #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(10..))]
+    pub(crate) backup_changes: Option<u64>,
     /// The size of a value in the load `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed load, in seconds.
+    /// The duration of each timed load, in seconds. `fairness` measures six times as long, and the lag of `standby`
+    /// twice as long.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
     /// How often short loads are repeated; the median is reported.
@@ -93,6 +98,8 @@ pub(crate) enum LoadName {
     Snapshot,
     /// A million keys and a million changes: puts beside `backup run`, and exports.
     Backup,
+    /// A standby of a source with 100,000 keys and 10,000 leases: first copy, lag, puts through it, promotion.
+    Standby,
 }
 
 impl Flags {

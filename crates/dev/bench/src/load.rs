@@ -12,6 +12,7 @@ pub(crate) mod list;
 pub(crate) mod memory;
 pub(crate) mod proxy;
 pub(crate) mod snapshot;
+pub(crate) mod standby;
 pub(crate) mod watch;
 
 use std::cell::RefCell;

@@ -96,9 +96,9 @@ fn real_etcd() -> Result<PathBuf> {
 async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> Result<()> {
     use LoadName::{
         Auth, Backup, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy,
-        Put, Serial, Snapshot, Txn,
+        Put, Serial, Snapshot, Standby, Txn,
     };
-    let groups: [(&[LoadName], usize); 13] = [
+    let groups: [(&[LoadName], usize); 14] = [
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
@@ -111,6 +111,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
         (&[List], 1),
         (&[Fairness], flags.rounds),
         (&[Backup], 1),
+        (&[Standby], 1),
         (&[Memory], 1),
     ];
     for (group, (loads, rounds)) in groups.into_iter().enumerate() {
@@ -140,6 +141,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
                     9 => load::list::all(&mut bench).await,
                     10 => load::fairness::all(&mut bench).await,
                     11 => load::backup::all(&mut bench).await,
+                    12 => load::standby::all(&mut bench).await,
                     _ => load::memory::all(&mut bench).await,
                 };
                 outcome.with_context(|| format!("measure {}", products[product].name))?;

@@ -57,6 +57,8 @@ pub(crate) struct Server {
     product: Product,
     directory: PathBuf,
     members: Vec<Member>,
+    /// Further flags for each member.
+    flags: Vec<String>,
     /// The token that the loads send; `None` without authentication.
     token: Option<String>,
 }
@@ -81,6 +83,16 @@ impl Server {
     /// Starts a product with this number of members and empty data directories in `data`, and waits until all
     /// are healthy.
     pub(crate) async fn start(product: &Product, members: usize, data: &Path) -> Result<Self> {
+        Self::start_with(product, members, data, Vec::new()).await
+    }
+
+    /// Like [`start`](Self::start), with further flags for each member.
+    pub(crate) async fn start_with(
+        product: &Product,
+        members: usize,
+        data: &Path,
+        flags: Vec<String>,
+    ) -> Result<Self> {
         let directory = data.join(product.name.replace(' ', "-"));
         if directory.exists() {
             fs::remove_dir_all(&directory).with_context(|| format!("delete {}", directory.display()))?;
@@ -92,7 +104,7 @@ impl Server {
                 Ok(Member { name, client: free_address()?, peer: free_address()?, child: None })
             })
             .collect::<Result<_>>()?;
-        let mut server = Self { product: product.clone(), directory, members, token: None };
+        let mut server = Self { product: product.clone(), directory, members, flags, token: None };
         server.spawn()?;
         server.healthy().await?;
         Ok(server)
@@ -209,7 +221,8 @@ impl Server {
         let cluster: Vec<String> =
             self.members.iter().map(|member| format!("{}=http://{}", member.name, member.peer)).collect();
         for member in self.members.iter_mut().filter(|member| member.child.is_none()) {
-            member.child = Some(member.spawn(&self.product, &self.directory, &cluster.join(","))?);
+            member.child =
+                Some(member.spawn(&self.product, &self.directory, &cluster.join(","), &self.flags)?);
         }
         Ok(())
     }
@@ -265,7 +278,7 @@ impl Drop for Server {
 }
 
 impl Member {
-    fn spawn(&self, product: &Product, directory: &Path, cluster: &str) -> Result<Child> {
+    fn spawn(&self, product: &Product, directory: &Path, cluster: &str, flags: &[String]) -> Result<Child> {
         let name = &self.name;
         let log = File::options().create(true).append(true).open(directory.join(format!("{name}.log")))?;
         let (client, peer) = (format!("http://{}", self.client), format!("http://{}", self.peer));
@@ -278,6 +291,7 @@ impl Member {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", cluster])
             .args(["--quota-backend-bytes", QUOTA])
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

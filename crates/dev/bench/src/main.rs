@@ -20,6 +20,7 @@ mod results;
 mod server;
 mod stats;
 mod streams;
+mod turns;
 mod wire;
 
 use std::fs;

@@ -2,16 +2,20 @@
 //!
 //! The greedy client has one connection with many large calls in flight. It has a thread of its own, so that its
 //! data does not delay the measurements of the modest client. It uses the crate `h2`, because
-//! [`Connection`] sends only small messages.
+//! [`Connection`] sends only small messages. It runs without a break, while the modest client is switched on and
+//! off in [`Turns`].
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use h2::client::SendRequest;
 use tokio::net::TcpStream;
 
@@ -21,6 +25,7 @@ use crate::messages::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, PUT, RANGE, frame, fr
 use crate::results::{Figure, Meter, Unit};
 use crate::server::now;
 use crate::stats::Histogram;
+use crate::turns::{RateLoss, Turns};
 use crate::wire::Connection;
 
 /// The keys together have 20 MB.
@@ -32,6 +37,10 @@ const WINDOW_BYTES: u32 = 1 << 30;
 /// The modest client waits this long after each response.
 const PAUSE: Duration = Duration::from_millis(100);
 const LEASE: i64 = 7;
+/// All turns together take as long as this number of other loads. One more fills caches and write buffers before.
+const WINDOWS: u32 = 6;
+/// The load fails if no call of the greedy client succeeds for this time.
+const FAILING_MAX: Duration = Duration::from_secs(60);
 
 /// A call that a client repeats.
 #[derive(Clone)]
@@ -63,7 +72,14 @@ impl CallTimes {
     }
 }
 
-/// Runs each greedy load alone, beside the modest client, and alone again.
+/// What the thread of the greedy client shares with the modest client.
+#[derive(Default)]
+struct ModestSwitch {
+    is_on: AtomicBool,
+    in_flight: AtomicUsize,
+}
+
+/// Runs each greedy load, while the modest client is switched on and off.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     fill(bench).await?;
     let list = pb::RangeRequest { count_only: false, ..messages::count(messages::PREFIX) };
@@ -89,24 +105,9 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
         RepeatedCall::new("renewal", LEASE_KEEP_ALIVE, &pb::LeaseKeepAliveRequest { id: LEASE }),
     ];
     for greedy in &greedy {
-        // The first run fills caches and write buffers, which would favour or hinder the next one.
-        measure(bench, greedy, &[]).await?;
-        let before = measure(bench, greedy, &[]).await?;
-        let beside = measure(bench, greedy, &modest).await?;
-        let after = measure(bench, greedy, &[]).await?;
-        bench.add(&format!("greedy {}, alone", greedy.name), Unit::PerSecond, mean(before, after));
-        bench.add(&format!("greedy {}, beside a modest client", greedy.name), Unit::PerSecond, beside);
+        measure(bench, greedy, &modest).await?;
     }
     Ok(())
-}
-
-/// The mean of two rates. A drift, as by a growing store, then affects it as much as the run in between. The note
-/// gives their difference, because a smaller loss is noise.
-fn mean(before: Figure, after: Figure) -> Figure {
-    let value = f64::midpoint(before.value, after.value);
-    let noise = 100.0 * (before.value - after.value).abs() / value;
-    let note = before.note.or(after.note).unwrap_or_else(|| format!("two runs differ by {noise:.0} %"));
-    Figure { value, note: Some(note), ..after }
 }
 
 async fn fill(bench: &Bench<'_>) -> Result<()> {
@@ -120,72 +121,109 @@ async fn fill(bench: &Bench<'_>) -> Result<()> {
     bench.server.settle().await
 }
 
-/// Adds the longest wait of each modest call, and returns the rate of the greedy client.
-async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<Figure> {
+/// Adds the rates and the loss of the greedy client, and the longest wait of each modest call.
+async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
     let (address, window, repeated) = (bench.server.address(), bench.flags.window(), greedy.clone());
     let (meter, is_over) = (Meter::start(bench.server)?, Cell::new(false));
+    let switch = Arc::new(ModestSwitch::default());
     let flooding = async {
+        let (switch, turns) = (Arc::clone(&switch), Turns::new(GREEDY_IN_FLIGHT, window, window * WINDOWS));
         let flooded = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(flood(address, &repeated, window))
+            runtime.block_on(flood(address, &repeated, turns, &switch))
         });
         let outcome = flooded.await;
         is_over.set(true);
         outcome?
     };
-    let probing = try_join_all(modest.iter().map(|modest| probe(address, modest, &is_over)));
-    let ((times, elapsed), waits) = tokio::try_join!(flooding, probing).context(greedy.name)?;
+    let probing = try_join_all(modest.iter().map(|modest| probe(address, modest, &switch, &is_over)));
+    let ((times, elapsed, rate_loss), waits) = tokio::try_join!(flooding, probing).context(greedy.name)?;
+
+    let name = |what: &str| format!("greedy {}, {what}", greedy.name);
     let outcome = Outcome { latencies: times.latencies, elapsed };
-    let rate = Figure { note: times.note, ..meter.outcome(bench.server, &outcome)? };
+    let whole = Figure { note: times.note, ..meter.outcome(bench.server, &outcome)? };
+    bench.add(&name("whole run"), Unit::PerSecond, whole);
+    let RateLoss { alone, beside, loss, error, pairs, calls } = rate_loss;
+    for (what, value) in [("alone", alone), ("beside a modest client", beside)] {
+        bench.add(&name(what), Unit::PerSecond, Figure { value, ..Figure::default() });
+    }
+    let note = format!("standard error {:.1} %, from {pairs} pairs of turns of {calls} calls", 100.0 * error);
+    bench.add(
+        &name("loss of rate"),
+        Unit::Share,
+        Figure { value: loss, note: Some(note), ..Figure::default() },
+    );
     for (modest, CallTimes { latencies, note }) in modest.iter().zip(waits) {
         let (p50, max) = (Some(latencies.quantile(0.5)), latencies.max());
         let figure = Figure { value: max.as_secs_f64(), p50, max: Some(max), note, ..Figure::default() };
         bench.add(&format!("longest {} beside greedy {}", modest.name, greedy.name), Unit::Seconds, figure);
     }
-    bench.server.settle().await?;
-    Ok(rate)
+    bench.server.settle().await
 }
 
 /// Repeats a call of the modest client until the greedy client has its last response. A failed call counts with the
-/// time until its failure.
-async fn probe(address: SocketAddr, modest: &RepeatedCall, is_over: &Cell<bool>) -> Result<CallTimes> {
+/// time until its failure. The pauses go on while the client is off, so that a turn does not begin with extra calls.
+async fn probe(
+    address: SocketAddr,
+    modest: &RepeatedCall,
+    switch: &ModestSwitch,
+    is_over: &Cell<bool>,
+) -> Result<CallTimes> {
     let (mut connection, mut times) = (Connection::open(address).await?, CallTimes::default());
     while !is_over.get() {
-        let begun = now();
-        if let Err(failure) = call(&mut connection, modest.path, &modest.message).await {
-            times.note(&failure);
+        if switch.is_on.load(SeqCst) {
+            switch.in_flight.fetch_add(1, SeqCst);
+            let begun = now();
+            if let Err(failure) = call(&mut connection, modest.path, &modest.message).await {
+                times.note(&failure);
+            }
+            times.latencies.record(begun.elapsed());
+            switch.in_flight.fetch_sub(1, SeqCst);
         }
-        times.latencies.record(begun.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
     Ok(times)
 }
 
-/// Starts calls for the time of `window`, and waits for all responses: a server may finish all calls together. Returns
-/// the times of the successful calls, and the time until the last response.
+/// Starts calls until the turns are over, and waits for all responses. Returns the times of the successful calls, the
+/// time until the last response, and the result of the turns.
 async fn flood(
     address: SocketAddr,
     greedy: &RepeatedCall,
-    window: Duration,
-) -> Result<(CallTimes, Duration)> {
+    turns: Turns,
+    switch: &ModestSwitch,
+) -> Result<(CallTimes, Duration, RateLoss)> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
     let (client, connection) = builder.handshake(socket).await?;
     tokio::spawn(connection);
-    let (begun, times) = (now(), RefCell::new(CallTimes::default()));
+    let (times, turns) = (RefCell::new(CallTimes::default()), RefCell::new(turns));
+    let (begun, succeeded) = (now(), Cell::new(now()));
     let repeat = async || {
-        while begun.elapsed() < window {
+        while !turns.borrow().is_over() {
             let sent = now();
             match large_call(client.clone(), address, greedy).await {
-                Ok(()) => times.borrow_mut().latencies.record(sent.elapsed()),
+                Ok(()) => {
+                    succeeded.set(now());
+                    times.borrow_mut().latencies.record(sent.elapsed());
+                    let mut turns = turns.borrow_mut();
+                    turns.complete(begun.elapsed(), switch.in_flight.load(SeqCst) > 0);
+                    switch.is_on.store(turns.is_beside(), SeqCst);
+                }
+                // The connection has ended.
+                Err(failure) if failure.downcast_ref().is_some_and(|error: &h2::Error| !error.is_reset()) => {
+                    return Err(failure);
+                }
+                Err(failure) if succeeded.get().elapsed() > FAILING_MAX => return Err(failure),
                 Err(failure) => times.borrow_mut().note(&failure),
             }
         }
+        Ok(())
     };
-    join_all((0..GREEDY_IN_FLIGHT).map(|_| repeat())).await;
-    Ok((times.into_inner(), begun.elapsed()))
+    try_join_all((0..GREEDY_IN_FLIGHT).map(|_| repeat())).await?;
+    Ok((times.into_inner(), begun.elapsed(), turns.into_inner().rate_loss()))
 }
 
 async fn large_call(client: SendRequest<Bytes>, address: SocketAddr, greedy: &RepeatedCall) -> Result<()> {

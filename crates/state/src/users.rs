@@ -49,7 +49,8 @@ impl Users {
         Ok(())
     }
 
-    /// Replaces all users, roles and settings by those of the source of a standby.
+    /// Replaces all users, roles and settings by those of the source of a standby. As at the source, a user keeps its
+    /// tokens unless it was deleted, its password has changed, or authentication is disabled.
     ///
     /// # Errors
     /// As [`reload`](Self::reload).
@@ -66,7 +67,15 @@ impl Users {
         let mut copy = loaded.begin();
         write(&mut copy);
         loaded.commit(copy)?;
-        self.reload(&loaded)?;
+        let before = Arc::clone(&self.rules());
+        self.store.reset(&loaded)?;
+        let after = self.rules();
+        for name in before.users() {
+            let [old, new] = [&before, &*after].map(|rules| Some(rules.user(name)?.password_hash()));
+            if old != new || !after.enabled() {
+                self.tokens.drop_user(name);
+            }
+        }
         write(tx);
         Ok(())
     }

@@ -118,6 +118,17 @@ impl Cluster {
     }
 
     async fn with(target: Target, shape: Shape, fill: impl AsyncFn(&Member, &str)) -> Self {
+        let mut cluster = Self::stopped(target, shape).await;
+        for member in &mut cluster.members {
+            let all = member.place_mut().initial_cluster.clone();
+            fill(member, &all).await;
+        }
+        cluster.launch_all().await;
+        cluster
+    }
+
+    /// A new cluster whose members have not started yet.
+    pub async fn stopped(target: Target, shape: Shape) -> Self {
         let mut network = Network::new(shape.seed);
         let mut places = Vec::new();
         for number in 0..shape.members {
@@ -134,16 +145,17 @@ impl Cluster {
         if let Some((number, bytes)) = cluster.shape.small_disk {
             cluster.give_disk(number, bytes);
         }
-        for member in &cluster.members {
-            fill(member, &all).await;
+        cluster
+    }
+
+    /// Starts all members, and waits until each of them serves requests.
+    pub async fn launch_all(&mut self) {
+        for number in self.numbers() {
+            self.begin(number).await;
         }
-        for number in 0..cluster.members.len() {
-            cluster.begin(number).await;
-        }
-        for member in &mut cluster.members {
+        for member in &mut self.members {
             member.serves().await;
         }
-        cluster
     }
 
     /// Starts a stopped member on its existing data, without waiting.
@@ -188,9 +200,15 @@ impl Cluster {
         place.joins = true;
     }
 
-    /// Uses this token for status requests, which fail without one when authentication is enabled.
+    /// Uses this token for status requests and loads, which fail without one when authentication is enabled.
     pub fn show(&mut self, token: &str) {
         self.token = Some(token.to_owned());
+    }
+
+    /// The clients of a member, with the token of [`show`](Self::show).
+    pub fn session(&self, number: usize) -> Session {
+        let session = Session::anonymous(&self.members[number]);
+        self.token.as_ref().map_or_else(|| session.clone(), |token| session.showing(token))
     }
 
     fn give_disk(&mut self, number: usize, bytes: u64) {
@@ -304,9 +322,7 @@ impl Cluster {
 
     async fn view(&self, member: usize) -> Option<View> {
         self.members[member].process()?;
-        let member_asked = &self.members[member];
-        let session = self.token.as_ref().map(|token| Session::with_token(member_asked, token));
-        let mut maintenance = session.unwrap_or_else(|| Session::anonymous(member_asked)).maintenance();
+        let mut maintenance = self.session(member).maintenance();
         let asked = maintenance.status(pb::StatusRequest {});
         let status = tokio::time::timeout(Duration::from_millis(500), asked).await.ok()?.ok()?.into_inner();
         let id = status.header?.member_id;

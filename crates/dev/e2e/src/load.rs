@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::linear::{Call, Moment};
 use crate::random::Source;
-use crate::{Cluster, eventually};
+use crate::{Cluster, Session, eventually};
 
 pub use record::{Difference, Failure, Record};
 
@@ -81,6 +81,8 @@ struct Shared {
     /// The client URLs of the members. Removed members stay in the list; the clients skip them after an
     /// error.
     urls: Mutex<Vec<String>>,
+    /// Has the token that all tasks send.
+    session: Session,
     /// Tells clients and keepers to end.
     over: AtomicBool,
     /// Watchers end when they have received this revision.
@@ -122,6 +124,7 @@ impl Load {
         let shared = Arc::new(Shared {
             begun: Instant::now(),
             urls: Mutex::new(cluster.client_urls()),
+            session: cluster.session(0),
             over: AtomicBool::new(false),
             last: AtomicU64::new(i64::MAX.unsigned_abs()),
             acknowledged_writes: AtomicU64::new(0),
@@ -248,8 +251,8 @@ impl Members {
         members
     }
 
-    fn channel(&self) -> Channel {
-        self.channels[self.current].clone()
+    fn session(&self) -> Session {
+        self.shared.session.over(self.channels[self.current].clone())
     }
 
     /// Switches to the next member.

@@ -131,13 +131,18 @@ impl Member {
         member
     }
 
+    /// A new, stopped member that is alone in its cluster.
+    pub fn stopped(target: Target) -> Self {
+        Self::placed(target, Settings::default(), Place::alone(false))
+    }
+
     /// Restores a snapshot with the command-line tool of the target, and returns the stopped member and the
     /// output of the command. `flags` are added to the command line.
     ///
     /// # Panics
     /// If the command cannot be run.
     pub fn restored(target: Target, snapshot: &Path, flags: &[&str]) -> (Self, Output) {
-        let member = Self::placed(target, Settings::default(), Place::alone(false));
+        let member = Self::stopped(target);
         let program = match target {
             Target::Real => real_utl(),
             Target::InProcess | Target::Binary => programs().ctl.clone(),
@@ -160,7 +165,7 @@ impl Member {
     /// A new, stopped member of etcd-rs, and the command that migrates the data directory of a stopped etcd
     /// to it.
     pub fn migrating(source: &Path, flags: &[&str]) -> (Self, Command) {
-        let member = Self::placed(Target::Binary, Settings::default(), Place::alone(false));
+        let member = Self::stopped(Target::Binary);
         let mut command = programs().utl();
         command.arg("migrate-from-etcd").arg(source).arg("--data-dir").arg(member.data_dir()).args(flags);
         (member, command)
@@ -169,6 +174,11 @@ impl Member {
     /// Replaces the additional flags, for the next start.
     pub fn set_flags(&mut self, flags: &'static [&'static str]) {
         self.settings.flags = flags;
+    }
+
+    /// Adds flags for all later starts of a process. They override the flags that every member has.
+    pub fn add_flags(&mut self, flags: impl IntoIterator<Item = String>) {
+        self.place.flags.extend(flags);
     }
 
     /// Replaces the kind of the member, for the next start.
@@ -217,7 +227,7 @@ impl Member {
     }
 
     /// Starts the member on its existing data, without waiting.
-    pub(crate) async fn begin(&mut self) {
+    pub async fn begin(&mut self) {
         self.running = match self.target {
             Target::InProcess => RunMode::Here(Box::new(Box::pin(self.start_here()).await)),
             Target::Binary => RunMode::Process(self.spawn(&programs().server)),

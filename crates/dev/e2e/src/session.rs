@@ -73,6 +73,11 @@ impl Session {
         Self { channel: self.channel.clone(), token: Token(Some(token)) }
     }
 
+    /// Sends the same token over another connection.
+    pub(crate) fn over(&self, channel: Channel) -> Self {
+        Self { channel, token: self.token.clone() }
+    }
+
     /// Logs in, and sends the resulting token.
     ///
     /// # Panics

@@ -33,7 +33,7 @@ impl Archive {
         if revision < from {
             return;
         }
-        let events = record::history(&cluster[through], from, revision).await;
+        let events = record::history(&cluster.session(through), from, revision).await;
         {
             let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.events.extend(events);

@@ -5,12 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
-use api::etcdserverpb::kv_client::KvClient;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::messages::{self, Message};
 use super::{CALLED, Members, Plan, Shared};
+use crate::Session;
 use crate::linear::{Answer, Call, Condition, Request, Return, Step, StepResult};
 use crate::random::Source;
 
@@ -34,7 +33,7 @@ pub(super) async fn run(shared: Arc<Shared>, plan: Plan, number: usize, source: 
         let (request, serializable) = client.next();
         let message = Message::new(&request, serializable);
         let called = shared.now();
-        let answered = tokio::time::timeout(CALL_TIMEOUT, send(members.channel(), message)).await;
+        let answered = tokio::time::timeout(CALL_TIMEOUT, send(&members.session(), message)).await;
         let returned = answered.ok().and_then(Result::ok).map(|(revision, answer)| Return {
             at: shared.now(),
             revision,
@@ -57,8 +56,8 @@ pub(super) async fn run(shared: Arc<Shared>, plan: Plan, number: usize, source: 
 }
 
 /// Sends a request, and returns the revision and the response.
-async fn send(channel: Channel, message: Message) -> Result<(i64, Answer), Status> {
-    let mut kv = KvClient::new(channel);
+async fn send(session: &Session, message: Message) -> Result<(i64, Answer), Status> {
+    let mut kv = session.kv();
     let (header, answer) = match message {
         Message::Range(request) => {
             let response = kv.range(request).await?.into_inner();

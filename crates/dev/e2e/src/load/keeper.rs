@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::lease_client::LeaseClient;
-use tonic::transport::Channel;
 
 use super::{LEASED, Members, Shared};
-use crate::Target;
 use crate::linear::Moment;
 use crate::random::Source;
+use crate::{Session, Target};
 
 /// The time to live of the leases in seconds; a member may grant more. It is longer for a real etcd: after a
 /// pause of this length, its leader may revoke a lease that was renewed through another one (etcd #15247).
@@ -56,7 +53,7 @@ pub(super) async fn run(
         // Use a new key each time: a failed attempt may have attached the old one to a lease that is not
         // renewed.
         let key = format!("{LEASED}{number}/{attempt}");
-        match grant(&shared, members.channel(), ttl, &key).await {
+        match grant(&shared, &members.session(), ttl, &key).await {
             Some((id, promised)) => {
                 let mut lease = Kept { key, promised, gone: None, abandoned: false };
                 let renewals = source.as_mut().map_or(u64::MAX, |source| 1 + source.below(10));
@@ -73,14 +70,14 @@ pub(super) async fn run(
 }
 
 /// Grants a lease and attaches a key to it.
-async fn grant(shared: &Shared, channel: Channel, ttl: i64, key: &str) -> Option<(i64, Moment)> {
+async fn grant(shared: &Shared, session: &Session, ttl: i64, key: &str) -> Option<(i64, Moment)> {
     let called = shared.now();
-    let mut leases = LeaseClient::new(channel.clone());
+    let mut leases = session.lease();
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let granted =
         tokio::time::timeout(CALL_TIMEOUT, leases.lease_grant(request)).await.ok()?.ok()?.into_inner();
     let put = pb::PutRequest { lease: granted.id, ..crate::put(key, "kept") };
-    let mut kv = KvClient::new(channel);
+    let mut kv = session.kv();
     tokio::time::timeout(CALL_TIMEOUT, kv.put(put)).await.ok()?.ok()?;
     Some((granted.id, called + nanoseconds(granted.ttl)))
 }
@@ -96,7 +93,7 @@ async fn keep(shared: &Shared, members: &mut Members, id: i64, lease: &mut Kept,
             return;
         }
         let called = shared.now();
-        match tokio::time::timeout(CALL_TIMEOUT, renew(members.channel(), id)).await {
+        match tokio::time::timeout(CALL_TIMEOUT, renew(&members.session(), id)).await {
             Ok(Some(0)) => {
                 lease.gone = Some(shared.now());
                 return;
@@ -110,9 +107,9 @@ async fn keep(shared: &Shared, members: &mut Members, id: i64, lease: &mut Kept,
 }
 
 /// Renews a lease, and returns its time to live in seconds; 0 if it has expired.
-async fn renew(channel: Channel, id: i64) -> Option<i64> {
+async fn renew(session: &Session, id: i64) -> Option<i64> {
     let request = pb::LeaseKeepAliveRequest { id };
-    let mut leases = LeaseClient::new(channel);
+    let mut leases = session.lease();
     let mut answers = leases.lease_keep_alive(tokio_stream::once(request)).await.ok()?.into_inner();
     Some(answers.message().await.ok()??.ttl)
 }

@@ -9,7 +9,7 @@ use super::keeper::Kept;
 use super::watching::Seen;
 use super::{ALL, CALLED, END, messages};
 use crate::linear::{self, Call, Event, Violation};
-use crate::{Cluster, Member, Watcher, eventually, get, put, revision};
+use crate::{Cluster, Session, Watcher, eventually, get, put, revision};
 
 /// Everything that the clients, watchers and keepers of a load recorded.
 #[derive(Debug)]
@@ -151,7 +151,7 @@ impl Record {
     async fn common_history(&self, cluster: &Cluster) -> Result<Vec<Event>, Failure> {
         let mut first: Option<Vec<Event>> = None;
         for member in cluster.running() {
-            let history = history(&cluster[member], self.archive.compacted + 1, self.last).await;
+            let history = history(&cluster.session(member), self.archive.compacted + 1, self.last).await;
             match &first {
                 None => first = Some(history),
                 Some(first) => {
@@ -172,7 +172,7 @@ impl Record {
         for member in cluster.running() {
             let request = pb::HashKvRequest { revision: self.last };
             let hash = eventually("a hash", async || {
-                let answer = cluster[member].maintenance().hash_kv(request).await;
+                let answer = cluster.session(member).maintenance().hash_kv(request).await;
                 answer.ok().map(|answer| answer.into_inner().hash)
             });
             hashes.insert(member, hash.await);
@@ -186,7 +186,7 @@ impl Record {
 pub(super) async fn end_of_history(cluster: &Cluster) -> i64 {
     let written = eventually("a last write", async || {
         let member = *cluster.running().first()?;
-        cluster[member].kv().put(put(END, "end")).await.ok()
+        cluster.session(member).kv().put(put(END, "end")).await.ok()
     });
     revision(written.await.into_inner().header.as_ref())
 }
@@ -195,21 +195,21 @@ pub(super) async fn end_of_history(cluster: &Cluster) -> i64 {
 pub(super) async fn is_gone(cluster: &Cluster, key: &str) {
     eventually("the expiry of an abandoned lease", async || {
         let member = *cluster.running().first()?;
-        let answer = cluster[member].kv().range(get(key)).await.ok()?;
+        let answer = cluster.session(member).kv().range(get(key)).await.ok()?;
         (answer.into_inner().count == 0).then_some(())
     })
     .await;
 }
 
 /// The events of a member between two revisions.
-pub(super) async fn history(member: &Member, first: i64, last: i64) -> Vec<Event> {
+pub(super) async fn history(session: &Session, first: i64, last: i64) -> Vec<Event> {
     let all = pb::WatchCreateRequest {
         key: "\0".into(),
         range_end: "\0".into(),
         start_revision: first,
         ..Default::default()
     };
-    let (mut watcher, _) = Watcher::open(member, all).await;
+    let (mut watcher, _) = Watcher::open_by(session, all).await;
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.revision < last) {
         let response = watcher.next().await;

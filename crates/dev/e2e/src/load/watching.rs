@@ -5,17 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::{ALL, Members, Shared, below, messages};
 use crate::linear::{Event, Moment};
-use crate::prefix_end;
 use crate::random::Source;
+use crate::{Session, prefix_end};
 
 /// After this time without a response, the watcher tries another member: the current one may be partitioned.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -53,7 +51,7 @@ pub(super) async fn run(shared: Arc<Shared>, number: usize, mut source: Source) 
         // restart.
         let insists = number.is_multiple_of(2);
         let enough = if number % 4 < 2 { usize::MAX } else { 20 + below(&mut source, 50) };
-        follow(&shared, number, members.channel(), &mut seen, insists, enough).await;
+        follow(&shared, number, &members.session(), &mut seen, insists, enough).await;
         members.next();
         tokio::time::sleep(PAUSE).await;
     }
@@ -64,12 +62,12 @@ pub(super) async fn run(shared: Arc<Shared>, number: usize, mut source: Source) 
 async fn follow(
     shared: &Shared,
     number: usize,
-    channel: Channel,
+    session: &Session,
     seen: &mut Seen,
     insists: bool,
     enough: usize,
 ) {
-    let Some((_open, mut stream)) = open(channel, seen.last() + 1, insists).await else { return };
+    let Some((_open, mut stream)) = open(session, seen.last() + 1, insists).await else { return };
     seen.streams += 1;
     for _ in 0..enough {
         let Ok(Ok(Some(response))) = tokio::time::timeout(SILENCE, stream.message()).await else { return };
@@ -90,7 +88,7 @@ async fn follow(
 /// A watch stream. It stays open until the sender is dropped.
 type Stream = (mpsc::Sender<pb::WatchRequest>, Streaming<pb::WatchResponse>);
 
-async fn open(channel: Channel, start_revision: i64, insists: bool) -> Option<Stream> {
+async fn open(session: &Session, start_revision: i64, insists: bool) -> Option<Stream> {
     let create = pb::WatchCreateRequest {
         key: ALL.into(),
         range_end: prefix_end(ALL),
@@ -104,7 +102,7 @@ async fn open(channel: Channel, start_revision: i64, insists: bool) -> Option<St
     if insists {
         request.metadata_mut().insert("hasleader", "true".parse().expect("plain text"));
     }
-    let mut client = WatchClient::new(channel);
+    let mut client = session.watch();
     let response = tokio::time::timeout(SILENCE, client.watch(request)).await.ok()?.ok()?;
     Some((sender, response.into_inner()))
 }

@@ -15,6 +15,7 @@ mod processes;
 mod recovery;
 mod reserve;
 mod sizes;
+mod standby;
 
 use std::time::Duration;
 

@@ -200,16 +200,16 @@ impl PeerService {
         };
         let Parties { cluster, from, to } = parties;
         if (cluster, to) == (self.inner.cluster, self.inner.member) {
-            // This comes first: a member with the id of a removed one may belong to a restored cluster, and must
-            // not be told to stop.
+            // A member with the id of a removed one may belong to a restored cluster, with this cluster id or another.
+            // It must not be told to stop.
             let introduction =
                 links::introduction(request.headers()).ok_or_else(|| wire::malformed("introduction"))?;
             if let Err(reason) = self.inner.handler.admit(from, &introduction) {
                 return refuse(format!("cluster {MISMATCH}{reason}"));
             }
-        }
-        if to == self.inner.member && self.inner.handler.is_removed(from) {
-            return Err(links::removed());
+            if self.inner.handler.is_removed(from) {
+                return Err(links::removed());
+            }
         }
         if cluster != self.inner.cluster {
             tracing::warn!(

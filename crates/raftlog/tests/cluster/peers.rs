@@ -196,7 +196,8 @@ async fn members_of_other_clusters_are_refused_and_removed_members_stop() {
         Node::open(config, Journal::default())
     };
     let dir = TempDir::new().unwrap();
-    let stranger = outsider(5, 8, &dir).await.unwrap();
+    // In its own cluster, the id 66 was not removed.
+    let stranger = outsider(66, 8, &dir).await.unwrap();
     let refused = stranger.call(1, "hello".into(), TIMEOUT).await.unwrap_err();
     assert!(refused.to_string().contains("cluster ID mismatch"), "{refused}");
     stranger.shutdown().await.unwrap();

@@ -163,6 +163,20 @@ fn unknown(member: u64) -> Status {
     status
 }
 
+/// Opens a connection within a timeout. A channel polls this only while a call waits. So the attempt for a call that has
+/// given up goes on with the next call, maybe hours later, and is then made again.
+async fn attempt<T, F: Future<Output = io::Result<T>>>(
+    timeout: Duration,
+    open: impl Fn() -> F,
+) -> io::Result<T> {
+    let began = Instant::now();
+    let mut opened = tokio::time::timeout(timeout, open()).await;
+    if began.elapsed() > timeout + timeout / 10 {
+        opened = tokio::time::timeout(timeout, open()).await;
+    }
+    opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timeout")))
+}
+
 /// A connection to a member.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
@@ -362,10 +376,7 @@ impl Links {
                 let asked = sought.is_doubtful().then_some(&headers);
                 let mut reason = io::Error::new(io::ErrorKind::NotFound, "the member has no URLs");
                 for (tried, url) in sought.urls.iter().enumerate() {
-                    let timeout = || io::Error::new(io::ErrorKind::TimedOut, "connection timeout");
-                    let reached =
-                        tokio::time::timeout(connect_timeout, urls::reach(&*dial, url, asked)).await;
-                    match reached.unwrap_or_else(|_| Err(timeout())) {
+                    match attempt(connect_timeout, || urls::reach(&*dial, url, asked)).await {
                         Ok(io) => {
                             next.store(first + tried + 1, Ordering::Relaxed);
                             if tried >= sought.known {
@@ -559,6 +570,22 @@ mod tests {
             pong.unwrap_err();
         }
         assert_eq!(dial.dialed.lock().unwrap()[..3], ["a", "b", "a"]);
+    }
+
+    /// Regression: the next call got the timeout of an attempt that nobody had polled meanwhile.
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_connection_attempt_is_made_again() {
+        let attempts = &AtomicUsize::new(0);
+        let open = || async move {
+            if attempts.fetch_add(1, Ordering::Relaxed) == 0 { future::pending().await } else { Ok(()) }
+        };
+        let mut abandoned = Box::pin(attempt(TIMEOUT, open));
+        assert!((&mut abandoned).now_or_never().is_none());
+        tokio::time::advance(10 * TIMEOUT).await;
+        abandoned.await.unwrap();
+
+        attempts.store(0, Ordering::Relaxed);
+        assert_eq!(attempt(TIMEOUT, open).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     /// An address may belong to another member for a short time.

@@ -72,7 +72,9 @@ impl Users {
         let after = self.rules();
         for name in before.users() {
             let [old, new] = [&before, &*after].map(|rules| Some(rules.user(name)?.password_hash()));
-            if old != new || !after.enabled() {
+            // Each member of etcd 3.4 has its own hash of a password.
+            let has_changed = new.is_none() || old != new && before.revision() != after.revision();
+            if has_changed || !after.enabled() {
                 self.tokens.drop_user(name);
             }
         }

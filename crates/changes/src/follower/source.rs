@@ -24,9 +24,7 @@ const ETCD_BACKLOG_MAX: i64 = 100_000;
 pub struct Source {
     pub(super) client: Client,
     pub(super) cluster: u64,
-    /// Whether a compaction may remove the deletes of the compacted revision from a watch, as before etcd 3.6.
-    pub(super) loses_deletes: bool,
-    /// Whether the member is an etcd, or an etcd-rs from before quotas.
+    pub(super) is_before_3_6: bool,
     pub(super) is_etcd: bool,
     /// Whether the reader of the stream cannot take a new snapshot instead.
     pub(super) is_irreplaceable: bool,
@@ -38,9 +36,9 @@ impl Source {
         let client = within(CALL_TIMEOUT, client.only(endpoint)).await?;
         let status = within(CALL_TIMEOUT, client.status()).await?;
         let is_etcd = supported(within(CALL_TIMEOUT, client.quotas()).await)?.is_none();
-        let loses_deletes = ["3.3.", "3.4.", "3.5."].iter().any(|old| status.version.starts_with(old));
+        let is_before_3_6 = ["3.3.", "3.4.", "3.5."].iter().any(|old| status.version.starts_with(old));
         let cluster = status.header.unwrap_or_default().cluster_id;
-        Ok(Self { client, cluster, loses_deletes, is_etcd, is_irreplaceable: false })
+        Ok(Self { client, cluster, is_before_3_6, is_etcd, is_irreplaceable: false })
     }
 
     /// The client of this member alone.
@@ -53,6 +51,18 @@ impl Source {
     #[must_use]
     pub const fn cluster(&self) -> u64 {
         self.cluster
+    }
+
+    /// Whether the member reports a version before etcd 3.6.
+    #[must_use]
+    pub const fn is_before_3_6(&self) -> bool {
+        self.is_before_3_6
+    }
+
+    /// Whether the member is an etcd, or an etcd-rs from before quotas.
+    #[must_use]
+    pub const fn is_etcd(&self) -> bool {
+        self.is_etcd
     }
 
     /// Receives a snapshot into an empty file.

@@ -54,7 +54,7 @@ pub(super) struct Stream {
     ttls: BTreeMap<i64, i64>,
     /// The polls that wait for their revision.
     waiting: VecDeque<Poll>,
-    /// When the watch last sent a revision, or no poll waited.
+    /// When the watch last sent a revision or a fragment, or no poll waited.
     progressed: Instant,
     updates: Vec<Update>,
 }
@@ -155,7 +155,7 @@ impl Stream {
         let is_current = response.header.is_some_and(|header| header.revision <= first);
         let is_from_history = !(std::mem::replace(&mut self.is_current, is_current) && is_current);
         // An old etcd serves a watch from exactly the compacted revision, but without that revision's deletes.
-        if self.source.loses_deletes && is_from_history && self.source.is_compacted(first - 1).await? {
+        if self.source.is_before_3_6 && is_from_history && self.source.is_compacted(first - 1).await? {
             return Err(overtaken(first, &self.start));
         }
         self.newest = response.header.map_or(0, |header| header.revision);
@@ -168,6 +168,7 @@ impl Stream {
             self.partial.push(event);
         }
         if response.fragment && !reaches_end {
+            self.progressed = Instant::now();
             return Ok(());
         }
         self.complete(revisions)?;
@@ -257,8 +258,10 @@ impl Stream {
     }
 }
 
+/// etcd measures a fragment again for each event that it adds, so it needs minutes to split the delete of a large range.
 async fn watch_from(source: &Source, first: i64) -> client::Result<DirectWatch> {
-    within(CALL_TIMEOUT, source.client.watch("").prefix().start_revision(first).fragment().direct()).await
+    let watch = source.client.watch("").prefix().start_revision(first);
+    within(CALL_TIMEOUT, if source.is_etcd { watch } else { watch.fragment() }.direct()).await
 }
 
 fn revision_of(event: &Event) -> i64 {

@@ -208,6 +208,11 @@ impl MemberState {
         !self.is_observer && self.members.is_learner()
     }
 
+    /// Whether this member refuses linearizable reads and renewals, because a standby may have taken over.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.alarms.is_superseded() && !self.host.acts_as_etcd()
+    }
+
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
         let (watches, reader, leader) = (&self.watches, &self.reader, &self.signals.leader);

@@ -68,11 +68,11 @@ impl Caller {
 /// Makes changes through other members, and asks `suspect` for each at once. A leader that was replaced without
 /// knowing it must not respond from its old state.
 pub(crate) async fn witness(world: &'static World, suspect: &'static Machine) {
-    let mut others = world.machines();
-    others.retain(|other| other.number != suspect.number);
+    let (suspects, others): (Vec<_>, Vec<_>) =
+        world.endpoints().into_iter().partition(|machine| machine.number == suspect.number);
     let caller = |machine| Caller::patient(world, "witness", Client::new(world, CLIENTS, machine));
     let (uses_leases, mut questions) = (world.chance(50), JoinSet::new());
-    while !others.is_empty() {
+    while !others.is_empty() && !suspects.is_empty() {
         sleep(world.number(1..=world.scenario.heartbeat)).await;
         let (mut writer, mut asker) = (caller(world.pick(&others)), caller(suspect));
         let change = async {

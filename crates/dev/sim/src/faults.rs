@@ -1,7 +1,7 @@
 //! The faults of a run. Each ends by itself; several are active at a time.
 
 pub(crate) mod auto_join;
-mod links;
+pub(crate) mod links;
 mod members;
 mod observers;
 mod restore;

@@ -49,7 +49,7 @@ impl Client {
 
     /// A client of a random member.
     pub(crate) fn of_any(world: &'static World, from: usize) -> Self {
-        Self::new(world, from, world.pick(&world.machines()))
+        Self::new(world, from, world.pick(&world.endpoints()))
     }
 
     /// Makes a unary call, or sends one message on a stream. Gives up after `patience` milliseconds.

@@ -286,6 +286,10 @@ impl Simulation for Machine {
         self.world.number(0..=u64::MAX)
     }
 
+    fn acts_as_etcd(&self) -> bool {
+        self.world.scenario.has_etcd && self.cluster == 0
+    }
+
     fn limit(&self, name: &'static str, real: usize) -> usize {
         let seed = self.world.scenario.limits;
         let mut random = fastrand::Rng::with_seed(xxh3_64_with_seed(name.as_bytes(), seed));

@@ -56,6 +56,8 @@ pub(crate) struct Scenario {
     pub(crate) has_priorities: bool,
     /// The number of members of each standby.
     pub(crate) standbys: Vec<usize>,
+    /// Whether the first cluster stands in for an etcd. Clients then use only its standby.
+    pub(crate) has_etcd: bool,
 }
 
 fn pick<T: Copy>(random: &mut Rng, choices: &[T]) -> T {
@@ -103,6 +105,7 @@ impl Scenario {
             observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
             has_priorities: random.u8(..4) == 0,
             standbys: Vec::new(),
+            has_etcd: false,
         };
         if scenario.auto_join && scenario.founders == 1 {
             scenario.faults.push(Fault::LoseDisks);
@@ -118,6 +121,7 @@ impl Scenario {
     pub(crate) fn add_standbys(&mut self, random: &mut Rng) {
         self.founders = pick(random, &[1, 3]);
         self.standbys = pick(random, &[&[1][..], &[3], &[3], &[1, 1]]).to_vec();
+        self.has_etcd = self.standbys.len() == 1 && random.bool();
         (self.auto_join, self.observers, self.has_priorities) = (false, 0, false);
         self.faults.retain(|fault| fault.is_disturbance());
         self.faults.push(pick(random, &[Fault::Isolate, Fault::HoldConnections, Fault::Kill, Fault::Pause]));

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 pub(crate) use self::roles::Roles;
 use crate::clients::{self, Caller};
-use crate::faults;
+use crate::faults::{self, links};
 use crate::grpc::Client;
 use crate::machine::Machine;
 use crate::network::{CLIENT_PORT, OPERATOR, url};
@@ -31,13 +31,14 @@ pub(crate) async fn plan(world: &'static World) {
     let founders: Vec<_> = (0..world.scenario.founders).map(|_| world.add_machine()).collect();
     founders.iter().for_each(|machine| machine.enable(&founders, ClusterState::New));
     operator.settle().await;
-    let (clients, watchers) = run::start_clients(world);
+    let early = (!world.scenario.has_etcd).then(|| run::start_clients(world));
     sleep(world.skewed(2000)).await;
 
     let end = system::now() + 2 * world.scenario.duration;
     for (cluster, members) in (1..).zip(&world.scenario.standbys) {
         start_standby(world, cluster, *members);
     }
+    let (clients, watchers) = early.unwrap_or_else(|| run::start_clients(world));
     // Some standbys are founded under faults.
     if world.chance(80) {
         operator.settle().await;
@@ -146,6 +147,9 @@ async fn promote_some(world: &'static World) {
         return;
     }
     let mut fault = JoinSet::new();
+    if world.chance(20) {
+        fault.spawn(cut_off(world, world.pick(&members_of(world, chosen[0]))));
+    }
     let target = if world.chance(40) { promoters[0] } else { world.pick(&world.machines()) };
     let (begun, has_begun) = tokio::sync::oneshot::channel::<()>();
     let injects = world.chance(70);
@@ -171,7 +175,21 @@ async fn promote_some(world: &'static World) {
     };
     join_all(promoters.into_iter().map(promote)).await;
     drop(begun);
-    fault.join_next().await;
+    while fault.join_next().await.is_some() {}
+}
+
+/// Cuts a member off from its own cluster alone. It misses the promotion, and still reaches clients and the source.
+async fn cut_off(world: &'static World, target: &'static Machine) {
+    let millis = world.number(2..=8) * world.scenario.election;
+    note!("FAULT: {target} is cut off from its cluster for {millis} ms");
+    let others = members_of(world, target.cluster).into_iter().map(|machine| machine.number);
+    let routes: Vec<_> = others.flat_map(|other| [(other, target.number), (target.number, other)]).collect();
+    links::hold(world, &routes, system::now() + millis);
+    timeout(millis, async {
+        clients::witness(world, target).await;
+        sleep(millis).await;
+    })
+    .await;
 }
 
 async fn promote(world: &'static World, machine: &'static Machine, patience: u64) -> bool {

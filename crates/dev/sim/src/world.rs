@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use host::Simulation as _;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::history::History;
@@ -76,7 +77,12 @@ impl World {
         machine
     }
 
-    /// The machines that clients know.
+    /// The machines that clients use.
+    pub(crate) fn endpoints(&self) -> Vec<&'static Machine> {
+        self.machines().into_iter().filter(|machine| !machine.acts_as_etcd()).collect()
+    }
+
+    /// The machines that are not retired.
     pub(crate) fn machines(&self) -> Vec<&'static Machine> {
         self.machines.get().iter().copied().filter(|machine| !machine.is_retired()).collect()
     }

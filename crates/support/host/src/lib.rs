@@ -52,6 +52,11 @@ pub trait Simulation: fmt::Debug + Send + Sync {
 
     /// The value of a limit that is `real` in production: from 1 to `real`, and the same in each call.
     fn limit(&self, name: &'static str, real: usize) -> usize;
+
+    /// Whether the member stands in for an etcd, which serves reads and renewals behind a fence.
+    fn acts_as_etcd(&self) -> bool {
+        false
+    }
 }
 
 /// Work that takes time on a real machine.
@@ -78,6 +83,12 @@ impl Host {
     #[must_use]
     pub const fn is_simulated(self) -> bool {
         self.simulation.is_some()
+    }
+
+    /// See [`Simulation::acts_as_etcd`].
+    #[must_use]
+    pub fn acts_as_etcd(self) -> bool {
+        self.simulation.is_some_and(Simulation::acts_as_etcd)
     }
 
     /// Runs `work` on a thread of its own, where it may block. `work` is outside any tokio runtime: it may use

@@ -65,7 +65,7 @@ pub(super) async fn disturb(world: &'static World, fault: Fault, target: usize, 
     sleep(millis).await;
 }
 
-fn hold(world: &World, routes: &[Route], until: u64) {
+pub(crate) fn hold(world: &World, routes: &[Route], until: u64) {
     let mut network = world.network.get();
     for route in routes {
         let link = network.link(*route);

@@ -35,13 +35,15 @@ mod obstacles;
 mod promote;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::state::standby::Phase;
+use ::state::standby::{Fence, FenceKind, Phase};
 use ::state::{Command, Output};
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::status::{self, Status};
+use changes::Source;
 use raftlog::Node;
 
 pub(crate) use self::dialer::SourceDialer;
@@ -87,7 +89,8 @@ impl Standby {
             let first = usize::try_from(self.member.member_id.get() % 255).unwrap_or(0);
             let follow = async {
                 tokio::join!(
-                    self.link.run(&record, &self.member.reader, first),
+                    self.keep_link(&record, first),
+                    self.watch_other_standbys(&record),
                     self.measure_lag(record.generation),
                     self.abort_stalled_attempts(),
                     self.lead(record.generation),
@@ -99,6 +102,38 @@ impl Standby {
                 _ = Box::pin(follow) => return,
             }
         }
+    }
+
+    /// Keeps the link, and stops the standby if the source was restored to an earlier state.
+    async fn keep_link(&self, record: &StandbyRecord, first: usize) {
+        let revision = self.link.run(record, &self.member.reader, first).await;
+        while self.record().stopped.is_empty() {
+            let reason = format!("the source has gone back to revision {revision}");
+            drop(self.propose(record.generation, Step::Stop(reason)).await);
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Looks for the fences of other standbys at an etcd once a tick. An etcd-rs refuses stale reads by itself.
+    async fn watch_other_standbys(&self, record: &StandbyRecord) {
+        let is_foreign = |fence: Fence| fence.kind == FenceKind::Promotion && fence.tag != record.tag;
+        loop {
+            let member = self.link.member(record.generation).await;
+            if member.source.is_etcd()
+                && let Ok(fences) = self.fences_of(&member.source).await
+            {
+                self.link.is_superseded.store(fences.into_iter().any(is_foreign), Ordering::SeqCst);
+            }
+            tokio::time::sleep(self.tick).await;
+        }
+    }
+
+    async fn fences_of(&self, source: &Source) -> Result<Vec<Fence>, Failure> {
+        // The status lists the alarms as text. Unlike the call for alarms, it is no entry in the source's log.
+        if within(self.link.patience, source.client().status()).await?.errors.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(self.alarms_of(source).await?.iter().filter_map(Fence::of).collect())
     }
 
     /// Waits for a revision of the source once a tick. That also shows the link whether its connection works.

@@ -33,7 +33,8 @@ static PROMOTE: Command = Command::new(
 .long(
     "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
          revision, and takes over the writes. If that fails, the source takes writes\n\
-         again. Do not disarm the alarm of the old source: two clusters would take writes.",
+         again. Do not disarm the alarm of the old source: two clusters would take writes.\n\
+         If the old source is an etcd, stop it right after the promotion.",
 )
 .flags(&[
     Flag::bool(

@@ -192,7 +192,7 @@ fn renew_in_lessor(member: &MemberState, lease: LeaseId) -> lease::Result<i64> {
 /// Renews a lease if that needs no waiting, and returns its TTL in seconds. Only the sole member of a cluster needs
 /// no confirmation.
 pub(crate) fn renew_at_once(member: &MemberState, node: &Node, lease: LeaseId) -> Option<i64> {
-    let is_fenced = member.alarms.is_superseded() || member.standby.is_active();
+    let is_fenced = member.is_superseded() || member.standby.is_active();
     let ttl = (node.leads_alone() && !is_fenced).then(|| renew_in_lessor(member, lease))?.ok()?;
     member.counters.leases_renewed.add(1);
     Some(ttl)
@@ -244,10 +244,8 @@ pub(crate) async fn renew_many(
     }
     confirmed(node).await?;
     // The cluster that takes over would not learn of the renewal.
-    if member.alarms.is_superseded() {
-        return Err(status::FENCED.into());
-    }
-    refuse_as_standby(member)?;
+    let check_role = || if member.is_superseded() { Err(status::FENCED) } else { refuse_as_standby(member) };
+    check_role()?;
     let mut renewed = renew_all()?;
     // Clear the checkpoint first. Otherwise the next leader would use the old remaining TTL.
     let is_stored = |id: &LeaseId| !member.checkpointing.borrow().contains(id);
@@ -264,6 +262,7 @@ pub(crate) async fn renew_many(
     }
     if !clear.is_empty() {
         renewed = renew_all()?;
+        check_role()?;
     }
     member.counters.leases_renewed.add(renewed.iter().flatten().count() as u64);
     let ttl = |renewed| match renewed {

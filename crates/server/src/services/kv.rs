@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::state::{ApplyResult, Command, OpOutput, Output, TxnOutput, nested_txn, range_options};
+use ::state::{ApplyResult, Command, OpOutput, Output, Permit, TxnOutput, nested_txn, range_options};
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
@@ -224,13 +224,15 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     let cost = ::state::put_cost(&request.key, &request.value);
     admit(server, cost).await?;
     check::put(request)?;
-    let command =
-        server.authorize_write(caller, Command::put(raw.clone()), |permit| permit.put(request)).await?;
+    let ask = |permit: Permit<'_>| permit.put(request);
+    let command = server.authorize_write(caller, Command::put(raw.clone()), ask).await?;
     let mut share = Share::default();
     if request.prev_kv {
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
     }
-    if let Some(response) = standby::forward(server, "/etcdserverpb.KV/Put", &command, &raw).await? {
+    if let Some(response) =
+        standby::forward(server, caller, ("/etcdserverpb.KV/Put", &raw), &command, ask).await?
+    {
         return Ok(share.hold(response));
     }
     match propose(server, cost, command).await? {
@@ -257,8 +259,8 @@ async fn answer_delete_range(
     raw: Bytes,
 ) -> Framed {
     check::delete_range(request)?;
-    let command = Command::delete_range(raw.clone());
-    let command = server.authorize_write(caller, command, |permit| permit.delete_range(request)).await?;
+    let ask = |permit: Permit<'_>| permit.delete_range(request);
+    let command = server.authorize_write(caller, Command::delete_range(raw.clone()), ask).await?;
     let mut share = Share::default();
     if request.prev_kv {
         let (reader, deleted) = (server.member.reader.clone(), deleted(request));
@@ -269,7 +271,9 @@ async fn answer_delete_range(
         };
         share = server.reserve(caller, bytes).await;
     }
-    if let Some(response) = standby::forward(server, "/etcdserverpb.KV/DeleteRange", &command, &raw).await? {
+    if let Some(response) =
+        standby::forward(server, caller, ("/etcdserverpb.KV/DeleteRange", &raw), &command, ask).await?
+    {
         return Ok(share.hold(response));
     }
     match server.member.proposals.propose(command).await? {
@@ -301,10 +305,12 @@ async fn answer_txn(
     let (answer, share) = if check::read_only(&request) {
         read_txn(server, caller, Arc::clone(&request)).await?
     } else {
-        let command =
-            server.authorize_write(caller, Command::txn(raw.clone()), |permit| permit.txn(&request)).await?;
+        let ask = |permit: Permit<'_>| permit.txn(&request);
+        let command = server.authorize_write(caller, Command::txn(raw.clone()), ask).await?;
         let (share, _) = reserve(server, caller, &request).await?;
-        if let Some(response) = standby::forward(server, "/etcdserverpb.KV/Txn", &command, &raw).await? {
+        if let Some(response) =
+            standby::forward(server, caller, ("/etcdserverpb.KV/Txn", &raw), &command, ask).await?
+        {
             return Ok(share.hold(response));
         }
         (propose(server, cost, command).await?, share)
@@ -367,7 +373,7 @@ pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byt
     let request: CompactionRequest = decode(raw)?;
     let command = caller.command(Command::compaction(&request));
     if server.member.standby.is_active()
-        && let Some(response) = standby::compact(server, &command, &request).await?
+        && let Some(response) = standby::compact(server, caller, &command, &request).await?
     {
         return Ok(response);
     }

@@ -48,7 +48,7 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
         server.authorize_write(caller, Command::lease_grant(&request), |permit| permit.user()).await?;
     if server.member.standby.is_active()
         && let Some(response) =
-            Box::pin(standby::grant(server, &command, &raw, |id| renew_alone(server, id))).await?
+            Box::pin(standby::grant(server, caller, &command, &raw, |id| renew_alone(server, id))).await?
     {
         return Ok(response);
     }
@@ -63,11 +63,10 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
 
 pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: LeaseRevokeRequest = decode(&raw)?;
-    let command = Command::lease_revoke(&request);
-    let command =
-        server.authorize_write(caller, command, |permit| permit.lease(Access::Write, request.id)).await?;
+    let ask = |permit: Permit<'_>| permit.lease(Access::Write, request.id);
+    let command = server.authorize_write(caller, Command::lease_revoke(&request), ask).await?;
     if let Some(response) =
-        standby::forward(server, "/etcdserverpb.Lease/LeaseRevoke", &command, &raw).await?
+        standby::forward(server, caller, ("/etcdserverpb.Lease/LeaseRevoke", &raw), &command, ask).await?
     {
         return Ok(response);
     }

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use ::state::Command;
 use ::state::standby::Phase;
+use ::state::{Command, Permit};
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{
     StandbyChangeResponse, StandbyFenceRequest, StandbyFollowRequest, StandbyPromoteRequest,
@@ -41,7 +41,7 @@ impl GrpcServer {
         // A promotion that is applied during the barrier may not be committed yet.
         let was_standby = self.member.standby.is_active();
         self.barrier().await?;
-        if self.member.alarms.is_superseded() && !passes_fence {
+        if self.member.is_superseded() && !passes_fence {
             return Err(status::FENCED.into());
         }
         if was_standby || self.member.standby.is_active() {
@@ -69,14 +69,15 @@ impl GrpcServer {
 /// Passes a write to the source, and returns the framed response. `None` means that the caller must propose `command`.
 pub(super) async fn forward(
     server: &GrpcServer,
-    path: &'static str,
+    caller: &Caller,
+    (path, raw): (&'static str, &Bytes),
     command: &Command,
-    raw: &Bytes,
+    ask: impl Fn(Permit<'_>) -> ::auth::Result<()>,
 ) -> Result<Option<Bytes>, Failure> {
     if !server.member.standby.is_active() {
         return Ok(None);
     }
-    Box::pin(write(server, path, command, raw))
+    Box::pin(write(server, caller, (path, raw), command, ask))
         .await?
         .map(|forwarded| response(server, &forwarded))
         .transpose()
@@ -84,15 +85,24 @@ pub(super) async fn forward(
 
 async fn write(
     server: &GrpcServer,
-    path: &'static str,
+    caller: &Caller,
+    (path, raw): (&'static str, &Bytes),
     command: &Command,
-    raw: &Bytes,
+    ask: impl Fn(Permit<'_>) -> ::auth::Result<()>,
 ) -> Result<Option<Forwarded>, Failure> {
     server.member.proposals.admit(command)?;
     if !server.member.alarms.list(AlarmType::None).is_empty() {
         server.member.alarms.admit_entry(&command.entry())?;
     }
-    server.standby.write(path, raw.clone()).await
+    // The source applies the write as root, so this replaces the check at apply. It needs the current keys of leases.
+    let authorize = || async {
+        if server.authorize(caller, |permit| permit.root()).await.is_ok() {
+            return Ok(());
+        }
+        server.standby.barrier().await?;
+        server.authorize(caller, &ask).await
+    };
+    server.standby.write(path, raw.clone(), authorize).await
 }
 
 /// The source's response with the header of this member.
@@ -105,6 +115,7 @@ fn response(server: &GrpcServer, Forwarded { revision, fields }: &Forwarded) -> 
 /// Like [`forward`], for a compaction. The response is sent when this member has compacted, too.
 pub(super) async fn compact(
     server: &GrpcServer,
+    caller: &Caller,
     command: &Command,
     request: &CompactionRequest,
 ) -> Result<Option<Bytes>, Failure> {
@@ -114,7 +125,8 @@ pub(super) async fn compact(
         return Err(status::FUTURE_REV.into());
     }
     let raw = request.encode_to_vec().into();
-    let Some(response) = forward(server, "/etcdserverpb.KV/Compact", command, &raw).await? else {
+    let call = ("/etcdserverpb.KV/Compact", &raw);
+    let Some(response) = forward(server, caller, call, command, |_| Ok(())).await? else {
         return Ok(None);
     };
     server.member.proposals.propose(Command::standby(0, Step::Compact(request.revision))).await?;
@@ -130,11 +142,13 @@ pub(super) async fn compact(
 /// response waits until the standby has that TTL.
 pub(super) async fn grant<F: Future<Output = Result<i64, Failure>>>(
     server: &GrpcServer,
+    caller: &Caller,
     command: &Command,
     raw: &Bytes,
     renew: impl FnOnce(i64) -> F,
 ) -> Result<Option<Bytes>, Failure> {
-    let Some(forwarded) = write(server, "/etcdserverpb.Lease/LeaseGrant", command, raw).await? else {
+    let call = ("/etcdserverpb.Lease/LeaseGrant", raw);
+    let Some(forwarded) = write(server, caller, call, command, |permit| permit.user()).await? else {
         return Ok(None);
     };
     if decode::<LeaseGrantRequest>(raw)?.id != 0 {

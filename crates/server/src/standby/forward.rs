@@ -61,11 +61,12 @@ impl Standby {
     }
 
     /// Passes a write to the source. Returns `None` if the cluster is no standby any more and the source has not applied
-    /// the write. A write whose outcome is unknown is not repeated.
-    pub(crate) async fn write(
+    /// the write. A write whose outcome is unknown is not repeated. `authorize` runs just before each attempt.
+    pub(crate) async fn write<F: Future<Output = Result<(), Failure>>>(
         &self,
         path: &'static str,
         request: Bytes,
+        authorize: impl Fn() -> F,
     ) -> Result<Option<Forwarded>, Failure> {
         let written = async {
             loop {
@@ -79,6 +80,7 @@ impl Standby {
                     () = self.changes(&record) => continue,
                     member = self.link.member(record.generation) => member,
                 };
+                authorize().await?;
                 let floor = self.member.reader.revision();
                 match member.source.client().call_encoded(path, request.clone()).await {
                     Ok(response) => return self.applied(&record, floor, response).await.map(Some),
@@ -150,7 +152,7 @@ impl Standby {
                     () = self.changes(&record) => continue,
                     () = self.link.loses(&member) => continue,
                 };
-                match response {
+                match response.and_then(|response| self.link.check_fences().map(|()| response)) {
                     Ok(response) if Bug::StandbyRenewsUnconfirmed.is_planted() => return Ok(Some(response)),
                     Ok(response) => {
                         let now = self.learn_role().await?;

@@ -8,7 +8,7 @@ use api::status;
 use changes::Source;
 use host::Host;
 
-use super::{RoleChange, Standby, cause, within};
+use super::{RoleChange, Standby, cause, obstacles, within};
 use crate::cluster::features;
 use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
@@ -30,8 +30,14 @@ impl Standby {
                 "etcd-rs: cannot fence: this cluster is a standby, and takes no writes",
             ));
         }
-        if !self.member.alarms.fences().is_empty() {
+        let fences = self.member.alarms.fences();
+        if fences.contains(&Fence::last(FenceKind::Handover, &record)) {
             return Ok(RoleChange { is_new: false, revision: self.member.reader.revision() });
+        }
+        if !fences.is_empty() {
+            return Err(Failure::precondition(
+                "etcd-rs: cannot fence: another cluster has fenced this one, and may have taken over",
+            ));
         }
         features::require(&self.member, peer_client, STANDBY, "standbys").await?;
         match self.propose(record.generation, Step::Fence(new_tag(self.member.host))).await? {
@@ -98,9 +104,23 @@ impl Standby {
         if status.as_ref().is_some_and(|status| status.tag != 0 && status.tag == record.tag) {
             return Err(refusal("the URL belongs to this cluster"));
         }
-        self.refusal_of(source.client(), status.as_ref(), record)
-            .await?
-            .map_or(Ok(()), |why| Err(refusal(&why)))
+        let alarms = self.alarms_of(source).await?;
+        if let Some(why) = obstacles::refusal_of(status.as_ref(), &alarms, record) {
+            return Err(refusal(&why));
+        }
+        // This cluster will disarm its fences at the source. No third cluster may take writes then.
+        let passes_role_on = match &record.source {
+            Some(followed) => followed.cluster_id == source.cluster(),
+            None => self.member.alarms.fences().iter().all(|fence| {
+                fence.tag == record.tag || status.as_ref().is_some_and(|status| status.tag == fence.tag)
+            }),
+        };
+        if !alarms.is_empty() && !passes_role_on {
+            return Err(refusal(
+                "this cluster has fenced the source, and a third one has taken over since; follow that one",
+            ));
+        }
+        Ok(())
     }
 
     /// Renews all leases of this cluster at a source that was restored from its snapshot.

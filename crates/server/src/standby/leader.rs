@@ -24,6 +24,8 @@ use crate::grpc::{Failure, blocking};
 
 /// An entry takes further revisions until it has this size.
 const ENTRY_BYTES: usize = 512 * 1024;
+/// A larger revision, such as the delete of millions of keys, would not fit into a message between members.
+const REVISION_BYTES_MAX: usize = 128 << 20;
 /// The number of its own last revisions that a new leader compares with those of the source.
 const COMPARED_REVISIONS: i64 = 16;
 /// The users are compared once in this many ticks, because `AuthStatus` is an entry in etcd's log.
@@ -105,10 +107,7 @@ impl Standby {
 
     /// A request to raise a fence may reach the source at any time after its attempt was aborted.
     async fn watch_fences(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
-        // The status lists the alarms, too, and is no entry in the source's log.
-        if self.record().fences > 0
-            && !within(self.link.patience, member.source.client().status()).await?.errors.is_empty()
-        {
+        if self.record().fences > 0 && !self.fences_of(&member.source).await?.is_empty() {
             self.disarm(&member).await?;
         }
         Ok(())
@@ -187,7 +186,18 @@ async fn next_steps(follower: &mut Follower) -> (Vec<Step>, Option<changes::Erro
                     end_entry(&mut steps, &mut revisions);
                     steps.push(Step::Observation(observation.encode_to_vec().into()));
                 }
-                revision => revision.write(&mut revisions),
+                revision => {
+                    let before = revisions.len();
+                    revision.write(&mut revisions);
+                    if revisions.len() - before > REVISION_BYTES_MAX {
+                        revisions.truncate(before);
+                        end_entry(&mut steps, &mut revisions);
+                        let limit = REVISION_BYTES_MAX >> 20;
+                        steps
+                            .push(Step::Stop(format!("a revision of the source is larger than {limit} MiB")));
+                        return (steps, None);
+                    }
+                }
             }
             if revisions.len() >= ENTRY_BYTES {
                 end_entry(&mut steps, &mut revisions);

@@ -3,14 +3,13 @@
 //! One task owns the connection, so no client can hold it up. The task moves to the next URL when a round fails. As with
 //! the read index, one round serves all reads that began before it.
 
-use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use api::internal::StandbyRecord;
-use api::status;
+use api::status::{self, Code};
 use changes::Source;
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
@@ -21,6 +20,8 @@ use crate::grpc::Failure;
 
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a refusal, such as that of a wrong password, whose check is expensive for the source.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// A member of the source that has responded.
 #[derive(Debug)]
@@ -60,6 +61,8 @@ pub(super) struct Link {
     begun: AtomicU64,
     wanted: Notify,
     round: watch::Sender<SourceRound>,
+    /// Whether another standby has fenced the source.
+    pub(super) is_superseded: AtomicBool,
     /// Held only briefly.
     health: Mutex<LinkHealth>,
 }
@@ -75,6 +78,7 @@ impl Link {
             begun: AtomicU64::new(0),
             wanted: Notify::new(),
             round,
+            is_superseded: AtomicBool::new(false),
             health,
         }
     }
@@ -87,41 +91,47 @@ impl Link {
     pub(super) fn reset(&self) {
         self.member.send_replace(None);
         self.round.send_replace(SourceRound::default());
+        self.is_superseded.store(false, Ordering::SeqCst);
         *self.health() = LinkHealth::default();
     }
 
-    /// Keeps a connection to the source of this record, beginning with the URL number `first`.
-    pub(super) async fn run(&self, record: &StandbyRecord, reader: &mvcc::Reader, first: usize) {
+    /// Keeps a connection to the source of this record, beginning with the URL number `first`. Returns only if the
+    /// source has gone back behind this member, with the source's revision.
+    pub(super) async fn run(&self, record: &StandbyRecord, reader: &mvcc::Reader, first: usize) -> i64 {
         for url in record.source.iter().flat_map(|source| &source.urls).cycle().skip(first) {
-            let Err(failure) = self.serve(record, reader, url).await;
+            let result = self.serve(record, reader, url).await;
             self.member.send_replace(None);
+            let failure = match result {
+                Ok(revision) => return revision,
+                Err(failure) => failure,
+            };
             self.report(format!("{url}: {}", cause(&failure)));
-            tokio::time::sleep(RETRY).await;
+            let is_refusal = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated]
+                .contains(&failure.code);
+            tokio::time::sleep(if is_refusal { REFUSED_PAUSE } else { RETRY }).await;
         }
+        std::future::pending().await
     }
 
-    /// Runs rounds at one member until one fails.
-    async fn serve(
-        &self,
-        record: &StandbyRecord,
-        reader: &mvcc::Reader,
-        url: &str,
-    ) -> Result<Infallible, Failure> {
+    /// Runs rounds at one member until one fails, or finds a revision that this member has passed.
+    async fn serve(&self, record: &StandbyRecord, reader: &mvcc::Reader, url: &str) -> Result<i64, Failure> {
         let (generation, source) = (record.generation, self.dialer.connect(url).await?);
         let cluster_id = record.source.as_ref().map_or(0, |source| source.cluster_id);
         check_cluster(source.cluster(), cluster_id)?;
         let member = Arc::new(SourceMember { source, url: url.to_owned(), generation });
-        self.member.send_replace(Some(Arc::clone(&member)));
+        let publish = || self.member.send_if_modified(|now| now.replace(Arc::clone(&member)).is_none());
         // Unlike `Source::revision`, this read fails at an etcd-rs from which another standby has taken over.
         let request =
             RangeRequest { key: "\0".into(), keys_only: true, ..RangeRequest::default() }.encode_to_vec();
         loop {
             let (number, own) = (self.begun.fetch_add(1, Ordering::SeqCst) + 1, reader.revision());
             let read = member.source.client().call_encoded("/etcdserverpb.KV/Range", request.clone().into());
-            let response = match within(self.patience, read).await {
+            let response = within(self.patience, read).await;
+            let response = match response.and_then(|response| self.check_fences().map(|()| response)) {
                 // The promotion of this standby needs the connection.
                 Err(failure) if failure == status::FENCED.into() => {
                     self.health().problem = Some(format!("{url}: {}", cause(&failure)));
+                    publish();
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }
@@ -130,15 +140,18 @@ impl Link {
             let header = response.header.unwrap_or_default();
             check_cluster(header.cluster_id, cluster_id)?;
             if header.revision < own {
-                return Err(Failure::unavailable(format!(
-                    "it has gone back to revision {}",
-                    header.revision
-                )));
+                return Ok(header.revision);
             }
             self.health().problem = None;
+            publish();
             self.round.send_replace(SourceRound { number, generation, revision: header.revision });
             self.wanted.notified().await;
         }
+    }
+
+    /// Fails if another standby has fenced the source. An etcd would serve its old data.
+    pub(super) fn check_fences(&self) -> Result<(), Failure> {
+        if self.is_superseded.load(Ordering::SeqCst) { Err(status::FENCED.into()) } else { Ok(()) }
     }
 
     /// Records a failure of the work with the source, and logs some of them.

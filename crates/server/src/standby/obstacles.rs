@@ -6,9 +6,10 @@ use std::time::Duration;
 use ::state::standby::Fence;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{StandbyStatusRequest, StandbyStatusResponse};
-use api::etcdserverpb::AlarmType;
+use api::etcdserverpb::{AlarmMember, AlarmType};
 use api::internal::StandbyRecord;
 use api::status::Code;
+use changes::Source;
 use client::Client;
 
 use super::{Standby, cause, within};
@@ -58,7 +59,8 @@ impl Standby {
         let client = member.source.client();
         let asked = async {
             let status = self.status_of(client).await?;
-            obstacles.extend(self.refusal_of(client, status.as_ref(), record).await?);
+            let alarms = self.alarms_of(&member.source).await?;
+            obstacles.extend(refusal_of(status.as_ref(), &alarms, record));
             if counts_watchers && !(status.is_some() && self.refuses_stale_reads(client).await?) {
                 obstacles.extend(self.other_watchers(client, record).await?);
             }
@@ -81,22 +83,14 @@ impl Standby {
         }
     }
 
-    /// Why a source does not take writes, unless a fence of this cluster is the only reason.
-    pub(super) async fn refusal_of(
-        &self,
-        client: &Client,
-        status: Option<&StandbyStatusResponse>,
-        record: &StandbyRecord,
-    ) -> Result<Option<String>, Failure> {
-        if status.is_some_and(|status| ![Role::Primary, Role::Fenced].contains(&status.role())) {
-            return Ok(Some("the source is a standby itself".to_owned()));
-        }
-        let alarms = within(self.request_timeout, client.alarms()).await?.alarms;
-        let mut corrupt = alarms.iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt).map(Fence::of);
-        Ok(corrupt.find(|fence| fence.is_none_or(|fence| fence.tag != record.tag)).map(|fence| match fence {
-            Some(_) => "another cluster has fenced the source".to_owned(),
-            None => "the source has the alarm CORRUPT".to_owned(),
-        }))
+    /// The alarms of a source that bear on a fence. Before 3.6, etcd enforces only the alarm that has changed last, so
+    /// the end of an alarm NOSPACE lifts a fence.
+    pub(super) async fn alarms_of(&self, source: &Source) -> Result<Vec<AlarmMember>, Failure> {
+        let mut alarms = within(self.request_timeout, source.client().alarms()).await?.alarms;
+        alarms.retain(|alarm| {
+            alarm.alarm() == AlarmType::Corrupt || source.is_etcd() && source.is_before_3_6()
+        });
+        Ok(alarms)
     }
 
     /// Whether all members of an etcd-rs know the fence of a promotion. Their clients may then stay.
@@ -140,6 +134,21 @@ impl Standby {
             )
         }))
     }
+}
+
+/// Why a source does not take writes, unless fences of this cluster are the only reason.
+pub(super) fn refusal_of(
+    status: Option<&StandbyStatusResponse>,
+    alarms: &[AlarmMember],
+    record: &StandbyRecord,
+) -> Option<String> {
+    if status.is_some_and(|status| ![Role::Primary, Role::Fenced].contains(&status.role())) {
+        return Some("the source is a standby itself".to_owned());
+    }
+    alarms.iter().find_map(|alarm| match Fence::of(alarm) {
+        Some(fence) => (fence.tag != record.tag).then(|| "another cluster has fenced the source".to_owned()),
+        None => Some(format!("the source has the alarm {}", alarm.alarm().as_str_name())),
+    })
 }
 
 /// The id of a member and the number of its watchers, from its metrics.

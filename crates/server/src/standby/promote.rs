@@ -66,7 +66,9 @@ impl Standby {
         if now.phase() == Phase::Primary {
             return Ok(RoleChange { is_new: true, revision: now.final_revision });
         }
-        let is_undone = now.phase() == Phase::Following && self.disarm(&member).await.is_ok();
+        let is_undone = now.phase() == Phase::Following
+            && self.disarm(&member).await.is_ok()
+            && self.alarms_of(&member.source).await.is_ok_and(|alarms| alarms.is_empty());
         let outcome =
             if is_undone { "The source takes writes again" } else { "`standby status` shows the outcome" };
         Err(Failure::unavailable(format!("etcd-rs: the promotion failed: {}. {outcome}", cause(&failure))))
@@ -80,7 +82,7 @@ impl Standby {
         }
         self.propose(record.generation, Step::Force(FORCED_RAISE)).await?;
         tracing::warn!("promoted the standby without a fence; the source must not take writes any more");
-        Ok(RoleChange { is_new: true, revision: self.record().final_revision })
+        Ok(RoleChange { is_new: true, revision: self.record().final_revision + FORCED_RAISE })
     }
 
     /// The result for a cluster that is no standby.
@@ -107,7 +109,8 @@ impl Standby {
         if self.has_users_of(&member.source).await? != Some(true) {
             self.copy_users(member).await?;
         }
-        let (_, leases) = self.list_leases(&member.source).await?;
+        // The change stream misses an id that was granted again, with another TTL, between two of its polls.
+        let (_, leases) = self.list_leases(&member.source, |_| true).await?;
         let observation = Observation { leases: Some(leases), ..Observation::default() };
         self.propose(member.generation, Step::Observation(observation.encode_to_vec().into())).await?;
         Ok(())
@@ -116,23 +119,21 @@ impl Standby {
     async fn take_over(&self, member: &SourceMember, fence: Fence) -> Result<(), Failure> {
         let (source, client) = (&member.source, member.source.client());
         let before = self.member.reader.revision();
-        let raised = client.raise_alarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
+        client.raise_alarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
         tracing::info!(fence = format!("{:x}", fence.id()), "fenced the source");
         let drained = async {
-            let revision =
-                if Bug::PromotionWithoutDrain.is_planted() { before } else { source.revision().await? };
+            let last = client.get("\0").count_only().await?.header.unwrap_or_default();
+            let revision = if Bug::PromotionWithoutDrain.is_planted() { before } else { last.revision };
             self.reach(revision).await?;
-            // A list of leases is no linearizable read. But the member that has applied the fence has all grants.
-            let (responder, leases) = self.list_leases(source).await?;
-            if raised.header.is_none_or(|header| header.member_id != responder) {
+            // A list of leases is no linearizable read. But the member that has served one has all grants.
+            let (responder, leases) = self.list_leases(source, |id| !self.member.lessor.contains(id)).await?;
+            if responder != last.member_id {
                 return Err(Failure::unavailable("another member of the source has taken the connection"));
             }
             Ok((revision, leases))
         };
         let is_only_fence = async {
-            let alarms = client.alarms().await?.alarms;
-            let fences: Vec<_> =
-                alarms.iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt).map(Fence::of).collect();
+            let fences: Vec<_> = self.alarms_of(source).await?.iter().map(Fence::of).collect();
             match fences.contains(&Some(fence))
                 && fences.iter().all(|one| one.is_some_and(|one| one.tag == fence.tag))
             {
@@ -157,14 +158,18 @@ impl Standby {
         Ok(())
     }
 
-    /// Lists the leases of the source, with the TTL of those that this member lacks. Also returns the id of the member
+    /// Lists the leases of the source, with the TTL of those that are `wanted`. Also returns the id of the member
     /// that has responded.
-    async fn list_leases(&self, source: &Source) -> Result<(u64, LeaseList), Failure> {
+    async fn list_leases(
+        &self,
+        source: &Source,
+        wanted: impl Fn(LeaseId) -> bool,
+    ) -> Result<(u64, LeaseList), Failure> {
         let response = within(self.request_timeout, source.client().leases()).await?;
         let mut ids: Vec<i64> = response.leases.iter().map(|lease| lease.id).collect();
         ids.sort_unstable();
-        let unknown = ids.iter().copied().filter(|id| !self.member.lessor.contains(LeaseId::new(*id)));
-        let mut granted = source.leases(unknown.collect()).await?;
+        let wanted: Vec<_> = ids.iter().copied().filter(|id| wanted(LeaseId::new(*id))).collect();
+        let mut granted = source.leases(wanted).await?;
         granted.retain(|lease| lease.ttl > 0);
         Ok((response.header.unwrap_or_default().member_id, LeaseList { ids, granted }))
     }

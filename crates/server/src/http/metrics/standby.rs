@@ -14,14 +14,14 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
         "role",
         &role,
     );
-    if [Role::Primary, Role::Fenced].contains(&status.role()) {
-        return;
-    }
     page.gauge(
         "etcd_rs_standby_lag_seconds",
         "Time that this member needs to reach a revision of the source.",
         status.lag_seconds,
     );
+    if [Role::Primary, Role::Fenced].contains(&status.role()) {
+        return;
+    }
     page.gauge(
         "etcd_rs_standby_source_revision",
         "Last revision that this member has seen at the source.",

@@ -3,6 +3,7 @@
 mod calls;
 mod following;
 mod promotion;
+mod round_trip;
 
 use e2e::{Http, Member, Said, Shell, Target, eventually};
 use etcd_rs_e2e as e2e;

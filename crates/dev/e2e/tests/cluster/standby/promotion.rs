@@ -1,7 +1,7 @@
 //! The commands that change the role of a cluster.
 
 use api::etcdserverpb as pb;
-use e2e::{Member, Shell, Target, Watcher, get, pairs, put};
+use e2e::{Member, Shell, Target, Watcher, eventually, get, pairs, put};
 use etcd_rs_e2e as e2e;
 
 use super::{WATCHERS, fails, reaches, standby_of, succeeds};
@@ -78,10 +78,7 @@ fn two_clusters_of_etcd_rs_swap_their_roles() {
                 succeeds(&at_new, "standby promote").await,
                 format!("Promoted at revision {revision}\n")
             );
-            assert_eq!(
-                succeeds(&at_old, "standby fence").await,
-                format!("Already fenced at revision {revision}\n")
-            );
+            fails(&at_old, "standby fence", "another cluster has fenced this one").await;
             new.put("k", &(revision + 1).to_string()).await;
             fails(&at_old, "put k lost", "corrupt cluster").await;
             let refusal = old.kv().range(get("k")).await.unwrap_err();
@@ -97,6 +94,59 @@ fn two_clusters_of_etcd_rs_swap_their_roles() {
         for watcher in &mut watchers {
             let watched: Vec<_> = watcher.events(6).await.into_iter().filter_map(|event| event.kv).collect();
             assert_eq!(pairs(&watched), ["k=2", "k=3", "k=4", "k=5", "k=6", "k=7"]);
+        }
+    });
+}
+
+/// The middle cluster would disarm its fence at the first one, which would then take writes beside the last one.
+#[test]
+fn a_superseded_cluster_does_not_hand_its_role_back() {
+    e2e::run_alone(async {
+        let first = Member::start(Target::Binary).await;
+        let middle = standby_of(&first, &[]).await;
+        succeeds(&Shell::ours(&middle), "standby promote").await;
+        let last = standby_of(&middle, &[]).await;
+        succeeds(&Shell::ours(&last), "standby promote").await;
+        let follow = |source: &Member| format!("standby follow {}", source.client_url());
+        fails(&Shell::ours(&middle), &follow(&first), "a third one has taken over").await;
+        succeeds(&Shell::ours(&middle), &follow(&last)).await;
+        fails(&Shell::ours(&middle), &follow(&first), "a third one has taken over").await;
+        fails(&Shell::ours(&first), "put k lost", "corrupt cluster").await;
+    });
+}
+
+/// A fenced etcd would go on serving its old data to the second standby.
+#[test]
+fn a_second_standby_of_an_etcd_notices_the_promotion() {
+    e2e::run_alone(async {
+        let source = Member::start(Target::Real).await;
+        let (first, second) = (standby_of(&source, &[]).await, standby_of(&source, &[]).await);
+        succeeds(&Shell::ours(&first), "standby promote --ignore-watchers").await;
+        first.put("k", "1").await;
+        let ctl = Shell::ours(&second);
+        eventually("a failed read", async || {
+            ctl.run(&["get", "k", "--command-timeout=1s"]).code.filter(|code| *code != 0)
+        })
+        .await;
+        succeeds(&ctl, &format!("standby follow {}", first.client_url())).await;
+        assert_eq!(second.get("k").await.unwrap().value, "1");
+    });
+}
+
+/// Before 3.6, etcd takes writes again when NOSPACE is disarmed, although it has a fence.
+#[test]
+fn an_alarm_that_could_lift_the_fence_stops_a_promotion() {
+    e2e::run_alone(async {
+        let source = Member::start(Target::Real).await;
+        let standby = standby_of(&source, &[]).await;
+        let (action, alarm) =
+            (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+        source.maintenance().alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
+        let ctl = Shell::ours(&standby);
+        if e2e::real_is_before("3.6") {
+            fails(&ctl, "standby promote", "the source has the alarm NOSPACE").await;
+        } else {
+            succeeds(&ctl, "standby promote").await;
         }
     });
 }

@@ -52,12 +52,12 @@ pub(crate) trait Pipe: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Pipe for T {}
 
-type Opening = Pin<Box<dyn Future<Output = io::Result<Box<dyn Pipe>>> + Send>>;
+type PendingPipe = Pin<Box<dyn Future<Output = io::Result<Box<dyn Pipe>>> + Send>>;
 
 /// Opens connections in place of the system.
 #[derive(Clone)]
 pub(crate) struct Opener {
-    pub(crate) open: Arc<dyn Fn(String) -> Opening + Send + Sync>,
+    pub(crate) open: Arc<dyn Fn(String) -> PendingPipe + Send + Sync>,
     /// The only endpoint that it opens; `None` for all.
     pub(crate) only: Option<&'static str>,
 }
@@ -68,7 +68,7 @@ impl Opener {
         F: Future<Output = io::Result<S>> + Send + 'static,
         S: Pipe + 'static,
     {
-        let open = move |endpoint| -> Opening {
+        let open = move |endpoint| -> PendingPipe {
             let opening = open(endpoint);
             Box::pin(async move { Ok(Box::new(opening.await?) as Box<dyn Pipe>) })
         };

@@ -572,7 +572,7 @@ mod tests {
         assert_eq!(dial.dialed.lock().unwrap()[..3], ["a", "b", "a"]);
     }
 
-    /// Regression: the next call got the timeout of an attempt that nobody had polled meanwhile.
+    /// Regression: a call got the timeout of the connection attempt of an earlier, cancelled call.
     #[tokio::test(start_paused = true)]
     async fn an_abandoned_connection_attempt_is_made_again() {
         let attempts = &AtomicUsize::new(0);

@@ -12,6 +12,9 @@
 //!                                                       ── request for a vote ►
 //! ```
 //!
+//! No stream may be open at that moment, for example while a new leader searches for the end of a follower's log. So a
+//! follower also calls a leader that has been silent for two heartbeat intervals.
+//!
 //! A leader that is slow, paused or overloaded refuses no connection, and neither does a dead machine or a
 //! link that drops packets. They are left to the election timeout. So is a leader that refuses only a minority,
 //! for example because of a firewall.
@@ -34,6 +37,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
+use crate::contact::Contact;
 use crate::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::membership::Membership;
@@ -53,6 +57,8 @@ pub(crate) struct Failover {
     pub(crate) log: LogStore,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) membership: watch::Receiver<Membership>,
+    pub(crate) contact: Arc<Contact>,
+    pub(crate) heartbeat: Duration,
     pub(crate) election_timeout: Duration,
     /// If not, this member neither starts such an election nor supports that of another member.
     pub(crate) is_enabled: bool,
@@ -67,17 +73,31 @@ impl Failover {
         // The vote of the last leader that was replaced. openraft publishes the next vote a little later.
         let mut replaced = None;
         loop {
+            let followed = leadership.borrow_and_update().leader.filter(|leader| *leader != self.id);
             tokio::select! {
-                () = self.suspicion.notified() => {
-                    if let Some(leader) = self.leader().filter(|leader| replaced != Some(*leader))
-                        && self.replace_if_dead(leader).await
-                    {
-                        replaced = Some(leader);
-                    }
-                }
-                changed = leadership.changed() => if changed.is_err() { return },
+                () = self.suspicion.notified() => {}
+                Some(()) = self.silence(followed) => {}
+                changed = leadership.changed() => if changed.is_err() { return } else { continue },
+            }
+            let Some(leader) = self.leader().filter(|leader| replaced != Some(*leader)) else { continue };
+            tokio::select! {
+                biased;
+                is_replaced = self.replace_if_dead(leader) => replaced = is_replaced.then_some(leader).or(replaced),
+                // Calls of a silent leader must not delay the check of its successor.
+                _ = leadership.wait_for(|now| now.term > leader.leader_id.term), if !Bug::FailoverHangs.is_planted() => {}
             }
         }
+    }
+
+    /// Waits for at least one heartbeat interval, and until the leader has been silent for two. Returns `None` without a
+    /// leader.
+    async fn silence(&self, leader: Option<u64>) -> Option<()> {
+        let (leader, mut left) = (leader?, self.heartbeat);
+        while !left.is_zero() {
+            tokio::time::sleep(left).await;
+            left = (2 * self.heartbeat).saturating_sub(self.contact.age(leader)?);
+        }
+        Some(())
     }
 
     /// The vote of the leader that may be replaced at once.

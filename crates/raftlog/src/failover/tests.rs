@@ -22,17 +22,20 @@ async fn a_leader_whose_process_has_ended_is_replaced_long_before_an_election_ti
     members.close().await;
 }
 
+/// Regression: followers noticed a dead leader only when a stream of entries ended, but none may be open then.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_port_closes_after_its_connections_is_replaced_before_an_election_timeout() {
-    let members = Members::open(|_| {}).await;
-    let (old, term) = members.settled().await;
-    members.pipes.cut(Cuts::isolate(old));
-    let died = Instant::now();
-    tokio::time::sleep(ELECTION / 10).await;
-    members.pipes.cut(Cuts::kill(old));
-    assert_eq!(members.leader_but(old).await.1, term + 1);
-    assert!(died.elapsed() < ELECTION / 2, "{:?}", died.elapsed());
-    members.close().await;
+    for tenths in 1..=7 {
+        let members = Members::open(|_| {}).await;
+        let (old, term) = members.settled().await;
+        members.pipes.cut(Cuts::isolate(old));
+        tokio::time::sleep(ELECTION * tenths / 10).await;
+        members.pipes.cut(Cuts::kill(old));
+        let died = Instant::now();
+        assert_eq!(members.leader_but(old).await.1, term + 1);
+        assert!(died.elapsed() < ELECTION * 2 / 5, "{:?} after {tenths} tenths", died.elapsed());
+        members.close().await;
+    }
 }
 
 /// Cuts connections for a while, during which the leader must not change.

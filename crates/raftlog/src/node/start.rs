@@ -276,6 +276,8 @@ impl NodeContext {
             log: log.clone(),
             leadership: leadership.clone(),
             membership: membership.clone(),
+            contact: Arc::clone(&self.contact),
+            heartbeat: config.heartbeat,
             election_timeout: config.election_timeout,
             is_enabled: config.immediate_failover,
             suspicion: Notify::new(),

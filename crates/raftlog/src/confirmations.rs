@@ -1,7 +1,8 @@
-//! The responses to this member's heartbeats, by which a leader learns that it still leads.
+//! The responses to this member's heartbeats and [pings](crate::pings), by which a leader learns that it still leads.
 //!
-//! A member that accepts a heartbeat has voted for no newer leader since the heartbeat was sent. Each heartbeat is a
-//! call of its own, so a response belongs to exactly one of them, however late it arrives.
+//! A member that accepts a heartbeat, or responds to a ping with its vote for this leader, had voted for no newer leader
+//! when the message was sent. Each message is a call of its own, so a response belongs to exactly one of them, however
+//! late it arrives.
 //!
 //! openraft 0.10.0-alpha.37 also counts the responses on a stream of entries, and may credit one of them to a later
 //! request. So no guarantee rests on its read index or on its time of the last acknowledgement. openraft 0.10.2
@@ -16,25 +17,32 @@ use tokio::time::Instant;
 
 use crate::types::{RaftMembership, Vote};
 
-/// When a heartbeat was sent. The number orders events that the clock cannot tell apart.
+/// When a message was sent. The number orders events that the clock cannot tell apart.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     number: u64,
     at: Instant,
 }
 
-/// A heartbeat that a member has accepted.
+/// The kinds of messages that confirm a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Message {
+    Heartbeat,
+    Ping,
+}
+
+/// A message that a member has accepted.
 #[derive(Debug, Clone, Copy)]
 struct Accepted {
     vote: Vote,
     sent: Moment,
 }
 
-/// The newest heartbeat that each other member has accepted.
+/// The newest message of each kind that each other member has accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
     moments: AtomicU64,
-    newest: watch::Sender<BTreeMap<u64, Accepted>>,
+    newest: watch::Sender<BTreeMap<(u64, Message), Accepted>>,
 }
 
 impl Confirmations {
@@ -43,39 +51,47 @@ impl Confirmations {
         Moment { number: self.moments.fetch_add(1, Ordering::SeqCst), at: Instant::now() }
     }
 
-    /// Records that `member` has accepted a heartbeat with `vote`. The heartbeat left this member after `sent`.
-    pub(crate) fn record(&self, member: u64, vote: Vote, sent: Moment) {
+    /// Records that `member` has accepted a message with `vote`. The message left this member after `sent`.
+    pub(crate) fn record(&self, member: u64, message: Message, vote: Vote, sent: Moment) {
         self.newest.send_if_modified(|newest| {
-            let is_newer = newest.get(&member).is_none_or(|known| known.sent.number < sent.number);
+            let is_newer = newest.get(&(member, message)).is_none_or(|known| known.sent.number < sent.number);
             if is_newer {
-                newest.insert(member, Accepted { vote, sent });
+                newest.insert((member, message), Accepted { vote, sent });
             }
             is_newer
         });
     }
 
-    /// Waits until a quorum has accepted heartbeats with `vote` that were sent after `begun`.
+    /// Waits until a quorum has accepted messages with `vote` that were sent after `begun`.
     pub(crate) async fn wait_for_quorum(&self, vote: Vote, membership: &RaftMembership, begun: Moment) {
         let is_confirmed =
-            |newest: &_| has_quorum(newest, vote, membership, |sent| sent.number > begun.number);
+            |newest: &_| has_quorum(newest, vote, membership, |_, sent| sent.number > begun.number);
         // This struct holds the sender, so the wait cannot fail.
         drop(self.newest.subscribe().wait_for(is_confirmed).await);
     }
 
-    /// Whether a quorum has accepted heartbeats with `vote` that are younger than `age`.
+    /// Whether a quorum has accepted heartbeats with `vote` that are younger than `age`. Pings do not count, because
+    /// they do not keep a member from giving up its leader.
     pub(crate) fn has_recent_quorum(&self, vote: Vote, membership: &RaftMembership, age: Duration) -> bool {
-        has_quorum(&self.newest.borrow(), vote, membership, |sent| sent.at.elapsed() < age)
+        let counts = |message, sent: Moment| message == Message::Heartbeat && sent.at.elapsed() < age;
+        has_quorum(&self.newest.borrow(), vote, membership, counts)
     }
 }
 
 fn has_quorum(
-    newest: &BTreeMap<u64, Accepted>,
+    newest: &BTreeMap<(u64, Message), Accepted>,
     vote: Vote,
     membership: &RaftMembership,
-    counts: impl Fn(Moment) -> bool,
+    counts: impl Fn(Message, Moment) -> bool,
 ) -> bool {
-    let confirms = |accepted: &Accepted| accepted.vote == vote && counts(accepted.sent);
-    is_quorum(membership, |id| id == vote.leader_id.voted_for || newest.get(&id).is_some_and(confirms))
+    let confirms = |id, message| {
+        newest
+            .get(&(id, message))
+            .is_some_and(|accepted| accepted.vote == vote && counts(message, accepted.sent))
+    };
+    is_quorum(membership, |id| {
+        id == vote.leader_id.voted_for || confirms(id, Message::Heartbeat) || confirms(id, Message::Ping)
+    })
 }
 
 /// Whether `agrees` is true for a majority of each set of voters.
@@ -99,29 +115,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_later_heartbeats_of_the_same_leader_to_voters_count() {
-        let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
-        let earlier = confirmations.now();
-        let begun = confirmations.now();
-        let is_confirmed =
-            || confirmations.wait_for_quorum(vote, &membership(), begun).now_or_never().is_some();
-        confirmations.record(2, vote, confirmations.now());
-        confirmations.record(2, vote, earlier);
-        confirmations.record(3, vote, earlier);
-        confirmations.record(4, Vote::new_committed(2, 1), confirmations.now());
-        confirmations.record(6, vote, confirmations.now());
-        assert!(!is_confirmed());
-        confirmations.record(5, vote, confirmations.now());
-        assert!(is_confirmed());
+    async fn only_later_messages_of_the_same_leader_to_voters_count() {
+        for message in [Message::Heartbeat, Message::Ping] {
+            let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
+            let earlier = confirmations.now();
+            let begun = confirmations.now();
+            let is_confirmed =
+                || confirmations.wait_for_quorum(vote, &membership(), begun).now_or_never().is_some();
+            confirmations.record(2, Message::Heartbeat, vote, confirmations.now());
+            confirmations.record(2, message, vote, confirmations.now());
+            confirmations.record(2, message, vote, earlier);
+            confirmations.record(3, message, vote, earlier);
+            confirmations.record(4, message, Vote::new_committed(2, 1), confirmations.now());
+            confirmations.record(6, message, vote, confirmations.now());
+            assert!(!is_confirmed(), "{message:?}");
+            confirmations.record(5, message, vote, confirmations.now());
+            assert!(is_confirmed(), "{message:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_is_as_old_as_its_heartbeat() {
+    async fn a_quorum_is_as_old_as_its_heartbeats() {
         let (confirmations, vote) = (Confirmations::default(), Vote::new_committed(3, 1));
         let sent = confirmations.now();
         tokio::time::advance(Duration::from_secs(2)).await;
-        confirmations.record(2, vote, sent);
-        confirmations.record(3, vote, sent);
+        for member in [2, 3] {
+            confirmations.record(member, Message::Heartbeat, vote, sent);
+            confirmations.record(member, Message::Ping, vote, confirmations.now());
+        }
         let within =
             |seconds| confirmations.has_recent_quorum(vote, &membership(), Duration::from_secs(seconds));
         assert_eq!((within(1), within(3)), (false, true));

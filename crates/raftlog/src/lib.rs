@@ -110,6 +110,7 @@ mod membership;
 mod metrics;
 mod network;
 mod node;
+mod pings;
 mod proposal;
 mod raft;
 mod read_index;

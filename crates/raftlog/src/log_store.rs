@@ -152,6 +152,12 @@ impl LogStore {
         self.shared.log().vote
     }
 
+    /// Like [`vote`](Self::vote), but `None` if the log has failed or is closed. Another node may then use its disk, and
+    /// vote again.
+    pub(crate) fn current_vote(&self) -> Option<Vote> {
+        self.vote().filter(|_| !self.shared.durable.is_closed() && self.shared.failure.get().is_none())
+    }
+
     /// The number of bytes of entries in memory, and of bytes that are not written yet.
     pub(crate) fn memory(&self) -> (usize, usize) {
         (self.shared.log().recent_bytes(), self.shared.queue.bytes())

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use host::Host;
 use host::planted::Bug;
 use http::uri::PathAndQuery;
 use openraft::base::{BoxFuture, BoxStream};
@@ -30,6 +29,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, Snapshot};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
@@ -39,10 +39,12 @@ use self::links::{Links, Purpose};
 use self::requests::Requests;
 use self::wire::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteMessage};
 use crate::config::Member;
-use crate::confirmations::Confirmations;
+use crate::confirmations::{Confirmations, Message};
 use crate::lag::Lag;
 use crate::late_heartbeats::LateHeartbeats;
 use crate::leader_clock::LeaderClock;
+use crate::log_store::LogStore;
+use crate::log_store::durable::Durable;
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::state_machine::SnapshotData;
 use crate::types::{CommittedLeaderId, TypeConfig, Vote};
@@ -64,7 +66,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Creates openraft's clients for other members.
 pub(crate) struct Network {
-    pub(crate) host: Host,
+    pub(crate) log: LogStore,
     pub(crate) links: Arc<Links>,
     pub(crate) handler: Arc<dyn RequestHandler>,
     /// How often a heartbeat is repeated until it is answered.
@@ -84,7 +86,7 @@ pub(crate) struct Network {
 
 /// The client for one member.
 pub(crate) struct Peer {
-    host: Host,
+    log: LogStore,
     target: u64,
     purpose: Purpose,
     links: Arc<Links>,
@@ -106,7 +108,7 @@ impl Network {
     fn peer(&self, target: u64, member: &Member, purpose: Purpose) -> Peer {
         self.links.introduce(target, member);
         Peer {
-            host: self.host,
+            log: self.log.clone(),
             next_snapshot: Arc::clone(&self.next_snapshot),
             target,
             purpose,
@@ -150,6 +152,21 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
+/// Holds back the acknowledgement of entries until they are durable on this member, too, but not beyond `until`.
+///
+/// A member applies only what it has synced. If the others committed an entry earlier, reads at the leader would wait for its
+/// disk. This is safe, because Raft allows any delay of a response.
+async fn after_own_sync(
+    response: Result<AppendResponse, Status>,
+    durable: Arc<Durable>,
+    until: Option<Instant>,
+) -> Result<AppendResponse, Status> {
+    if let (Ok(AppendResponse { matching: Some(matching), .. }), Some(until)) = (&response, until) {
+        tokio::time::timeout_at(until, durable.wait(matching.index)).await.ok();
+    }
+    response
+}
+
 impl Peer {
     /// Opens a stream of entries. It ends when the member is removed or does not respond; nothing more is
     /// then read from `input`.
@@ -176,6 +193,11 @@ impl Peer {
         let responses = responses.unwrap_or_else(late);
         let responses =
             responses.map_err(|status| self.links.heard(self.target, Purpose::Entries, status))?.into_inner();
+        let (durable, patience, sent) = (self.log.durable(), self.heartbeat, Arc::clone(&unanswered));
+        let responses = responses.then(move |response| {
+            let (durable, until) = (Arc::clone(&durable), sent.oldest().map(|sent| sent + patience));
+            after_own_sync(response, durable, until)
+        });
         let mut known = link.known;
         let forgotten = async move { known.changed().await.ok() };
         Ok(answers::in_time(responses.take_until(forgotten.boxed()), unanswered, self.confirm_timeout, end))
@@ -210,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.late_heartbeats.answered();
         if answer.higher_vote.is_none() {
             let sent = if Bug::LateAckConfirmsRead.is_planted() { self.confirmations.now() } else { sent };
-            self.confirmations.record(self.target, request.vote, sent);
+            self.confirmations.record(self.target, Message::Heartbeat, request.vote, sent);
         }
         // A heartbeat names the last entry that the member has acknowledged.
         if let Some(lost) = answer.conflict {
@@ -306,7 +328,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         snapshot::reach(&self.links, self.target).await.map_err(|status| unreachable(&status))?;
         let number = self.next_snapshot.fetch_add(1, Ordering::Relaxed);
         let dir = self.snapshot_dir.join(format!("to-{:x}-{number}", self.target));
-        let dir = snapshot::Outgoing { host: self.host, dir };
+        let dir = snapshot::Outgoing { host: self.log.host(), dir };
         let (state, handler) = (&snapshot.snapshot, &*self.handler);
         let sent = snapshot::send(&self.links, handler, &self.lag, self.target, vote, state, dir);
         let sent = self.links.snapshots_sent.count(self.target, sent);

@@ -26,6 +26,7 @@ use crate::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::network::links::{Links, Purpose};
 use crate::network::wire::{self, ReadIndexRequest, ReadIndexResponse};
+use crate::pings::Pings;
 use crate::raft::Raft;
 use crate::record::VoteRecord;
 use crate::types::{StoredMembership, Vote};
@@ -108,6 +109,7 @@ async fn run(
     mut waiting: mpsc::UnboundedReceiver<Waiter>,
     slow: Arc<AtomicU64>,
 ) {
+    let pings = Pings::new(raft.clone(), Arc::clone(&links), Arc::clone(&confirmations));
     let mut waiters = Vec::new();
     loop {
         if waiters.is_empty() && waiting.recv_many(&mut waiters, usize::MAX).await == 0 {
@@ -122,8 +124,12 @@ async fn run(
                 let mut changes = leadership.clone();
                 tokio::select! {
                     biased;
-                    round = here(&raft, &confirmations) => round,
-                    _ = changes.wait_for(|now| *now != known) => Err(Missed::NoAnswer),
+                    round = here(&raft, &pings, &confirmations) => round,
+                    changed = changes.wait_for(|now| *now != known) => {
+                        // Within its term, a leader ends when no quorum has responded for an election timeout.
+                        let is_late = changed.is_ok_and(|now| now.term == known.term);
+                        Err(if is_late { Missed::Late } else { Missed::NoAnswer })
+                    }
                 }
             }
             Some(leader) => {
@@ -187,12 +193,14 @@ impl LeaderView {
 
 /// Runs a round on this member, which is the leader.
 ///
-/// The reads began before the round. If a quorum accepts heartbeats that were sent after that, no newer leader was
+/// The reads began before the round. If a quorum accepts messages that were sent after that, no newer leader was
 /// elected before the reads began. This holds however late messages arrive and however long a process pauses.
-async fn here(raft: &Raft, confirmations: &Confirmations) -> Result<u64, Missed> {
+async fn here(raft: &Raft, pings: &Arc<Pings>, confirmations: &Confirmations) -> Result<u64, Missed> {
     let begun = confirmations.now();
-    raft.trigger().heartbeat().await.map_err(|_| Missed::Stopped)?;
     let view = LeaderView::of(raft).await?;
+    for voter in view.membership.voter_ids().filter(|voter| *voter != view.vote.leader_id.voted_for) {
+        pings.send(voter, view.vote);
+    }
     let confirmed = confirmations.wait_for_quorum(view.vote, view.membership.membership(), begun);
     tokio::time::timeout(ROUND_TIMEOUT, confirmed).await.map_err(|_| Missed::Late)?;
     Ok(view.index)

@@ -64,6 +64,10 @@ impl Durable {
         self.advanced.notify_waiters();
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lock().closed
+    }
+
     /// The first index that is not durable.
     pub(crate) fn next(&self) -> u64 {
         self.lock().next

@@ -18,7 +18,7 @@ use crate::error::ProposeError;
 use crate::lag::Lag;
 use crate::metrics::ApplyMetrics;
 use crate::node::Node;
-use crate::node::tests::members::FastMachine;
+use crate::node::tests::members::Machine;
 use crate::replay;
 use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
 use crate::state_machine::{ApplyQueue, StateMachine};
@@ -301,7 +301,7 @@ async fn openrafts_storage_test_suite_passes() {
 #[tokio::test]
 async fn the_commit_position_is_not_written_before_its_entries() {
     // The writer is a task, so it takes all steps at once.
-    let (host, disk, failure) = (Host::simulated(&FastMachine), MemoryLog::default(), Failure::new());
+    let (host, disk, failure) = (Host::simulated(Machine::fast()), MemoryLog::default(), Failure::new());
     let sole_voter = Arc::new(SoleVoter::new(1));
     let (mut log, _writer) =
         LogStore::open(host, Arc::new(disk.clone()), CACHE, failure.clone(), sole_voter, Arc::default())

@@ -29,7 +29,8 @@ impl Unanswered {
         self.sent().push_back(Instant::now());
     }
 
-    fn oldest(&self) -> Option<Instant> {
+    /// When the request was sent to which the next response belongs.
+    pub(super) fn oldest(&self) -> Option<Instant> {
         self.sent().front().copied()
     }
 

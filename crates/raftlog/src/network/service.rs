@@ -23,8 +23,9 @@ use super::links::{self, Links, MISMATCH, Parties};
 use super::snapshot::Incoming;
 use super::wire::{
     self, AppendRequest, AppendResponse, Appended, CallMessage, LostLeaderRequest, LostLeaderResponse,
-    MESSAGE_BYTES, PingMessage, ProposeRequest, ProposeResponse, ReadIndexRequest, ReadIndexResponse,
-    SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece, TransferRequest, TransferResponse, VoteMessage,
+    MESSAGE_BYTES, PingMessage, PingResponse, ProposeRequest, ProposeResponse, ReadIndexRequest,
+    ReadIndexResponse, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece, TransferRequest,
+    TransferResponse, VoteMessage,
 };
 use crate::contact::Contact;
 use crate::failover::Failover;
@@ -173,10 +174,8 @@ impl PeerService {
                 grpc::<CallMessage, CallMessage>().unary(handler, request).await
             }
             wire::PING => {
-                let handler = tower::service_fn(async |call: Request<PingMessage>| {
-                    Ok::<_, Status>(Response::new(call.into_inner()))
-                });
-                grpc::<PingMessage, PingMessage>().unary(handler, request).await
+                let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.ping())));
+                grpc::<PingMessage, PingResponse>().unary(handler, request).await
             }
             wire::SNAPSHOT_OFFER => {
                 let handler = handler!(inner, call: SnapshotOffer, inner.offer(from, call.into_inner()));
@@ -315,6 +314,11 @@ impl PeerHandler {
         let request = TransferLeaderRequest::<TypeConfig>::new(vote, message.to, last);
         let response = self.raft.handle_transfer_leader(request).await.map_err(internal)?;
         Ok(TransferResponse { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
+    }
+
+    /// Does not call openraft, which would first wait until the entries that it has received are synced.
+    fn ping(&self) -> PingResponse {
+        PingResponse { vote: self.log.current_vote().as_ref().map(VoteRecord::new) }
     }
 
     async fn lost_leader(&self, from: u64, request: LostLeaderRequest) -> Result<LostLeaderResponse, Status> {

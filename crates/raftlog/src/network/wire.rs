@@ -168,9 +168,17 @@ pub(crate) struct CallMessage {
     pub(crate) error: Option<String>,
 }
 
-/// A ping, and the response to it.
+/// A ping, and the response to it for a caller that needs no [`PingResponse`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PingMessage {}
+
+/// The response to a ping.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct PingResponse {
+    /// The stored vote of the member. Older versions and stopped members send none.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) vote: Option<VoteRecord>,
+}
 
 /// A file in a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -232,7 +232,7 @@ impl NodeContext {
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();
         let network = Network {
-            host: self.host,
+            log: log.clone(),
             next_snapshot: Arc::default(),
             links: Arc::clone(&self.links),
             handler: Arc::clone(&self.handler),

@@ -12,6 +12,7 @@ mod deposed;
 mod late_entries;
 pub(crate) mod members;
 mod rolled_back;
+mod slow_disks;
 
 /// If two members request votes in the same millisecond, the votes are split and none is elected. This costs
 /// at most one more election timeout. It is rare, because election timeouts are random.

@@ -32,6 +32,8 @@ bugs! {
     ReadWithoutBarrier,
     /// A leader credits a late acknowledgement to a later read.
     LateAckConfirmsRead,
+    /// A leader takes any response to a ping for a confirmation, whatever vote it has.
+    AnyPingConfirmsRead,
     /// A new leader answers reads before it knows how far its predecessor had committed.
     ReadBeforeFirstCommit,
     /// A leader answers for a lease without a confirmation by a quorum.

@@ -81,6 +81,19 @@ async fn late_acknowledgements_confirm_no_read() {
     }
 }
 
+/// The service of a node may outlive it, while another node on the same disk votes for a new leader.
+#[tokio::test(start_paused = true)]
+async fn stopped_members_confirm_no_read() {
+    let mut members = Members::open(|_| {}).await;
+    let (leader, _) = members.settled().await;
+    members.nodes[&leader].read_index().await.unwrap();
+    for follower in (1..=3).filter(|id| *id != leader) {
+        members.stop(follower).await;
+    }
+    assert_eq!(members.nodes[&leader].read_index_as_leader().await, None);
+    members.close().await;
+}
+
 fn sweep() -> impl Iterator<Item = (usize, Duration, bool)> {
     let gaps = |entries| [0, 10, 100].map(|millis| (entries, Duration::from_millis(millis)));
     (0..3).flat_map(gaps).flat_map(|(entries, gap)| [(entries, gap, false), (entries, gap, true)])

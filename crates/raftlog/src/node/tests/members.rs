@@ -203,12 +203,21 @@ impl Application for Position {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct FastMachine;
+/// A machine on which only syncs may take time.
+#[derive(Debug, Default)]
+pub(crate) struct Machine {
+    pub(crate) sync: Mutex<Duration>,
+}
 
-impl Simulation for FastMachine {
-    fn delay(&self, _: Work) -> Duration {
-        Duration::ZERO
+impl Machine {
+    pub(crate) fn fast() -> &'static Self {
+        Box::leak(Box::default())
+    }
+}
+
+impl Simulation for Machine {
+    fn delay(&self, work: Work) -> Duration {
+        if matches!(work, Work::Disk) { *self.sync.lock().unwrap() } else { Duration::ZERO }
     }
 
     fn unix_time(&self) -> Duration {
@@ -224,16 +233,15 @@ impl Simulation for FastMachine {
     }
 }
 
-async fn open(disk: &MemoryLog, config: Config) -> Node {
-    Node::open_in_memory(Host::simulated(&FastMachine), disk.clone(), config, Position::default())
-        .await
-        .unwrap()
+async fn open(machine: &'static Machine, disk: &MemoryLog, config: Config) -> Node {
+    Node::open_in_memory(Host::simulated(machine), disk.clone(), config, Position::default()).await.unwrap()
 }
 
 pub(crate) struct Members {
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) pipes: Pipes,
     pub(crate) disks: BTreeMap<u64, MemoryLog>,
+    pub(crate) machines: BTreeMap<u64, &'static Machine>,
 }
 
 impl Members {
@@ -243,6 +251,7 @@ impl Members {
 
     pub(crate) async fn open_of(count: u64, edit: impl Fn(&mut Config)) -> Self {
         let (pipes, mut nodes, mut disks) = (Pipes::default(), BTreeMap::new(), BTreeMap::new());
+        let machines: BTreeMap<_, _> = (1..=count).map(|id| (id, Machine::fast())).collect();
         for id in 1..=count {
             // The log is in memory. With so few entries no snapshot is created.
             let mut config = Config::new(id, 7, "unused");
@@ -250,11 +259,11 @@ impl Members {
             config.election_timeout = ELECTION;
             config.dial = pipes.end(id);
             edit(&mut config);
-            let node = open(disks.entry(id).or_default(), config).await;
+            let node = open(machines[&id], disks.entry(id).or_default(), config).await;
             pipes.serve(id, node.peer_service());
             nodes.insert(id, node);
         }
-        Self { nodes, pipes, disks }
+        Self { nodes, pipes, disks, machines }
     }
 
     /// Opens the log of a member again, without connections to the others. Its first node must not write any
@@ -265,13 +274,13 @@ impl Members {
         let config = Config::new(id, 7, "unused");
         let disk = &self.disks[&id];
         disk.write(&[DiskChange::Meta(Meta::Vote, record::encode_vote(vote))]).unwrap();
-        open(disk, config).await
+        open(Machine::fast(), disk, config).await
     }
 
     /// Starts a stopped member again, with this log and an empty state.
     pub(crate) async fn start(&mut self, id: u64, disk: &MemoryLog) {
         let config = Config { dial: self.pipes.end(id), ..Config::new(id, 7, "unused") };
-        self.nodes.insert(id, open(disk, config).await);
+        self.nodes.insert(id, open(Machine::fast(), disk, config).await);
         self.pipes.serve(id, self.nodes[&id].peer_service());
     }
 

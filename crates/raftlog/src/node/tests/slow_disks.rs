@@ -1,0 +1,58 @@
+//! Reads and writes while syncs take time. The time is simulated, and all other work takes none.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::members::{ELECTION, Members};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// Opens members whose syncs take these milliseconds, from the leader on. Also returns their ids in that order.
+async fn with_syncs(millis: [u32; 3]) -> (Members, [u64; 3]) {
+    let members = Members::open(|_| {}).await;
+    let (leader, _) = members.settled().await;
+    let ids = [leader, leader % 3 + 1, (leader + 1) % 3 + 1];
+    members.nodes[&leader].propose("first".into()).await.unwrap();
+    sleep(ELECTION).await;
+    for (id, millis) in ids.iter().zip(millis) {
+        *members.machines[id].sync.lock().unwrap() = MILLISECOND * millis;
+    }
+    (members, ids)
+}
+
+/// Regression: the leader waited for heartbeats, which a follower accepts only after its sync. It also waited for its own
+/// sync of entries that the followers had committed.
+#[tokio::test(start_paused = true)]
+async fn a_read_at_the_leader_waits_for_no_disk() {
+    for syncs in [[20, 20, 20], [0, 20, 20], [20, 0, 0], [40, 7, 20], [7, 20, 40]] {
+        let (members, [leader, ..]) = with_syncs(syncs).await;
+        let leader = &members.nodes[&leader];
+        for _ in 0..100 {
+            drop(leader.propose("write".into()));
+            sleep(3 * MILLISECOND).await;
+            let (begun, applied) = (Instant::now(), leader.status().applied);
+            let index = leader.read_index().await.unwrap();
+            leader.wait_applied(index).await.unwrap();
+            assert_eq!(begun.elapsed(), Duration::ZERO, "syncs of {syncs:?} ms");
+            assert!(applied.is_some_and(|applied| applied.index <= index));
+        }
+        members.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_wait_at_most_a_heartbeat_interval_for_the_disk_of_the_leader() {
+    for sync in [60, 90, 150, 400] {
+        let (members, [leader, follower, _]) = with_syncs([sync, 0, 0]).await;
+        let (leader, follower) = (&members.nodes[&leader], &members.nodes[&follower]);
+        for _ in 0..10 {
+            drop(leader.propose("write".into()));
+            sleep(3 * MILLISECOND).await;
+        }
+        let begun = Instant::now();
+        follower.wait_applied(leader.status().last.unwrap().index).await.unwrap();
+        assert!(begun.elapsed() <= 100 * MILLISECOND, "{:?} with syncs of {sync} ms", begun.elapsed());
+        members.close().await;
+    }
+}

@@ -1,6 +1,6 @@
 //! Turns requests into log entries and returns the results to the callers.
 //!
-//! Requests are batched. An entry takes all requests that a connection has received together. While several
+//! Requests are batched. An entry takes all requests that a connection has received together. While many
 //! entries of this member are in flight, new requests gather in a batch, which is proposed once an earlier entry
 //! is applied. So the cost of an entry is shared by more requests the higher the load is. A single request is
 //! proposed at once. Requests that do not fit into the batch [take turns](crate::admission::FairQueue) by connection,
@@ -45,10 +45,10 @@ use crate::clock::Clock;
 use crate::counter::Counter;
 use crate::spans::Proposal;
 
-/// The maximum number of this member's entries in flight. Further requests are batched. With fewer, the cores
-/// idle while all callers wait for the same disk write; with more, the entries become small. Measured: 2 gives
-/// 12 % fewer puts, and 8 gains nothing.
-const IN_FLIGHT_MAX: usize = 4;
+/// The maximum number of this member's entries in flight. Further requests are batched, and wait for a sync before they
+/// wait for their own. Measured: with 4, a put takes a third longer if syncs are slow, and up to 5 % less CPU time if they
+/// are fast.
+const IN_FLIGHT_MAX: usize = 32;
 
 /// The proposals of this member, shared by all connections and the Applier.
 #[derive(Debug)]
@@ -60,6 +60,7 @@ pub(crate) struct Proposals {
     /// The proposer id of this run of the member, stored in its entries. Request ids count on from it.
     origin: u64,
     request_bytes_max: usize,
+    in_flight_max: usize,
     timeout: Duration,
     /// The number of proposals that failed or timed out.
     pub(crate) failures: Counter,
@@ -119,6 +120,8 @@ impl Proposals {
             clock,
             origin,
             request_bytes_max,
+            // A simulation lowers the limit, so that its few clients reach it.
+            in_flight_max: clock.host.limit("entries in flight", IN_FLIGHT_MAX).max(4),
             timeout,
             failures: Counter::default(),
             waiting: Mutex::new(Waiting::new(origin + 1)),
@@ -201,7 +204,7 @@ impl Proposals {
         while let Some(waiter) = waiting.shed(PROPOSAL_BYTES_MAX) {
             drop(waiter.sender.send(Err(status::REQUEST_TOO_MANY_REQUESTS)));
         }
-        if waiting.in_flight < IN_FLIGHT_MAX && !std::mem::replace(&mut waiting.leaving, true) {
+        if waiting.in_flight < self.in_flight_max && !std::mem::replace(&mut waiting.leaving, true) {
             drop(waiting);
             let proposals = Arc::clone(self);
             self.run(move || proposals.send(proposals.waiting()));
@@ -237,7 +240,7 @@ impl Proposals {
     fn send(self: &Arc<Self>, mut waiting: MutexGuard<'_, Waiting>) {
         waiting.leaving = false;
         let mut leaving = Vec::new();
-        while waiting.in_flight < IN_FLIGHT_MAX
+        while waiting.in_flight < self.in_flight_max
             && let Some(batch) = waiting.next_batch()
         {
             waiting.in_flight += 1;

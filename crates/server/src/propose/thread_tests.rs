@@ -10,6 +10,7 @@ use super::*;
 const CALLERS: i64 = 3;
 /// The requests of each caller. All requests together need more entries than may be in flight.
 const REQUESTS: i64 = 3;
+const IN_FLIGHT: usize = 4;
 
 /// A log that passes its entries to the thread of the test.
 #[derive(Debug)]
@@ -29,6 +30,7 @@ impl Log for ChannelLog {
 
 fn connected() -> (Arc<Proposals>, mpsc::UnboundedReceiver<Sent>) {
     let proposals = Proposals::new(1, Clock::start(host::Host::REAL), 1024, Duration::from_secs(3600));
+    let proposals = Proposals { in_flight_max: IN_FLIGHT, ..proposals };
     let (log, entries) = mpsc::unbounded_channel();
     proposals.connect_to(Box::new(ChannelLog(log)));
     (Arc::new(proposals), entries)
@@ -87,7 +89,7 @@ fn racing_requests_are_proposed_once_and_get_their_own_response() {
         let (expected, mut proposed): (Vec<_>, Vec<_>) = ((0..CALLERS * REQUESTS).collect(), Vec::new());
         while proposed.len() < expected.len() {
             let requests = requests(&mut races::block_on(entries.recv()).unwrap());
-            assert!(entries.len() < IN_FLIGHT_MAX, "too many entries are in flight");
+            assert!(entries.len() < IN_FLIGHT, "too many entries are in flight");
             // Entries may overtake each other, but the requests within an entry keep their order.
             assert!(requests.is_sorted_by_key(|(id, _)| id));
             apply(&proposals, &requests);

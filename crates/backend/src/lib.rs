@@ -106,6 +106,15 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// is opened again.
     fn commit(&self, tx: WriteTx) -> Result<()>;
 
+    /// Like [`commit`](Self::commit), for a large batch of an import. The engine may write its files directly, which is
+    /// faster but not atomic: readers and a crash may find only some tables changed.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    fn load(&self, tx: WriteTx) -> Result<()> {
+        self.commit(tx)
+    }
+
     /// Makes all commits before this call durable, in all tables together.
     ///
     /// # Errors

@@ -7,6 +7,7 @@
 //! read tier, which ignores memtables.
 
 mod generation;
+mod load;
 mod options;
 
 use std::ffi::CStr;
@@ -242,6 +243,13 @@ impl Backend for DiskBackend {
             }
         }
         self.db.write_opt(batch, &self.write).map_err(|error| self.writing("write to", error))
+    }
+
+    fn load(&self, tx: WriteTx) -> Result<()> {
+        match load::sorted(&tx) {
+            Some(tables) => self.write_files(&tables),
+            None => self.commit(tx),
+        }
     }
 
     fn flush(&self) -> Result<()> {

@@ -13,9 +13,10 @@ type Check = fn(Open<'_>) -> Result<()>;
 /// # Panics
 /// A check fails; the message names it.
 pub fn suite(open: impl Fn() -> Arc<dyn Backend>) {
-    let checks: [(&str, Check); 10] = [
+    let checks: [(&str, Check); 11] = [
         ("a commit is visible on return", a_commit_is_visible_on_return),
         ("the last change of a key in a batch counts", the_last_change_of_a_key_in_a_batch_counts),
+        ("a load changes the same as a commit", a_load_changes_the_same_as_a_commit),
         ("tables are separate", tables_are_separate),
         ("scans are ordered and bounded", scans_are_ordered_and_bounded),
         ("a scan reads a snapshot", a_scan_reads_a_snapshot),
@@ -131,6 +132,37 @@ fn the_last_change_of_a_key_in_a_batch_counts(open: Open<'_>) -> Result<()> {
     })?;
     let records = all(backend.scan(Table::Meta, b"", None)?)?;
     assert_eq!(records, [(b"a".to_vec(), b"2".to_vec()), (b"c".to_vec(), b"3".to_vec())]);
+    Ok(())
+}
+
+fn a_load_changes_the_same_as_a_commit(open: Open<'_>) -> Result<()> {
+    let (loaded, committed) = (open(), open());
+    // A capital letter deletes a key. The batches have unordered, overwritten and repeated keys.
+    for (value, batch) in [b"1", b"2", b"3", b"4", b"5"].into_iter().zip(["cab", "", "dbe", "eCf", "gag"]) {
+        let fill = |tx: &mut WriteTx| {
+            for (key, table) in batch.bytes().flat_map(|key| [(key, Table::Rev), (key, Table::Index)]) {
+                match key {
+                    b'a'.. => tx.put(table, &[key], value),
+                    _ => tx.delete(table, &[key.to_ascii_lowercase()]),
+                }
+            }
+        };
+        let mut tx = loaded.begin();
+        fill(&mut tx);
+        loaded.load(tx)?;
+        commit(&*committed, fill)?;
+        for table in Table::ALL {
+            assert_eq!(
+                all(loaded.scan(table, b"", None)?)?,
+                all(committed.scan(table, b"", None)?)?,
+                "{batch}"
+            );
+        }
+        // The next load overwrites a record that is not flushed.
+        for backend in [&loaded, &committed] {
+            commit(&**backend, |tx| tx.put(Table::Rev, b"d", b"0"))?;
+        }
+    }
     Ok(())
 }
 

@@ -16,8 +16,8 @@ use crate::{Error, KeyMeta, Result, Revision, index_entry};
 use api::LeaseId;
 use backend::{Backend, Cursor, ReadTx, Table, WriteTx};
 
-/// An import commits a batch when it reaches this size.
-const BATCH_BYTES: usize = 4 << 20;
+/// An import loads a batch when it reaches this size. Each becomes a file, and a member keeps only some hundred files open.
+const BATCH_BYTES: usize = 32 << 20;
 
 /// All changes of a keyspace as etcd's records, in order, and its compacted revisions.
 pub struct Export<'a> {
@@ -154,7 +154,7 @@ impl<'a> Import<'a> {
     }
 
     fn commit(&mut self) -> Result<()> {
-        self.backend.commit(std::mem::replace(&mut self.tx, self.backend.begin()))?;
+        self.backend.load(std::mem::replace(&mut self.tx, self.backend.begin()))?;
         self.live.committed();
         Ok(())
     }
@@ -181,6 +181,7 @@ impl<'a> Import<'a> {
         if !(1..=i64::MAX / 2).contains(&revision) || finished > scheduled {
             return Err(corrupt("the store's revision and its last compactions contradict each other"));
         }
+        self.commit()?;
         State { revision, scheduled, written: self.written }.store(&mut self.tx);
         Saved { finished, target: finished, position: Revision::default(), deleted: 0 }.store(&mut self.tx);
         self.backend.commit(self.tx)?;

@@ -82,23 +82,32 @@ impl Options {
         let cache = Cache::new_hyper_clock_cache(self.cache_bytes, 0);
         let default = ColumnFamilyDescriptor::new(DEFAULT_FAMILY, self.small(&cache));
         let tables = Table::ALL.into_iter().map(|table| {
-            let mut options = match table {
-                Table::Rev => self.rev(&cache),
-                Table::Index => self.index(&cache),
-                Table::Lease
-                | Table::Auth
-                | Table::AuthUsers
-                | Table::AuthRoles
-                | Table::Member
-                | Table::RemovedMember
-                | Table::Cluster
-                | Table::Alarm
-                | Table::Meta => self.small(&cache),
-            };
+            let mut options = self.table(table, &cache);
             options.set_disable_auto_compactions(paused && LARGE_TABLES.contains(&table));
             ColumnFamilyDescriptor::new(table.name(), options)
         });
         std::iter::once(default).chain(tables).collect()
+    }
+
+    /// The options for a file of a table that is written outside the database. It needs no cache.
+    pub(super) fn file(&self, table: Table) -> rocksdb::Options {
+        self.table(table, &Cache::new_lru_cache(0))
+    }
+
+    fn table(&self, table: Table, cache: &Cache) -> rocksdb::Options {
+        match table {
+            Table::Rev => self.rev(cache),
+            Table::Index => self.index(cache),
+            Table::Lease
+            | Table::Auth
+            | Table::AuthUsers
+            | Table::AuthRoles
+            | Table::Member
+            | Table::RemovedMember
+            | Table::Cluster
+            | Table::Alarm
+            | Table::Meta => self.small(cache),
+        }
     }
 
     /// Keys only grow, so files do not overlap, and RocksDB moves them to lower levels without rewriting

@@ -36,6 +36,23 @@ fn passes_the_suite() {
 }
 
 #[test]
+fn a_load_survives_a_crash_with_all_commits_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));
+    let backend = open(&live);
+    put(&backend, b"1", b"one");
+    let mut tx = backend.begin();
+    tx.put(Table::Index, b"2", b"two");
+    backend.load(tx).unwrap();
+
+    copy_files(&live, &copy);
+    let found = DiskBackend::open_read_only(&copy, Options::default()).unwrap().unwrap();
+    assert_eq!(found.get(Table::Meta, b"last").unwrap().unwrap(), "1");
+    assert_eq!(found.get(Table::Index, b"2").unwrap().unwrap(), "two");
+    assert!(!live.join("load.part").exists());
+}
+
+#[test]
 fn only_flushed_commits_survive_a_crash_in_all_tables() {
     let dir = tempfile::tempdir().unwrap();
     let (live, copy) = (dir.path().join("live"), dir.path().join("copy"));

@@ -25,9 +25,6 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The size of the records that [`check`] keeps in memory.
 const CHECKED_BYTES: usize = 1 << 20;
 
-/// The minimum size of the write buffer.
-const WRITE_BUFFER_BYTES_MIN: usize = 16 << 20;
-
 /// Creates the state of a member at `path` from a database, and checks that a member can open it. It is not
 /// flushed yet.
 pub(crate) fn create(
@@ -35,7 +32,7 @@ pub(crate) fn create(
     reader: &Reader<File>,
     bump: Option<i64>,
 ) -> Result<(Arc<DiskBackend>, Imported)> {
-    let disk = Arc::new(DiskBackend::open(path, options(reader.len_bytes()))?);
+    let disk = Arc::new(DiskBackend::open(path, backend::Options::default())?);
     let imported = fill(&*disk, reader, bump)?;
     Ok((disk, imported))
 }
@@ -57,7 +54,7 @@ pub(crate) fn fill(backend: &dyn Backend, reader: &Reader<File>, bump: Option<i6
 /// The snapshot is damaged, or the tables cannot be written.
 pub fn import_snapshot(path: &Path, reader: &Reader<File>) -> Result<Arc<DiskBackend>> {
     // The tool reads its tables in order, so a cache would not help.
-    let options = backend::Options { cache_bytes: 8 << 20, write_buffer_bytes: 2 * WRITE_BUFFER_BYTES_MIN };
+    let options = backend::Options { cache_bytes: 8 << 20, write_buffer_bytes: 32 << 20 };
     let disk = Arc::new(DiskBackend::open(path, options)?);
     fill(&*disk, reader, None)?;
     Ok(disk)
@@ -127,15 +124,6 @@ fn small_tables(reader: &Reader<File>, backend: &dyn Backend) -> Result<()> {
     Alarms::open(backend)?;
     PrefixQuotas::open(backend)?;
     Ok(())
-}
-
-/// With a small write buffer, most data is flushed during the import, and less memory is needed. But each flush
-/// creates a file, so a large database gets the usual buffer: a member keeps only some hundred files open.
-pub(crate) fn options(database_bytes: u64) -> backend::Options {
-    let usual = backend::Options::default();
-    let quarter = usize::try_from(database_bytes / 4).unwrap_or(usize::MAX);
-    let write_buffer_bytes = quarter.clamp(WRITE_BUFFER_BYTES_MIN, usual.write_buffer_bytes);
-    backend::Options { write_buffer_bytes, ..usual }
 }
 
 fn commit_if_large(backend: &dyn Backend, tx: &mut WriteTx) -> Result<()> {

@@ -13,9 +13,9 @@
 //! An etcd up to 3.5 keeps the keys of the v2 API in other files than its database. They are restored, too, if
 //! the snapshot is a database that is still among these files.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, panic, thread};
 
 use boltdb::Reader;
 use mvcc::Imported;
@@ -79,13 +79,19 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
     if options.skip_hash_check {
         verify::open(&options.snapshot)?;
     } else {
-        verify::check_hash(&options.snapshot)?;
+        verify::open_with_hash(&options.snapshot)?;
     }
-    let reader = Reader::open(&options.snapshot)?;
+    // A wrong hash is the cause of any other error.
+    let check_hash = || if options.skip_hash_check { Ok(()) } else { verify::check_hash(&options.snapshot) };
+    let reader = Reader::open(&options.snapshot).or_else(|error| check_hash().and(Err(error.into())))?;
     let restored = founder
         .place(&options.data_dir, options.wal_dir.as_deref(), async |state: &Path| {
-            let (backend, Imported { revision, keys }) =
-                import::create(state, &reader, options.bump_revision)?;
+            // The hash takes about as long as the import.
+            let (backend, Imported { revision, keys }) = thread::scope(|scope| {
+                let checking = scope.spawn(check_hash);
+                let created = import::create(state, &reader, options.bump_revision);
+                checking.join().unwrap_or_else(|panic| panic::resume_unwind(panic)).and(created)
+            })?;
             let (v2_store, v2_error) = v2_store(&options.snapshot);
             let (revision, keys) = match &v2_store {
                 Some(store) => v2_keys::add(store, founder.identity, Arc::clone(&backend) as _)?,

@@ -22,8 +22,7 @@ pub fn create(state: &Path, snapshot: File, founder: &Founder, record: &StandbyR
     let part = state.with_extension("part");
     // An earlier start may have been interrupted.
     drop(fs::remove_dir_all(&part));
-    let bytes = snapshot.metadata().map_or(0, |file| file.len());
-    let filled = fill(&DiskBackend::open(&part, import::options(bytes))?, snapshot, founder, record);
+    let filled = fill(&DiskBackend::open(&part, backend::Options::default())?, snapshot, founder, record);
     filled.inspect_err(|_| drop(fs::remove_dir_all(&part)))?;
     let place = || fs::rename(&part, state).and_then(|()| File::open(state.with_file_name("."))?.sync_all());
     place().map_err(Error::io(format!("rename to {}", state.display())))

@@ -42,12 +42,18 @@ pub(crate) fn open(path: &Path) -> Result<(File, u64)> {
     Ok((file, len))
 }
 
-/// Compares the hash at the end of the file with the hash of its contents.
-pub(crate) fn check_hash(path: &Path) -> Result<()> {
+/// Like [`open`], but fails if the file has no hash.
+pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
     let (file, len) = open(path)?;
     if len % SECTOR != TRAILER {
         return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
     }
+    Ok((file, len))
+}
+
+/// Compares the hash at the end of the file with the hash of its contents.
+pub(crate) fn check_hash(path: &Path) -> Result<()> {
+    let (file, len) = open_with_hash(path)?;
     let mut database = (&file).take(len - TRAILER);
     let mut hash = Sha256::new();
     let mut buffer = vec![0; 1 << 16];

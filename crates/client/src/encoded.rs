@@ -1,8 +1,8 @@
 //! Calls whose messages the caller has encoded already.
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use api::Verbatim;
+use bytes::Bytes;
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 
 use crate::retry::Repeat;
@@ -21,45 +21,8 @@ impl Client {
         let call = self.core.unary(Repeat::Unsafe, request, |stub, request| async move {
             let mut client = stub.any();
             client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-            client.unary(request, PathAndQuery::from_static(path), Unchanged).await
+            client.unary(request, PathAndQuery::from_static(path), Verbatim).await
         });
         call.await
-    }
-}
-
-/// Passes messages on as they are.
-struct Unchanged;
-
-impl Codec for Unchanged {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Unchanged {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for Unchanged {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

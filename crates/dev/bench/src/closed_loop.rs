@@ -5,7 +5,7 @@
 //! of each slot and may read its responses, so it can keep a key or a revision per slot.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::slice;
 use std::time::{Duration, Instant};
@@ -27,6 +27,10 @@ pub(crate) trait Load {
     fn answer(&mut self, slot: usize, body: &[u8]) -> Result<()> {
         let _unused = (slot, body);
         Ok(())
+    }
+    /// The time between two requests; zero for the highest rate.
+    fn interval(&self) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -69,6 +73,8 @@ pub(crate) enum Until {
     /// After this time, or later if some slot has had no response yet, but at most [`EXTENSION`] later.
     /// Requests that are still in flight are then abandoned.
     Elapsed(Duration),
+    /// When the requests that were started within this time have their responses.
+    Drained(Duration),
 }
 
 /// The result of a loop.
@@ -81,6 +87,12 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// Adds the result of a later loop.
+    pub(crate) fn extend(&mut self, later: &Self) {
+        self.latencies.merge(&later.latencies);
+        self.elapsed += later.elapsed;
+    }
+
     /// Responses per second.
     #[expect(clippy::cast_precision_loss, reason = "a rate needs no 53 bits")]
     pub(crate) fn rate(&self) -> f64 {
@@ -88,7 +100,8 @@ impl Outcome {
     }
 }
 
-const CONNECTIONS: usize = 10;
+/// The usual number of connections.
+pub(crate) const CONNECTIONS: usize = 10;
 /// How much longer than planned a loop with slow requests may run until each slot has had a response.
 const EXTENSION: Duration = Duration::from_secs(60);
 /// How often a connection without responses checks whether the time is over.
@@ -105,7 +118,7 @@ struct Shared<'a, L> {
 
 impl<L> Shared<'_, L> {
     fn may_start(&self) -> bool {
-        let late = matches!(self.shape.until, Until::Elapsed(limit) if self.begun.elapsed() >= limit);
+        let late = matches!(self.shape.until, Until::Elapsed(limit) | Until::Drained(limit) if self.begun.elapsed() >= limit);
         self.left.get() > 0 && !late
     }
 
@@ -117,28 +130,43 @@ impl<L> Shared<'_, L> {
     }
 }
 
-/// Runs a loop over up to ten connections, distributed over the targets. With fewer requests in flight than
-/// targets, the targets take turns, because a leader responds faster than the others.
+/// Like [`run_over`], with the usual number of connections.
 pub(crate) async fn run<L: Load>(targets: &[Target], shape: Shape, load: &RefCell<L>) -> Result<Outcome> {
+    run_over(targets, CONNECTIONS, shape, load).await
+}
+
+/// Runs a loop over up to this number of connections, distributed over the targets. With fewer requests in flight than
+/// targets, the targets take turns, because a leader responds faster than the others.
+pub(crate) async fn run_over<L: Load>(
+    targets: &[Target],
+    connections: usize,
+    shape: Shape,
+    load: &RefCell<L>,
+) -> Result<Outcome> {
     let until = match shape.until {
-        Until::Elapsed(time) if shape.in_flight < targets.len() => {
-            Until::Elapsed(time / u32::try_from(targets.len())?)
+        Until::Drained(time) if shape.in_flight < targets.len() => {
+            Until::Drained(time / u32::try_from(targets.len())?)
         }
-        _ => return run_at_once(targets, shape, load).await,
+        _ => return run_at_once(targets, connections, shape, load).await,
     };
     let mut outcome = Outcome::default();
     for target in targets {
-        let turn = run_at_once(slice::from_ref(target), Shape { until, ..shape }, load).await?;
-        outcome.latencies.merge(&turn.latencies);
-        outcome.elapsed += turn.elapsed;
+        outcome.extend(
+            &run_at_once(slice::from_ref(target), connections, Shape { until, ..shape }, load).await?,
+        );
     }
     Ok(outcome)
 }
 
 /// Runs a loop over all targets at once. A failed request fails the whole loop, because measuring errors is
 /// meaningless.
-async fn run_at_once<L: Load>(targets: &[Target], shape: Shape, load: &RefCell<L>) -> Result<Outcome> {
-    let count = CONNECTIONS.min(shape.in_flight);
+async fn run_at_once<L: Load>(
+    targets: &[Target],
+    connections: usize,
+    shape: Shape,
+    load: &RefCell<L>,
+) -> Result<Outcome> {
+    let count = connections.min(shape.in_flight);
     let mut connections = Vec::with_capacity(count);
     for target in targets.iter().cycle().take(count) {
         let mut connection = Connection::open(target.address).await.context("connect")?;
@@ -147,16 +175,18 @@ async fn run_at_once<L: Load>(targets: &[Target], shape: Shape, load: &RefCell<L
     }
     let left = match shape.until {
         Until::Requests(requests) => requests,
-        Until::Elapsed(_) => u64::MAX,
+        Until::Elapsed(_) | Until::Drained(_) => u64::MAX,
     };
     let shared = Shared { load, shape, begun: now(), left: Cell::new(left), answered: Cell::new(0) };
+    let (interval, factor) = (load.borrow().interval(), |number| u32::try_from(number).unwrap_or(u32::MAX));
     let mut running: FuturesUnordered<_> = connections
         .into_iter()
         .enumerate()
         .map(|(index, connection)| {
             let slots = (index..shape.in_flight).step_by(count).collect();
-            Lane { shared: &shared, connection, waiting: slots, busy: HashMap::new(), scratch: Vec::new() }
-                .run()
+            let (due, interval) = (shared.begun + interval * factor(index), interval * factor(count));
+            let (busy, scratch) = (HashMap::new(), Vec::new());
+            Lane { shared: &shared, connection, waiting: slots, busy, scratch, due, interval }.run()
         })
         .collect();
     let mut latencies = Histogram::default();
@@ -170,9 +200,13 @@ async fn run_at_once<L: Load>(targets: &[Target], shape: Shape, load: &RefCell<L
 struct Lane<'a, L> {
     shared: &'a Shared<'a, L>,
     connection: Connection,
-    waiting: Vec<usize>,
+    waiting: VecDeque<usize>,
     busy: HashMap<u32, Request>,
+    /// The message of the first waiting slot while it does not fit into the server's window.
     scratch: Vec<u8>,
+    /// The earliest time for the next request, and the time between two requests of this connection.
+    due: Instant,
+    interval: Duration,
 }
 
 struct Request {
@@ -186,11 +220,14 @@ impl<L: Load> Lane<'_, L> {
         let mut latencies = Histogram::default();
         loop {
             self.fill()?;
-            if (self.busy.is_empty() && !self.shared.may_start()) || self.shared.timed_out() {
+            let is_idle = self.busy.is_empty() && self.scratch.is_empty();
+            if (is_idle && !self.shared.may_start()) || self.shared.timed_out() {
                 return Ok(latencies);
             }
             // The timeout rarely expires, because most calls of `turn` return at once.
-            match tokio::time::timeout(POLL, self.connection.turn()).await {
+            let is_early = !self.waiting.is_empty() && self.scratch.is_empty() && self.shared.may_start();
+            let wait = if is_early { self.due.saturating_duration_since(now()).min(POLL) } else { POLL };
+            match tokio::time::timeout(wait, self.connection.turn()).await {
                 Ok(turned) => turned?,
                 Err(_) if self.shared.timed_out() => return Ok(latencies),
                 Err(_) => continue,
@@ -201,18 +238,29 @@ impl<L: Load> Lane<'_, L> {
         }
     }
 
-    /// Starts a request in every free slot, unless the loop is over.
+    /// Starts a request in every free slot, as far as the end of the loop, its rate and the server's window allow.
     fn fill(&mut self) -> Result<()> {
-        while !self.waiting.is_empty() && self.shared.may_start() {
-            let slot = self.waiting[self.waiting.len() - 1];
-            self.scratch.clear();
-            self.shared.load.borrow_mut().request(slot, &mut self.scratch);
+        while let Some(&slot) = self.waiting.front() {
+            if self.scratch.is_empty() {
+                if !self.shared.may_start() || (!self.interval.is_zero() && self.due > now()) {
+                    break;
+                }
+                self.due += self.interval;
+                self.shared.left.set(self.shared.left.get() - 1);
+                self.shared.load.borrow_mut().request(slot, &mut self.scratch);
+            }
+            ensure!(
+                self.connection.takes(self.scratch.len()),
+                "the server's window is too small for this load"
+            );
             let Some(stream) = self.connection.request(self.shared.shape.path, &self.scratch, true) else {
-                bail!("the server's window is too small for this load");
+                break;
             };
-            self.waiting.pop();
-            self.shared.left.set(self.shared.left.get() - 1);
-            self.busy.insert(stream, Request { slot, sent: now(), body: Vec::new() });
+            self.scratch.clear();
+            self.waiting.pop_front();
+            // At a fixed rate, a request that a stall has kept from starting has waited, too.
+            let sent = if self.interval.is_zero() { now() } else { self.due - self.interval };
+            self.busy.insert(stream, Request { slot, sent, body: Vec::new() });
         }
         Ok(())
     }
@@ -238,7 +286,7 @@ impl<L: Load> Lane<'_, L> {
                 if L::WANTS_ANSWERS {
                     self.shared.load.borrow_mut().answer(request.slot, &request.body)?;
                 }
-                self.waiting.push(request.slot);
+                self.waiting.push_back(request.slot);
             }
             // A server may reset a stream after answering it; etcd does so under load.
             Frame::Reset { stream, code } => {

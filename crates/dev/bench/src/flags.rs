@@ -34,14 +34,20 @@ pub(crate) struct Flags {
     /// The size of a value in the load `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed load, in seconds. `fairness` measures six times as long, and the lag of `standby`
+    /// The duration of each timed load, in seconds. `fairness` and `kubernetes` measure six times as long, and the lag of `standby`
     /// twice as long.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
+    /// How long the load `kubernetes` runs at a steady rate, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
+    steady_seconds: u64,
+    /// The updates per second in that time [default: half the highest rate of the slower server]
+    #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) steady_rate: Option<u32>,
     /// How often short loads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
-    /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases.
+    /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases and objects.
     #[arg(long)]
     pub(crate) quick: bool,
     /// The directory for the servers' data. Use a real disk to get meaningful figures.
@@ -88,8 +94,12 @@ pub(crate) enum LoadName {
     KeepAlive,
     /// 20,000 leases that expire together.
     Expiry,
-    /// Puts and reads through all members of a three-member cluster.
+    /// etcd's published table: puts and reads on three members, with 1 and 1000 clients.
     Cluster,
+    /// Puts and reads on three members whose syncs and round trips take milliseconds.
+    Cloud,
+    /// Updates of 100,000 large objects on three members, beside node leases, lists, watches and compactions.
+    Kubernetes,
     /// The time from `kill -9` of the leader of three members until the next successful put.
     Failover,
     /// Puts and reads with authentication enabled and disabled.
@@ -118,6 +128,7 @@ impl Flags {
         self.data.push(std::process::id().to_string());
         if self.quick {
             self.seconds = self.seconds.min(2);
+            self.steady_seconds = self.steady_seconds.min(20);
             self.rounds = 1;
             self.keys.get_or_insert(50_000);
         }
@@ -132,6 +143,11 @@ impl Flags {
     /// The duration of a timed load.
     pub(crate) fn window(&self) -> Duration {
         Duration::from_secs(self.seconds)
+    }
+
+    /// The duration of the steady part of the load `kubernetes`.
+    pub(crate) fn steady(&self) -> Duration {
+        Duration::from_secs(self.steady_seconds)
     }
 
     /// Divides a number by ten with `--quick`.

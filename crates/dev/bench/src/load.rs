@@ -2,10 +2,13 @@
 
 pub(crate) mod auth;
 pub(crate) mod backup;
+pub(crate) mod cloud;
 pub(crate) mod cluster;
 pub(crate) mod failover;
 pub(crate) mod fairness;
+mod guarded;
 pub(crate) mod keys;
+pub(crate) mod kubernetes;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod list;
@@ -16,13 +19,18 @@ pub(crate) mod standby;
 pub(crate) mod watch;
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::closed_loop::{Load, Outcome, Shape, run};
+use crate::baton::Baton;
+use crate::closed_loop::{Load, Outcome, Shape, Until, run};
 use crate::flags::Flags;
 use crate::results::{Figure, Meter, Results, Unit};
 use crate::server::Server;
+
+/// How long one server works before the other takes its turn. The speed of a shared machine changes within seconds.
+const TURN: Duration = Duration::from_millis(500);
 
 /// The server being measured, and the results.
 #[derive(Debug)]
@@ -31,12 +39,13 @@ pub(crate) struct Bench<'a> {
     pub(crate) server: &'a mut Server,
     /// The index of the server's product in the results.
     pub(crate) product: usize,
-    pub(crate) results: &'a mut Results,
+    pub(crate) results: &'a RefCell<Results>,
+    pub(crate) baton: Baton<'a>,
 }
 
 impl Bench<'_> {
     /// Runs a closed loop and adds its result under `name`.
-    async fn measure<L: Load>(&mut self, name: &str, shape: Shape, load: L) -> Result<Outcome> {
+    async fn measure<L: Load>(&self, name: &str, shape: Shape, load: L) -> Result<Outcome> {
         let load = RefCell::new(load);
         let meter = Meter::start(self.server)?;
         let outcome = run(&self.server.targets(), shape, &load).await?;
@@ -46,16 +55,38 @@ impl Bench<'_> {
         Ok(outcome)
     }
 
+    /// Runs a loop for `window` in short turns with the other server, and adds its result under `name`. The CPU time and
+    /// the writes include the work that each turn leaves behind.
+    async fn measure_in_turns(
+        &mut self,
+        name: &str,
+        window: Duration,
+        mut run: impl AsyncFnMut(Until) -> Result<Outcome>,
+    ) -> Result<Outcome> {
+        let turns = u32::try_from(window.as_millis().div_ceil(TURN.as_millis()))?.max(1);
+        let (mut outcome, mut meter) = (Outcome::default(), Meter::start(self.server)?);
+        for _ in 0..turns {
+            let before = self.server.usage()?;
+            self.baton.pass().await;
+            meter.leave_out(before, self.server.usage()?);
+            outcome.extend(&run(Until::Drained(window / turns)).await?);
+            self.server.settle().await?;
+        }
+        let figure = meter.outcome(self.server, &outcome)?;
+        self.add(name, Unit::PerSecond, figure);
+        Ok(outcome)
+    }
+
     /// Adds the server's resident memory under `name`.
     #[expect(clippy::cast_precision_loss, reason = "memory is not counted to the byte")]
-    fn memory(&mut self, name: &str) -> Result<()> {
+    fn memory(&self, name: &str) -> Result<()> {
         let resident = self.server.usage()?.resident;
         self.add(name, Unit::Bytes, Figure { value: resident as f64, ..Figure::default() });
         Ok(())
     }
 
-    fn add(&mut self, name: &str, unit: Unit, figure: Figure) {
+    fn add(&self, name: &str, unit: Unit, figure: Figure) {
         crate::report::progress(self.server.name(), name, unit, &figure);
-        self.results.add(self.product, name, unit, figure);
+        self.results.borrow_mut().add(self.product, name, unit, figure);
     }
 }

@@ -1,14 +1,17 @@
 //! `etcd-rs-bench`: compares etcd-rs with a real etcd under the same loads, in one run.
 //!
 //! For each group of loads, each server is started with an empty data directory on free ports, measured, and
-//! killed. Short groups are repeated in rounds, and the median is reported. The load generator needs little
+//! killed. In loads of single requests, the two servers take turns of half a second. Short groups are repeated in
+//! rounds, and the median is reported. The load generator needs little
 //! CPU time (see `wire`), because it shares the machine with the servers. Compare ratios and the server's CPU
 //! time per request rather than rates. The table and the plots are written to `target/bench/`.
 //!
-//! It measures one member and three members on one machine, and the cost of authentication. It is not a test:
+//! It measures one member and three members on one machine, also with the delays of a cloud. It is not a test:
 //! no figure makes it fail.
 
+mod baton;
 mod closed_loop;
+mod conditions;
 mod flags;
 mod load;
 mod machine;
@@ -23,14 +26,23 @@ mod streams;
 mod turns;
 mod wire;
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
+use futures_util::future::try_join_all;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Mutex;
 
+use crate::baton::Baton;
+use crate::conditions::Conditions;
+use crate::flags::LoadName::{
+    Auth, Backup, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, Kubernetes, List,
+    Memory, Proxy, Put, Serial, Snapshot, Standby, Txn,
+};
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
 use crate::results::Results;
@@ -57,8 +69,9 @@ async fn bench(flags: &Flags) -> Result<()> {
         fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
     }
     let products = products(flags)?;
-    let mut results = Results { products: products.len(), ..Results::default() };
-    let outcome = groups(flags, &products, &mut results).await;
+    let results = RefCell::new(Results { products: products.len(), ..Results::default() });
+    let outcome = groups(flags, &products, &results).await;
+    let results = results.into_inner();
     // Write the results also after a failure.
     let table = report::markdown(flags, &products, &results);
     println!("{table}");
@@ -93,18 +106,16 @@ fn real_etcd() -> Result<PathBuf> {
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("etcd"))
 }
 
-/// Runs the selected groups in this order, each with its number of rounds.
-async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> Result<()> {
-    use LoadName::{
-        Auth, Backup, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, List, Memory, Proxy,
-        Put, Serial, Snapshot, Standby, Txn,
-    };
-    let groups: [(&[LoadName], usize); 14] = [
+/// Runs the selected groups in this order. A group has the name of its first load.
+async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>) -> Result<()> {
+    let groups: [(&[LoadName], usize); 16] = [
+        (&[Cluster], flags.rounds),
+        (&[Cloud], flags.rounds),
+        (&[Kubernetes], 1),
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
         (&[Keys], 1),
-        (&[Cluster], flags.rounds),
         (&[Failover], 1),
         (&[Auth], flags.rounds),
         (&[Proxy], flags.rounds),
@@ -115,41 +126,55 @@ async fn groups(flags: &Flags, products: &[Product], results: &mut Results) -> R
         (&[Standby], 1),
         (&[Memory], 1),
     ];
-    for (group, (loads, rounds)) in groups.into_iter().enumerate() {
+    for (loads, rounds) in groups.into_iter().filter(|(loads, _)| flags.wants_any(loads)) {
         for round in 0..rounds {
-            for turn in 0..products.len() {
-                if !flags.wants_any(loads) {
-                    continue;
-                }
-                // The first server changes with each round, so that neither always gets the warmer machine.
-                let product = (turn + round) % products.len();
-                let members = if [Cluster, Failover].iter().any(|load| loads.contains(load)) { 3 } else { 1 };
-                let pace = machine::pace();
-                report::turn(&products[product].name, pace);
-                results.paces.push(pace);
-                let mut server = Server::start(&products[product], members, &flags.data).await?;
-                let mut bench = Bench { flags, server: &mut server, product, results };
-                let outcome = match group {
-                    0 => load::kv::all(&mut bench).await,
-                    1 => load::watch::all(&mut bench).await,
-                    2 => load::lease::all(&mut bench).await,
-                    3 => load::keys::all(&mut bench).await,
-                    4 => load::cluster::all(&mut bench).await,
-                    5 => load::failover::all(&mut bench).await,
-                    6 => load::auth::all(&mut bench).await,
-                    7 => load::proxy::all(&mut bench).await,
-                    8 => load::snapshot::all(&mut bench).await,
-                    9 => load::list::all(&mut bench).await,
-                    10 => load::fairness::all(&mut bench).await,
-                    11 => load::backup::all(&mut bench).await,
-                    12 => load::standby::all(&mut bench).await,
-                    _ => load::memory::all(&mut bench).await,
-                };
-                outcome.with_context(|| format!("measure {}", products[product].name))?;
+            let (turns, mut measurements) = (Mutex::new(()), Vec::new());
+            // The first server changes with each round, so that neither always gets the warmer machine.
+            for product in (0..products.len()).map(|turn| (turn + round) % products.len()) {
+                let measured = measure(flags, loads[0], &products[product], product, results, &turns);
+                let context = move || format!("measure {}", products[product].name);
+                measurements.push(async move { Box::pin(measured).await.with_context(context) });
             }
+            try_join_all(measurements).await?;
         }
     }
     Ok(())
+}
+
+/// Starts a product and runs a group of loads. The next product starts when this one ends or first passes the baton.
+async fn measure(
+    flags: &Flags,
+    group: LoadName,
+    product: &Product,
+    index: usize,
+    results: &RefCell<Results>,
+    turns: &Mutex<()>,
+) -> Result<()> {
+    let (baton, pace) = (Baton::take(turns).await, machine::pace());
+    report::turn(&product.name, pace);
+    results.borrow_mut().paces.push(pace);
+    let members = if matches!(group, Cluster | Cloud | Kubernetes | Failover) { 3 } else { 1 };
+    let conditions = (group == Cloud).then(Conditions::default);
+    let mut server = Server::start(product, members, &flags.data, Vec::new(), conditions).await?;
+    let bench = &mut Bench { flags, server: &mut server, product: index, results, baton };
+    match group {
+        Cluster => load::cluster::all(bench).await,
+        Cloud => load::cloud::all(bench).await,
+        Kubernetes => load::kubernetes::all(bench).await,
+        Put | Get | Txn => load::kv::all(bench).await,
+        Fanout | Serial => load::watch::all(bench).await,
+        KeepAlive | Expiry => load::lease::all(bench).await,
+        Keys => load::keys::all(bench).await,
+        Failover => load::failover::all(bench).await,
+        Auth => load::auth::all(bench).await,
+        Proxy => load::proxy::all(bench).await,
+        Snapshot => load::snapshot::all(bench).await,
+        List => load::list::all(bench).await,
+        Fairness => load::fairness::all(bench).await,
+        Backup => load::backup::all(bench).await,
+        Standby => load::standby::all(bench).await,
+        Memory => load::memory::all(bench).await,
+    }
 }
 
 fn write_out(out: &Path, products: &[Product], results: &Results, table: &str) -> Result<Vec<String>> {

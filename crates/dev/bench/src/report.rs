@@ -176,6 +176,7 @@ pub(crate) fn value(unit: Unit, value: f64) -> String {
         Unit::Seconds => time(Duration::from_secs_f64(value.clamp(0.0, 1e9))),
         Unit::Bytes => bytes(value),
         Unit::Share => format!("{:.1} %", 100.0 * value),
+        Unit::Factor => digits(value),
         Unit::Count => value.to_string(),
     }
 }

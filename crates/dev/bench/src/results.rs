@@ -8,6 +8,7 @@ use crate::closed_loop::Outcome;
 use crate::machine::Pauses;
 use crate::proc::Usage;
 use crate::server::Server;
+use crate::stats::Histogram;
 
 /// The unit of a figure, and whether higher or lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub(crate) enum Unit {
     Bytes,
     /// A part of a whole, shown in percent; lower is better.
     Share,
+    /// How many times one amount contains another; lower is better.
+    Factor,
     /// A number of failures; lower is better.
     Count,
 }
@@ -46,6 +49,17 @@ pub(crate) struct Figure {
 }
 
 impl Figure {
+    /// The rate and the latencies of a loop.
+    pub(crate) fn of(outcome: &Outcome) -> Self {
+        Self { value: outcome.rate(), ..Self::default() }.with(&outcome.latencies)
+    }
+
+    /// Adds latencies.
+    pub(crate) fn with(self, latencies: &Histogram) -> Self {
+        let [p50, p99] = [0.5, 0.99].map(|share| Some(latencies.quantile(share)));
+        Self { p50, p99, max: Some(latencies.max()), ..self }
+    }
+
     /// The means of the numbers of two figures, with the longer pause and both notes.
     pub(crate) fn mean(&self, other: &Self) -> Self {
         let time = |a: Option<Duration>, b: Option<Duration>| Some((a? + b?) / 2);
@@ -86,7 +100,7 @@ impl Row {
         let (ours, peer) = (self.median(0)?.value, self.median(1)?.value);
         let ratio = match self.unit {
             Unit::PerSecond => ours / peer,
-            Unit::Seconds | Unit::Bytes => peer / ours,
+            Unit::Seconds | Unit::Bytes | Unit::Factor => peer / ours,
             // These figures are often zero, or differ from zero only by noise.
             Unit::Share | Unit::Count => return None,
         };
@@ -113,6 +127,12 @@ impl Results {
         });
         self.rows[position].figures[product].push(figure);
     }
+
+    /// The lowest value of a load among the products.
+    pub(crate) fn lowest(&self, load: &str) -> Option<f64> {
+        let row = self.rows.iter().find(|row| row.load == load)?;
+        (0..self.products).filter_map(|product| Some(row.median(product)?.value)).min_by(f64::total_cmp)
+    }
 }
 
 /// Measures the resources that a server uses between [`start`](Self::start) and [`figure`](Self::figure).
@@ -126,6 +146,12 @@ impl Meter {
     /// Reads the server's usage before a load.
     pub(crate) fn start(server: &Server) -> Result<Self> {
         Ok(Self { before: server.usage()?, pauses: Pauses::watch() })
+    }
+
+    /// Does not count the usage between these two readings.
+    pub(crate) fn leave_out(&mut self, from: Usage, to: Usage) {
+        self.before.cpu += to.cpu.saturating_sub(from.cpu);
+        self.before.written += to.written.saturating_sub(from.written);
     }
 
     /// Reads the usage again, after `count` requests or events, and adds it to a figure with this value.
@@ -144,13 +170,7 @@ impl Meter {
 
     /// The figure of a closed loop, with its rate and latencies.
     pub(crate) fn outcome(&self, server: &Server, outcome: &Outcome) -> Result<Figure> {
-        let latencies = &outcome.latencies;
-        Ok(Figure {
-            p50: Some(latencies.quantile(0.5)),
-            p99: Some(latencies.quantile(0.99)),
-            max: Some(latencies.max()),
-            ..self.figure(server, outcome.rate(), latencies.count())?
-        })
+        Ok(self.figure(server, outcome.rate(), outcome.latencies.count())?.with(&outcome.latencies))
     }
 }
 

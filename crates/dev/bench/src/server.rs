@@ -9,8 +9,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use api::etcdserverpb as pb;
 
+use crate::closed_loop::call;
+use crate::conditions::{self, Conditions};
+use crate::messages::{STATUS, framed, unframed};
 use crate::proc::Usage;
+use crate::wire::Connection;
 
 /// The timeout for a server to become healthy, or to stop.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,6 +64,8 @@ pub(crate) struct Server {
     members: Vec<Member>,
     /// Further flags for each member.
     flags: Vec<String>,
+    /// The delays of syncs and links, if the members have any.
+    conditions: Option<Conditions>,
     /// The token that the loads send; `None` without authentication.
     token: Option<String>,
 }
@@ -76,22 +83,20 @@ struct Member {
     name: String,
     client: SocketAddr,
     peer: SocketAddr,
+    /// The address at which the other members reach `peer`.
+    advertised: SocketAddr,
     child: Option<Child>,
 }
 
 impl Server {
     /// Starts a product with this number of members and empty data directories in `data`, and waits until all
-    /// are healthy.
-    pub(crate) async fn start(product: &Product, members: usize, data: &Path) -> Result<Self> {
-        Self::start_with(product, members, data, Vec::new()).await
-    }
-
-    /// Like [`start`](Self::start), with further flags for each member.
-    pub(crate) async fn start_with(
+    /// are healthy. Each member gets the further `flags`.
+    pub(crate) async fn start(
         product: &Product,
         members: usize,
         data: &Path,
         flags: Vec<String>,
+        conditions: Option<Conditions>,
     ) -> Result<Self> {
         let directory = data.join(product.name.replace(' ', "-"));
         if directory.exists() {
@@ -100,11 +105,16 @@ impl Server {
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
         let members = (1..=members)
             .map(|number| {
-                let name = format!("bench{number}");
-                Ok(Member { name, client: free_address()?, peer: free_address()?, child: None })
+                let (name, peer) = (format!("bench{number}"), free_address()?);
+                let advertised = match &conditions {
+                    Some(conditions) => conditions::relay(peer, &conditions.link)?,
+                    None => peer,
+                };
+                Ok(Member { name, client: free_address()?, peer, advertised, child: None })
             })
             .collect::<Result<_>>()?;
-        let mut server = Self { product: product.clone(), directory, members, flags, token: None };
+        let mut server =
+            Self { product: product.clone(), directory, members, flags, conditions, token: None };
         server.spawn()?;
         server.healthy().await?;
         Ok(server)
@@ -113,6 +123,30 @@ impl Server {
     /// The name of the product.
     pub(crate) fn name(&self) -> &str {
         &self.product.name
+    }
+
+    /// The delays of syncs and links.
+    pub(crate) fn conditions(&self) -> Result<&Conditions> {
+        self.conditions.as_ref().context("the server was started without delays")
+    }
+
+    /// The index of the leader among the [`targets`](Self::targets).
+    pub(crate) async fn leader(&self) -> Result<usize> {
+        for (index, member) in self.members.iter().enumerate() {
+            let mut connection = Connection::open(member.client).await?;
+            let status = call(&mut connection, STATUS, &framed(&pb::StatusRequest {})).await?;
+            let status: pb::StatusResponse = unframed(&status)?;
+            if status.header.is_some_and(|header| header.member_id == status.leader) {
+                return Ok(index);
+            }
+        }
+        bail!("there is no leader")
+    }
+
+    /// The leader and a follower.
+    pub(crate) async fn roles(&self) -> Result<[Target; 2]> {
+        let (leader, targets) = (self.leader().await?, self.targets());
+        Ok([leader, (leader + 1) % targets.len()].map(|index| targets[index].clone()))
     }
 
     /// The client address of the first member.
@@ -218,11 +252,19 @@ impl Server {
     }
 
     fn spawn(&mut self) -> Result<()> {
-        let cluster: Vec<String> =
-            self.members.iter().map(|member| format!("{}=http://{}", member.name, member.peer)).collect();
+        let cluster: Vec<String> = self
+            .members
+            .iter()
+            .map(|member| format!("{}=http://{}", member.name, member.advertised))
+            .collect();
         for member in self.members.iter_mut().filter(|member| member.child.is_none()) {
-            member.child =
-                Some(member.spawn(&self.product, &self.directory, &cluster.join(","), &self.flags)?);
+            let mut command = member.command(&self.product, &self.directory, &cluster.join(","))?;
+            command.args(&self.flags);
+            let child = match &self.conditions {
+                Some(conditions) => conditions::with_slow_syncs(&conditions.sync, || command.spawn()),
+                None => command.spawn(),
+            };
+            member.child = Some(child.with_context(|| format!("start {}", self.product.program.display()))?);
         }
         Ok(())
     }
@@ -249,13 +291,15 @@ impl Server {
 
     /// Waits until the server is idle, but at most [`SERVER_TIMEOUT`].
     pub(crate) async fn settle(&self) -> Result<()> {
-        let (step, limit) = (Duration::from_millis(300), SERVER_TIMEOUT);
+        let (step, limit) = (Duration::from_millis(150), SERVER_TIMEOUT);
         let started = now();
         let mut before = self.usage()?.cpu;
         while started.elapsed() < limit {
             tokio::time::sleep(step).await;
             let after = self.usage()?.cpu;
-            if after.saturating_sub(before) < step / 10 {
+            // The kernel counts in ticks of 10 ms, and an idle member may complete one.
+            if after.saturating_sub(before) <= Duration::from_millis(10) * u32::try_from(self.members.len())?
+            {
                 break;
             }
             before = after;
@@ -278,25 +322,25 @@ impl Drop for Server {
 }
 
 impl Member {
-    fn spawn(&self, product: &Product, directory: &Path, cluster: &str, flags: &[String]) -> Result<Child> {
+    fn command(&self, product: &Product, directory: &Path, cluster: &str) -> Result<Command> {
         let name = &self.name;
         let log = File::options().create(true).append(true).open(directory.join(format!("{name}.log")))?;
-        let (client, peer) = (format!("http://{}", self.client), format!("http://{}", self.peer));
-        Command::new(&product.program)
+        let [client, peer, advertised] =
+            [self.client, self.peer, self.advertised].map(|at| format!("http://{at}"));
+        let mut command = Command::new(&product.program);
+        command
             .env_clear()
             .args(["--name", name])
             .arg("--data-dir")
             .arg(directory.join(name))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised])
             .args(["--initial-cluster", cluster])
             .args(["--quota-backend-bytes", QUOTA])
-            .args(flags)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("start {}", product.program.display()))
+            .stderr(log);
+        Ok(command)
     }
 }
 

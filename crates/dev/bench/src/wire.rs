@@ -120,6 +120,11 @@ impl Connection {
         Ok(false)
     }
 
+    /// Whether the window of a new stream has room for a message of this size.
+    pub(crate) fn takes(&self, bytes: usize) -> bool {
+        i64::try_from(bytes).is_ok_and(|bytes| bytes <= self.initial_send_window)
+    }
+
     /// Starts a request with its first message, which must be framed. `last` means that no other message
     /// follows. Returns `None` if the window is full: call [`turn`](Self::turn) and try again.
     pub(crate) fn request(&mut self, path: &'static str, message: &[u8], last: bool) -> Option<u32> {
@@ -160,9 +165,11 @@ impl Connection {
     }
 
     fn data(&mut self, stream: u32, message: &[u8], last: bool) {
-        debug_assert!(message.len() <= FRAME_BYTES_MAX, "loads send small messages");
-        self.frame_header(message.len(), 0, u8::from(last), stream);
-        self.output.extend_from_slice(message);
+        let mut pieces = message.chunks(FRAME_BYTES_MAX).peekable();
+        while let Some(piece) = pieces.next() {
+            self.frame_header(piece.len(), 0, u8::from(last && pieces.peek().is_none()), stream);
+            self.output.extend_from_slice(piece);
+        }
         let size = i64::try_from(message.len()).unwrap_or(i64::MAX);
         self.send_window -= size;
         if let Some(window) = self.stream_windows.get_mut(&stream) {

@@ -13,6 +13,7 @@ use api::etcdserverpb as pb;
 use super::Bench;
 use super::snapshot::{bytes, seconds, tool_run};
 use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
+use crate::machine::SeparateCores;
 use crate::messages::{self, COMPACT, PUT, frame, framed};
 use crate::proc::{self, Usage};
 use crate::results::{Figure, Meter, Unit};
@@ -37,12 +38,14 @@ impl Drop for BackupProcess {
 /// Loads the keys, changes them with a backup and without one, and exports the changes.
 ///
 /// One half of the changes without a backup comes before those with a backup, and one half after them, so that a drift
-/// of the machine affects both rates alike. Compactions give both the same amounts of history.
+/// of the machine affects both rates alike. Compactions give both the same amounts of history. The source has cores of
+/// its own, as it has when `run` is on another machine.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let keys = bench.flags.keys();
     let total = bench.flags.backup_changes.unwrap_or(keys);
     let half = total / 2;
     change(bench, 0, keys).await?;
+    let cores = SeparateCores::from(bench.server.pid().context("the server does not run")?)?;
     let first_half = change(bench, keys, half).await?;
     // An empty store has revision 1.
     let base = 1 + keys + half;
@@ -92,6 +95,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let loss = Figure { value: 1.0 - with.rate() / without, note, ..Figure::default() };
     bench.add("backup: loss of the put rate", Unit::Share, loss);
     bench.server.stop("TERM").await?;
+    drop(cores);
 
     // The export must replay all changes, also if they have led to another snapshot.
     for (file, _) in objects(&directory, "snapshot").into_iter().filter(|(_, revision)| *revision > base) {

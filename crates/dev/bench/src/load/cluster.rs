@@ -1,23 +1,44 @@
-//! Puts and reads through all members of a three-member cluster. The CPU time and disk writes are those of
-//! all members.
+//! The table of etcd's page on performance: three members, keys of 8 bytes and values of 256 bytes, with one client and
+//! with 1000 clients on 100 connections. The CPU time and disk writes are those of all members.
 
 use anyhow::Result;
+use bytes::Bytes;
 
-use super::{Bench, kv};
+use super::Bench;
+use crate::closed_loop::{Numbered, Shape, run_over};
+use crate::messages::{self, PUT, RANGE, frame};
 
-/// The prefix of these loads in the tables.
-const WHAT: &str = "three members: ";
+const CONNECTIONS: usize = 100;
 
 /// Runs all loads.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    kv::fill(bench).await?;
-    let window = bench.flags.window();
-    for in_flight in [1, 200, 1000] {
-        kv::put(bench, WHAT, in_flight, window).await?;
+    let (window, all) = (bench.flags.window(), bench.server.targets());
+    let leader = [all[bench.server.leader().await?].clone()];
+    let key = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
+    let puts = Numbered::new(0, |number, out: &mut Vec<u8>| {
+        frame(&messages::put(key(number), messages::value(number)), out);
+    });
+    let puts = puts.into();
+    for (in_flight, whom, targets) in
+        [(1, "the leader", &leader[..]), (1000, "the leader", &leader), (1000, "all", &all)]
+    {
+        let turn =
+            async |until| run_over(targets, CONNECTIONS, Shape { path: PUT, in_flight, until }, &puts).await;
+        bench
+            .measure_in_turns(&format!("three members: put to {whom}, {in_flight} in flight"), window, turn)
+            .await?;
     }
-    for serializable in [false, true] {
-        for in_flight in [1, 200] {
-            kv::get(bench, WHAT, in_flight, serializable, window).await?;
+    for in_flight in [1, 1000] {
+        for (word, serializable) in [("linearizable", false), ("serializable", true)] {
+            let gets =
+                Numbered::new(0, |_, out: &mut Vec<u8>| frame(&messages::get(key(0), serializable), out))
+                    .into();
+            let turn = async |until| {
+                run_over(&all, CONNECTIONS, Shape { path: RANGE, in_flight, until }, &gets).await
+            };
+            bench
+                .measure_in_turns(&format!("three members: get {word}, {in_flight} in flight"), window, turn)
+                .await?;
         }
     }
     Ok(())

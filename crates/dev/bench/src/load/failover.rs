@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use api::etcdserverpb as pb;
+use anyhow::Result;
 
 use super::{Bench, kv};
 use crate::closed_loop::call;
-use crate::messages::{self, PUT, STATUS, framed, unframed};
+use crate::messages::{self, PUT, framed};
 use crate::results::{Figure, Unit};
 use crate::server::{Target, now};
 use crate::wire::Connection;
@@ -23,7 +22,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let mut times = Vec::with_capacity(KILLS);
     for _ in 0..KILLS {
         let targets = bench.server.targets();
-        let leader = leader(&targets).await?;
+        let leader = bench.server.leader().await?;
         bench.server.kill(leader)?;
         let killed = now();
         for (_, other) in targets.iter().enumerate().filter(|(member, _)| *member != leader).cycle() {
@@ -51,17 +50,4 @@ async fn put(target: &Target) -> Result<()> {
     let mut connection = Connection::open(target.address).await?;
     call(&mut connection, PUT, &framed(&messages::put(messages::hot_key(0), messages::value(0)))).await?;
     Ok(())
-}
-
-/// The index of the leader.
-async fn leader(targets: &[Target]) -> Result<usize> {
-    for (member, target) in targets.iter().enumerate() {
-        let mut connection = Connection::open(target.address).await?;
-        let status = call(&mut connection, STATUS, &framed(&pb::StatusRequest {})).await?;
-        let status: pb::StatusResponse = unframed(&status)?;
-        if status.header.is_some_and(|header| header.member_id == status.leader) {
-            return Ok(member);
-        }
-    }
-    None.context("there is no leader")
 }

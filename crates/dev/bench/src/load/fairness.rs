@@ -80,7 +80,7 @@ struct ModestSwitch {
 }
 
 /// Runs each greedy load, while the modest client is switched on and off.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     fill(bench).await?;
     let list = pb::RangeRequest { count_only: false, ..messages::count(messages::PREFIX) };
     let sort = pb::RangeRequest {
@@ -122,7 +122,7 @@ async fn fill(bench: &Bench<'_>) -> Result<()> {
 }
 
 /// Adds the rates and the loss of the greedy client, and the longest wait of each modest call.
-async fn measure(bench: &mut Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
+async fn measure(bench: &Bench<'_>, greedy: &RepeatedCall, modest: &[RepeatedCall]) -> Result<()> {
     let (address, window, repeated) = (bench.server.address(), bench.flags.window(), greedy.clone());
     let (meter, is_over) = (Meter::start(bench.server)?, Cell::new(false));
     let switch = Arc::new(ModestSwitch::default());

@@ -1,9 +1,12 @@
 //! A million keys: load, count, page, read, compact, defragment and restart, with the memory that this needs.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
+use bytes::Bytes;
+use prost::Message;
 
 use super::Bench;
 use super::list::put_other_key;
@@ -11,6 +14,7 @@ use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
 use crate::messages::{self, COMPACT, DEFRAGMENT, PREFIX, PUT, RANGE, frame, framed};
 use crate::results::{Figure, Meter, Unit};
 use crate::server::now;
+use crate::stats::Histogram;
 use crate::wire::Connection;
 
 const PAGE: i64 = 500;
@@ -40,7 +44,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     restart(bench, "restart, after SIGKILL", "KILL").await
 }
 
-async fn load(bench: &mut Bench<'_>) -> Result<()> {
+async fn load(bench: &Bench<'_>) -> Result<()> {
     let total = bench.flags.keys();
     let load = Numbered::new(0, move |number, out: &mut Vec<u8>| {
         frame(&messages::put(messages::key(number, total), messages::value(number)), out);
@@ -50,56 +54,60 @@ async fn load(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-async fn count(bench: &mut Bench<'_>, in_flight: usize) -> Result<()> {
+async fn count(bench: &Bench<'_>, in_flight: usize) -> Result<()> {
     let load = Numbered::new(0, |_, out: &mut Vec<u8>| frame(&messages::count(PREFIX), out));
     let shape = Shape { path: RANGE, in_flight, until: Until::Elapsed(bench.flags.window()) };
     bench.measure(&format!("count of all keys, {in_flight} in flight"), shape, load).await?;
     Ok(())
 }
 
-/// Reads all keys in pages at a revision; 0 stands for that of the first page.
+/// Measures [`read_pages`] for all keys.
 #[expect(clippy::cast_precision_loss, reason = "pages and keys are few enough")]
-async fn page(bench: &mut Bench<'_>, name: &str, revision: i64) -> Result<()> {
-    let mut connection = Connection::open(bench.server.address()).await?;
-    let meter = Meter::start(bench.server)?;
-    let mut latencies = crate::stats::Histogram::default();
-    let mut request = pb::RangeRequest { limit: PAGE, revision, ..messages::count(PREFIX) };
-    request.count_only = false;
-    let begun = now();
-    let mut seen = 0;
-    let finished = loop {
-        let sent = now();
-        let page: pb::RangeResponse =
-            messages::unframed(&call(&mut connection, RANGE, &framed(&request)).await?)?;
-        latencies.record(sent.elapsed());
-        seen += page.kvs.len() as u64;
-        if request.revision == 0 {
-            request.revision = page.header.context("a response without a header")?.revision;
-        }
-        let Some(last) = page.kvs.last() else { break true };
-        request.key = [&last.key[..], &[0]].concat().into();
-        if !page.more {
-            break true;
-        }
-        if begun.elapsed() > PAGING_LIMIT {
-            break false;
-        }
-    };
-    anyhow::ensure!(!finished || seen == bench.flags.keys(), "paging found {seen} keys");
-    let share = seen as f64 / bench.flags.keys() as f64;
-    let note = (!finished).then(|| format!("extrapolated from {:.0} %", share * 100.0));
-    let figure = Figure {
-        p50: Some(latencies.quantile(0.5)),
-        p99: Some(latencies.quantile(0.99)),
-        max: Some(latencies.max()),
-        note,
-        ..meter.figure(bench.server, begun.elapsed().as_secs_f64() / share, latencies.count())?
-    };
-    bench.add(name, Unit::Seconds, figure);
+async fn page(bench: &Bench<'_>, name: &str, revision: i64) -> Result<()> {
+    let (meter, begun) = (Meter::start(bench.server)?, now());
+    let Pages { latencies, keys, are_all } = read_pages(bench.server.address(), PREFIX, revision).await?;
+    anyhow::ensure!(!are_all || keys == bench.flags.keys(), "paging found {keys} keys");
+    let share = keys as f64 / bench.flags.keys() as f64;
+    let note = (!are_all).then(|| format!("extrapolated from {:.0} %", share * 100.0));
+    let figure = meter.figure(bench.server, begun.elapsed().as_secs_f64() / share, latencies.count())?;
+    bench.add(name, Unit::Seconds, Figure { note, ..figure.with(&latencies) });
     Ok(())
 }
 
-async fn random_gets(bench: &mut Bench<'_>) -> Result<()> {
+/// The result of [`read_pages`].
+#[derive(Default)]
+pub(super) struct Pages {
+    pub(super) latencies: Histogram,
+    keys: u64,
+    /// Whether the last page was read within the [`PAGING_LIMIT`].
+    are_all: bool,
+}
+
+/// Reads the keys with a prefix in pages at a revision; 0 stands for that of the first page.
+pub(super) async fn read_pages(address: SocketAddr, prefix: &str, revision: i64) -> Result<Pages> {
+    let mut connection = Connection::open(address).await?;
+    let mut request =
+        pb::RangeRequest { limit: PAGE, revision, count_only: false, ..messages::count(prefix) };
+    let (mut pages, begun) = (Pages::default(), now());
+    while !pages.are_all && begun.elapsed() < PAGING_LIMIT {
+        let sent = now();
+        let body = Bytes::from(call(&mut connection, RANGE, &framed(&request)).await?);
+        // Decoding from `Bytes` copies no key and no value.
+        let page = pb::RangeResponse::decode(body.slice(body.len().min(5)..))?;
+        pages.latencies.record(sent.elapsed());
+        pages.keys += page.kvs.len() as u64;
+        if request.revision == 0 {
+            request.revision = page.header.context("a response without a header")?.revision;
+        }
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
+            None => pages.are_all = true,
+        }
+    }
+    Ok(pages)
+}
+
+async fn random_gets(bench: &Bench<'_>) -> Result<()> {
     let total = bench.flags.keys();
     let load = Numbered::new(0, move |number: u64, out: &mut Vec<u8>| {
         let number = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
@@ -119,7 +127,7 @@ fn overwrites(first: u64, total: u64) -> impl Load {
 }
 
 /// Compacts everything but the current revision.
-async fn compact(bench: &mut Bench<'_>) -> Result<()> {
+async fn compact(bench: &Bench<'_>) -> Result<()> {
     let total = bench.flags.keys();
     // Overwrite a tenth of the keys, so that there is something to compact.
     let shape = Shape { path: PUT, in_flight: 200, until: Until::Requests(total / 10) };
@@ -136,7 +144,7 @@ async fn compact(bench: &mut Bench<'_>) -> Result<()> {
 }
 
 /// Measures puts while another call runs, and the duration of that call.
-async fn put_during(bench: &mut Bench<'_>, work: &str, path: &'static str, request: &[u8]) -> Result<()> {
+async fn put_during(bench: &Bench<'_>, work: &str, path: &'static str, request: &[u8]) -> Result<()> {
     let total = bench.flags.keys();
     let mut connection = Connection::open(bench.server.address()).await?;
     let targets = bench.server.targets();

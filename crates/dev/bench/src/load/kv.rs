@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use api::etcdserverpb as pb;
-use bytes::Bytes;
+use anyhow::Result;
 
 use super::Bench;
+use super::guarded::Guarded;
 use crate::closed_loop::{Load, Numbered, Outcome, Shape, Until, run};
 use crate::flags::LoadName;
 use crate::messages::{self, PUT, RANGE, TXN, frame};
@@ -45,10 +44,8 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     }
     if bench.flags.wants(LoadName::Txn) {
         for in_flight in IN_FLIGHT {
-            let shape = Shape { path: TXN, in_flight, until: Until::Elapsed(window) };
-            bench
-                .measure(&format!("compare-and-put, {in_flight} in flight"), shape, Guarded::new(in_flight))
-                .await?;
+            let name = format!("compare-and-put, {in_flight} in flight");
+            measure(bench, &name, TXN, in_flight, window, Guarded::node_leases(in_flight)).await?;
         }
     }
     Ok(())
@@ -60,8 +57,8 @@ fn serial_cpu(bench: &Bench<'_>) -> Option<Vec<Duration>> {
 }
 
 /// Adds the CPU time per put of each serial thread, and the rate at which the busiest one fills a core.
-fn ceiling(bench: &mut Bench<'_>, in_flight: usize, times: impl Iterator<Item = Duration>) {
-    let mut add = |what: &str, unit, value| {
+fn ceiling(bench: &Bench<'_>, in_flight: usize, times: impl Iterator<Item = Duration>) {
+    let add = |what: &str, unit, value| {
         bench.add(
             &format!("put, {in_flight} in flight: {what}"),
             unit,
@@ -83,9 +80,8 @@ pub(super) async fn put(
     in_flight: usize,
     window: Duration,
 ) -> Result<Outcome> {
-    let shape = Shape { path: PUT, in_flight, until: Until::Elapsed(window) };
     let name = format!("{what}put, {in_flight} in flight");
-    bench.measure(&name, shape, Numbered::new(0, put_hot)).await
+    measure(bench, &name, PUT, in_flight, window, Numbered::new(0, put_hot)).await
 }
 
 /// Reads the hot keys. `what` is the prefix of the load's name.
@@ -99,10 +95,23 @@ pub(super) async fn get(
     let load = Numbered::new(0, move |number, out: &mut Vec<u8>| {
         frame(&messages::get(messages::hot_key(number), serializable), out);
     });
-    let shape = Shape { path: RANGE, in_flight, until: Until::Elapsed(window) };
     let word = if serializable { "serializable" } else { "linearizable" };
-    bench.measure(&format!("{what}get {word}, {in_flight} in flight"), shape, load).await?;
+    measure(bench, &format!("{what}get {word}, {in_flight} in flight"), RANGE, in_flight, window, load)
+        .await?;
     Ok(())
+}
+
+async fn measure(
+    bench: &mut Bench<'_>,
+    name: &str,
+    path: &'static str,
+    in_flight: usize,
+    window: Duration,
+    load: impl Load,
+) -> Result<Outcome> {
+    let (targets, load) = (bench.server.targets(), load.into());
+    let turn = async |until| run(&targets, Shape { path, in_flight, until }, &load).await;
+    bench.measure_in_turns(name, window, turn).await
 }
 
 fn put_hot(number: u64, out: &mut Vec<u8>) {
@@ -114,43 +123,4 @@ pub(super) async fn fill(bench: &Bench<'_>) -> Result<()> {
     let shape = Shape { path: PUT, in_flight: 200, until: Until::Requests(HOT_KEYS) };
     run(&bench.server.targets(), shape, &Numbered::new(0, put_hot).into()).await?;
     bench.server.settle().await
-}
-
-/// Each slot updates a key of its own, if its mod revision is the one last seen.
-struct Guarded {
-    keys: Vec<(Bytes, i64)>,
-    written: u64,
-}
-
-impl Guarded {
-    fn new(slots: usize) -> Self {
-        let key = |slot| (format!("/registry/leases/node-{slot:0>6}").into(), 0);
-        Self { keys: (0..slots).map(key).collect(), written: 0 }
-    }
-}
-
-impl Load for Guarded {
-    const WANTS_ANSWERS: bool = true;
-
-    fn request(&mut self, slot: usize, out: &mut Vec<u8>) {
-        let (key, mod_revision) = &self.keys[slot];
-        self.written += 1;
-        frame(&messages::guarded_put(key, messages::value(self.written), *mod_revision), out);
-    }
-
-    fn answer(&mut self, slot: usize, body: &[u8]) -> Result<()> {
-        let answer: pb::TxnResponse = messages::unframed(body)?;
-        if answer.succeeded {
-            self.keys[slot].1 = answer.header.context("a response without a header")?.revision;
-            return Ok(());
-        }
-        // An earlier round wrote the key; continue from its current revision.
-        let first = answer.responses.into_iter().next().and_then(|op| op.response);
-        let Some(pb::response_op::Response::ResponseRange(range)) = first else {
-            anyhow::bail!("a failed transaction without the result of its read");
-        };
-        self.keys[slot].1 =
-            range.kvs.first().context("the key of a failed comparison does not exist")?.mod_revision;
-        Ok(())
-    }
 }

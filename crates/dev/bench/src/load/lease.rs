@@ -25,7 +25,7 @@ const EXPIRY_LIMIT: Duration = Duration::from_secs(180);
 const EXPIRY_TTL: Duration = Duration::from_secs(20);
 
 /// Runs the selected lease loads.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     if bench.flags.wants(LoadName::KeepAlive) {
         keep_alive(bench).await?;
     }
@@ -46,7 +46,7 @@ async fn grant(bench: &Bench<'_>, first: i64, count: usize, ttl: Duration) -> Re
 }
 
 /// Keeps 10,000 leases alive over 100 streams, as fast as the server responds.
-async fn keep_alive(bench: &mut Bench<'_>) -> Result<()> {
+async fn keep_alive(bench: &Bench<'_>) -> Result<()> {
     let leases = bench.flags.scaled(10_000);
     let first = 1_000_000;
     grant(bench, first, leases, Duration::from_secs(3600)).await?;
@@ -116,7 +116,7 @@ async fn renew(
 
 /// Grants 20,000 leases with a key each, renews all of them at the same time, and waits until the last key is
 /// deleted.
-async fn expiry(bench: &mut Bench<'_>) -> Result<()> {
+async fn expiry(bench: &Bench<'_>) -> Result<()> {
     let leases = bench.flags.scaled(20_000);
     let first = 2_000_000;
     grant(bench, first, leases, EXPIRY_TTL).await?;

@@ -19,7 +19,7 @@ const READS: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(1500);
 
 /// Reads all keys at the current revision, and at the one before.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     let keys = bench.flags.scaled(10_000);
     let total = keys as u64;
     let load = Numbered::new(0, |number, out: &mut Vec<u8>| {

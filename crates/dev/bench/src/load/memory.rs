@@ -9,7 +9,7 @@ use crate::messages::{self, PUT, RANGE, frame};
 const KEY: &str = "/service/leader";
 
 /// Measures the memory before and after the requests.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     bench.server.settle().await?;
     bench.memory("memory of an idle new member")?;
 

@@ -61,7 +61,7 @@ impl Drop for Proxy {
 }
 
 /// Measures watches of one key, and watches of as many keys.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     let rounds = u64::try_from(bench.flags.scaled(100))?;
     watches(bench, "one key", |_| "/proxy/key".to_owned(), (rounds, 1)).await?;
     let keys = u64::try_from(WATCHES)?;
@@ -72,7 +72,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
 /// Puts all of the `keys` in each round, and waits until the watches have got the events.
 #[expect(clippy::cast_precision_loss, reason = "a rate needs no 53 bits")]
 async fn watches(
-    bench: &mut Bench<'_>,
+    bench: &Bench<'_>,
     what: &str,
     key: impl Fn(u64) -> String + Copy,
     (rounds, keys): (u64, u64),

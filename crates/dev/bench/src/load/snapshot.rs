@@ -24,9 +24,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let load = Numbered::new(0, move |number, out: &mut Vec<u8>| {
         frame(&messages::put(messages::key(number, total), messages::value_of(number, value)), out);
     });
-    // Large values would not fit into the windows of the connections.
-    let in_flight = (200 * messages::VALUE_BYTES / value.max(1)).clamp(10, 200);
-    let shape = Shape { path: PUT, in_flight, until: Until::Requests(total) };
+    let shape = Shape { path: PUT, in_flight: 200, until: Until::Requests(total) };
     run(&bench.server.targets(), shape, &load.into()).await?;
     bench.server.settle().await?;
 
@@ -40,7 +38,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes are not counted to the byte")]
-async fn save(bench: &mut Bench<'_>, file: &Path) -> Result<()> {
+async fn save(bench: &Bench<'_>, file: &Path) -> Result<()> {
     let server = bench.server.pid().context("the server does not run")?;
     proc::forget_peak(server)?;
     let mut command = Command::new(tool(bench, &["etcd-rs-ctl", "etcdctl"])?);
@@ -92,11 +90,11 @@ pub(super) async fn tool_run(mut command: Command) -> Result<(Duration, u64)> {
     Ok((took, memory))
 }
 
-pub(super) fn seconds(bench: &mut Bench<'_>, name: &str, took: Duration, note: Option<String>) {
+pub(super) fn seconds(bench: &Bench<'_>, name: &str, took: Duration, note: Option<String>) {
     bench.add(name, Unit::Seconds, Figure { value: took.as_secs_f64(), note, ..Figure::default() });
 }
 
 #[expect(clippy::cast_precision_loss, reason = "memory is not counted to the byte")]
-pub(super) fn bytes(bench: &mut Bench<'_>, name: &str, value: u64) {
+pub(super) fn bytes(bench: &Bench<'_>, name: &str, value: u64) {
     bench.add(name, Unit::Bytes, Figure { value: value as f64, ..Figure::default() });
 }

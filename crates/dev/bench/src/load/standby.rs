@@ -61,7 +61,7 @@ impl SourceData {
 }
 
 /// Fills the source, starts a standby, measures it, and promotes it.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     let data = SourceData { keys: bench.flags.keys() / 10, leases: bench.flags.keys() / 100 };
     ensure!(data.leases > 0, "the load `standby` needs --keys of at least 100");
     fill(bench, data).await?;
@@ -69,7 +69,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let ours = Product::new("standby", &bench.flags.server)?;
     let flags = vec![format!("--standby-of=http://{}", bench.server.address())];
     let begun = now();
-    let standby = Server::start_with(&ours, 1, &bench.flags.data, flags).await?;
+    let standby = Server::start(&ours, 1, &bench.flags.data, flags, None).await?;
     catch_up(bench.server, &standby).await?;
     let note = format!("{} keys and {} leases", data.keys, data.leases);
     seconds(bench, "standby: first copy", begun.elapsed(), Some(note));
@@ -165,7 +165,7 @@ impl Load for SampledPuts {
 }
 
 /// Puts at the source as fast as it responds, and measures when the standby serves the revisions.
-async fn lag(bench: &mut Bench<'_>, standby: &Server, data: SourceData) -> Result<()> {
+async fn lag(bench: &Bench<'_>, standby: &Server, data: SourceData) -> Result<()> {
     let load = RefCell::new(SampledPuts { data, next: 0, sampled: now(), samples: VecDeque::new() });
     let shape = Shape { path: PUT, in_flight: IN_FLIGHT, until: Until::Elapsed(2 * bench.flags.window()) };
     let (mut connection, is_over) = (Connection::open(standby.address()).await?, Cell::new(false));
@@ -255,7 +255,7 @@ impl SteadyClient {
 }
 
 /// Promotes the standby while clients use it.
-async fn promotion(bench: &mut Bench<'_>, standby: &Server, data: SourceData) -> Result<()> {
+async fn promotion(bench: &Bench<'_>, standby: &Server, data: SourceData) -> Result<()> {
     use SteadyClient::{Reader, Renewer, Writer};
     let (mut connection, is_over) = (Connection::open(standby.address()).await?, Cell::new(false));
     let promoting = async {

@@ -16,10 +16,10 @@ use crate::server::now;
 use crate::streams::Streams;
 
 /// How long after the last write the events may arrive.
-const DELIVERY_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const DELIVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the selected watch loads.
-pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
+pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     if bench.flags.wants(LoadName::Fanout) {
         fanout(bench).await?;
     }
@@ -33,7 +33,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
 
 /// Puts as fast as possible with 1000 watchers on their prefix over 10 streams.
 #[expect(clippy::cast_precision_loss, reason = "a rate needs no 53 bits")]
-async fn fanout(bench: &mut Bench<'_>) -> Result<()> {
+async fn fanout(bench: &Bench<'_>) -> Result<()> {
     let puts = u64::try_from(bench.flags.scaled(2000))?;
     let targets = bench.server.targets();
     let mut audience = Audience::open(bench.server.address(), 1000, 10, "/fanout/", true).await?;
@@ -52,19 +52,13 @@ async fn fanout(bench: &mut Bench<'_>) -> Result<()> {
     ensure!(arrived.events == expected, "{} of {expected} events arrived", arrived.events);
     let took = arrived.last.duration_since(begun).as_secs_f64();
     let rate = expected as f64 / took;
-    let latencies = &outcome.latencies;
-    let figure = Figure {
-        p50: Some(latencies.quantile(0.5)),
-        p99: Some(latencies.quantile(0.99)),
-        max: Some(latencies.max()),
-        ..meter.figure(bench.server, rate, expected)?
-    };
+    let figure = meter.figure(bench.server, rate, expected)?.with(&outcome.latencies);
     bench.add("events to 1000 watchers, 10 streams", Unit::PerSecond, figure);
     bench.server.settle().await
 }
 
 /// Puts one request after the other, with `watches` watches on the key over 100 streams.
-async fn serial_writer(bench: &mut Bench<'_>, watches: usize) -> Result<()> {
+async fn serial_writer(bench: &Bench<'_>, watches: usize) -> Result<()> {
     let targets = bench.server.targets();
     let mut audience = Audience::open(bench.server.address(), watches, 100, "/serial/key", false).await?;
     let meter = Meter::start(bench.server)?;
@@ -166,7 +160,7 @@ impl Audience {
     }
 
     /// Receives events until `enough` returns true. It is called after each read and every few milliseconds.
-    async fn listen_until(&mut self, enough: impl Fn(u64) -> bool) -> Result<Arrived> {
+    pub(super) async fn listen_until(&mut self, enough: impl Fn(u64) -> bool) -> Result<Arrived> {
         let events = Cell::new(0);
         let last = Cell::new(now());
         let enough = || enough(events.get());

@@ -55,7 +55,16 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let slowest = bench.results.borrow().lowest(HIGHEST).context("the highest rate is unknown")?;
     let rate = bench.flags.steady_rate.map_or(slowest / 2.0, f64::from);
     objects.get_mut().interval = Duration::try_from_secs_f64(rate.recip())?;
-    measure(bench, STEADY, bench.flags.steady(), &objects, &leases).await
+    // A stall can last until requests time out. That is a result, too, and the other groups must still run.
+    if let Err(error) = measure(bench, STEADY, bench.flags.steady(), &objects, &leases).await {
+        let note = Some(format!("{error:#}"));
+        bench.add(
+            &format!("{STEADY}: failed runs"),
+            Unit::Count,
+            Figure { value: 1.0, note, ..Figure::default() },
+        );
+    }
+    Ok(())
 }
 
 /// The prefix of the kind of an object.

@@ -52,7 +52,7 @@ impl Pauses {
     }
 }
 
-/// Gives a server half of the cores, and this thread and its new processes the other half, until this is dropped.
+/// Gives servers half of the cores, and this thread and its new processes the other half, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct SeparateCores {
     all: CpuSet,
@@ -60,7 +60,7 @@ pub(crate) struct SeparateCores {
 
 impl SeparateCores {
     /// With one core, this changes nothing.
-    pub(crate) fn from(server: u32) -> Result<Self> {
+    pub(crate) fn from(servers: &[u32]) -> Result<Self> {
         let all = sched_getaffinity(None)?;
         let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| all.is_set(*core)).collect();
         let [theirs, ours] = [&cores[..cores.len().div_ceil(2)], &cores[cores.len() / 2..]].map(|cores| {
@@ -68,7 +68,8 @@ impl SeparateCores {
             cores.iter().for_each(|core| set.set(*core));
             set
         });
-        for thread in std::fs::read_dir(format!("/proc/{server}/task"))? {
+        let threads = servers.iter().map(|server| std::fs::read_dir(format!("/proc/{server}/task")));
+        for thread in threads.collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
             let id = thread?.file_name().to_string_lossy().parse()?;
             match sched_setaffinity(Pid::from_raw(id), &theirs) {
                 // The thread has ended.

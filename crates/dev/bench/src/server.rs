@@ -120,6 +120,11 @@ impl Server {
         Ok(server)
     }
 
+    /// The product that runs.
+    pub(crate) const fn product(&self) -> &Product {
+        &self.product
+    }
+
     /// The name of the product.
     pub(crate) fn name(&self) -> &str {
         &self.product.name

@@ -8,18 +8,18 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::etcdserverpb as pb;
 
 use super::Bench;
 use super::snapshot::{bytes, seconds, tool_run};
-use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
+use crate::closed_loop::{Load, Numbered, Outcome, Shape, Until, run};
 use crate::machine::SeparateCores;
-use crate::messages::{self, COMPACT, PUT, frame, framed};
+use crate::messages::{self, PUT, frame};
 use crate::proc::{self, Usage};
 use crate::results::{Figure, Meter, Unit};
-use crate::server::now;
-use crate::wire::Connection;
+use crate::server::{Server, now};
 
+/// The puts of one turn of the source or its twin.
+const TURN_PUTS: u64 = 5000;
 /// Between two looks at the backup.
 const POLL: Duration = Duration::from_millis(100);
 /// How long the backup may need to save a revision.
@@ -35,21 +35,24 @@ impl Drop for BackupProcess {
     }
 }
 
-/// Loads the keys, changes them with a backup and without one, and exports the changes.
+/// Loads the keys, changes them beside a backup, and exports the changes.
 ///
-/// One half of the changes without a backup comes before those with a backup, and one half after them, so that a drift
-/// of the machine affects both rates alike. Compactions give both the same amounts of history. The source has cores of
-/// its own, as it has when `run` is on another machine.
+/// For the first half of the changes, the source takes turns with a twin that has no backup. Both have cores apart from
+/// those of `run`, as they have when `run` is on another machine. The second half has no pauses, so it shows whether `run`
+/// keeps up.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let keys = bench.flags.keys();
     let total = bench.flags.backup_changes.unwrap_or(keys);
     let half = total / 2;
-    change(bench, 0, keys).await?;
-    let cores = SeparateCores::from(bench.server.pid().context("the server does not run")?)?;
-    let first_half = change(bench, keys, half).await?;
+    let twin =
+        Server::start(bench.server.product(), 1, &bench.flags.data.join("twin"), Vec::new(), None).await?;
+    for server in [&*bench.server, &twin] {
+        run(&server.targets(), shape(keys), &puts(keys, 0).into()).await?;
+    }
     // An empty store has revision 1.
-    let base = 1 + keys + half;
-    compact(bench, base).await?;
+    let base = 1 + keys;
+    let pids: Vec<u32> = [&*bench.server, &twin].into_iter().filter_map(Server::pid).collect();
+    let cores = SeparateCores::from(&pids)?;
 
     let directory = bench.flags.data.join("backup");
     fs::create_dir_all(&directory)?;
@@ -71,29 +74,29 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     bench.server.settle().await?;
 
     let before = Usage::of(process.0.id())?;
-    let (with, lag) = tokio::join!(
-        bench.measure("backup: put, 200 in flight, with a backup", shape(total), puts(keys, base - 1)),
+    compare(bench, twin, half).await?;
+    let (unpaused, lag) = tokio::join!(
+        bench.measure(
+            "backup: put, 200 in flight, without pauses",
+            shape(total - half),
+            puts(keys, keys + half)
+        ),
         async {
             let begun = now();
             saved(&directory, base + total).await.map(|()| begun.elapsed())
         }
     );
-    let with = with?;
-    seconds(bench, "backup: from the last put until it is saved", lag?.saturating_sub(with.elapsed), None);
+    let unpaused = unpaused?;
+    seconds(
+        bench,
+        "backup: from the last put until it is saved",
+        lag?.saturating_sub(unpaused.elapsed),
+        None,
+    );
     let cpu = Usage::of(process.0.id())?.cpu - before.cpu;
     seconds(bench, "backup: CPU of `run` for each put", cpu / u32::try_from(total)?, None);
     bytes(bench, "backup: memory of `run`", proc::peak(process.0.id())?);
     drop(process);
-    compact(bench, base + total - half).await?;
-    let second_half = change(bench, base - 1 + total, half).await?;
-    // Both halves have the same number of puts, so their common rate is the harmonic mean.
-    let without = f64::midpoint(first_half.value.recip(), second_half.value.recip()).recip();
-    let figure = Figure { value: without, ..first_half.mean(&second_half) };
-    bench.add("backup: put, 200 in flight, without a backup", Unit::PerSecond, figure);
-    let noise = 100.0 * (first_half.value - second_half.value).abs() / without;
-    let note = Some(format!("the two halves without a backup differ by {noise:.0} %"));
-    let loss = Figure { value: 1.0 - with.rate() / without, note, ..Figure::default() };
-    bench.add("backup: loss of the put rate", Unit::Share, loss);
     bench.server.stop("TERM").await?;
     drop(cores);
 
@@ -125,20 +128,27 @@ fn puts(keys: u64, first: u64) -> impl Load {
     })
 }
 
-/// Makes `count` of the [`puts`], and returns their figure.
-async fn change(bench: &Bench<'_>, first: u64, count: u64) -> Result<Figure> {
-    let meter = Meter::start(bench.server)?;
-    let outcome = run(&bench.server.targets(), shape(count), &puts(bench.flags.keys(), first).into()).await?;
-    let figure = meter.outcome(bench.server, &outcome)?;
-    bench.server.settle().await?;
-    Ok(figure)
-}
-
-/// Removes the history before a revision.
-async fn compact(bench: &Bench<'_>, revision: u64) -> Result<()> {
-    let request = pb::CompactionRequest { revision: revision.try_into()?, physical: true };
-    call(&mut Connection::open(bench.server.address()).await?, COMPACT, &framed(&request)).await?;
-    bench.server.settle().await
+/// Makes the same `count` puts at the source and at its twin, in turns, and adds their rates.
+async fn compare(bench: &Bench<'_>, twin: Server, count: u64) -> Result<()> {
+    let (keys, servers) = (bench.flags.keys(), [&*bench.server, &twin]);
+    twin.settle().await?;
+    let meters = [Meter::start(servers[0])?, Meter::start(servers[1])?];
+    let mut outcomes = [Outcome::default(), Outcome::default()];
+    for done in (0..count.div_ceil(TURN_PUTS)).map(|turn| turn * TURN_PUTS) {
+        for (server, outcome) in servers.iter().zip(&mut outcomes) {
+            let shape = shape(TURN_PUTS.min(count - done));
+            outcome.extend(&run(&server.targets(), shape, &puts(keys, keys + done).into()).await?);
+            // The two share their cores, so the work that a turn leaves behind must not slow down the next.
+            server.settle().await?;
+        }
+    }
+    for (side, name) in ["with", "without"].into_iter().enumerate() {
+        let figure = meters[side].outcome(servers[side], &outcomes[side])?;
+        bench.add(&format!("backup: put, 200 in flight, {name} a backup"), Unit::PerSecond, figure);
+    }
+    let loss = Figure { value: 1.0 - outcomes[0].rate() / outcomes[1].rate(), ..Figure::default() };
+    bench.add("backup: loss of the put rate", Unit::Share, loss);
+    Ok(())
 }
 
 /// The objects of one kind, with the last revision in their names.

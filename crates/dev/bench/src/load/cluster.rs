@@ -19,13 +19,17 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
         frame(&messages::put(key(number), messages::value(number)), out);
     });
     let puts = puts.into();
-    for (in_flight, whom, targets) in
+    for (in_flight, members, targets) in
         [(1, "the leader", &leader[..]), (1000, "the leader", &leader), (1000, "all", &all)]
     {
         let turn =
             async |until| run_over(targets, CONNECTIONS, Shape { path: PUT, in_flight, until }, &puts).await;
         bench
-            .measure_in_turns(&format!("three members: put to {whom}, {in_flight} in flight"), window, turn)
+            .measure_in_turns(
+                &format!("three members: put to {members}, {in_flight} in flight"),
+                window,
+                turn,
+            )
             .await?;
     }
     for in_flight in [1, 1000] {

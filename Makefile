@@ -36,7 +36,7 @@ cluster: build ## Run three members on this host until Ctrl-C; see contrib/local
 test: ## Run every test, comparing with a real etcd that is fetched if need be.
 	@scripts/prepare tests
 	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && echo "comparing with $$ETCD_REAL" && \
-	$(CARGO) build --locked --workspace --bins && $(CARGO) build --locked --package etcd-rs-powerfail && \
+	$(CARGO) build --locked --workspace --all-targets && \
 	ETCD_RS_BIN=target/debug PROPTEST_RNG_SEED=1 CARGO="$(CARGO)" scripts/run-tests --locked --workspace --no-fail-fast
 
 lint: ## Check formatting, lints, the console's types, generated code and house rules.

@@ -53,7 +53,7 @@ pub use http::Http;
 pub use member::{Member, Settings, send_signal};
 pub use ports::free as free_port;
 pub use powerfail::PowerFailures;
-pub use programs::{Programs, programs, real_etcd, real_utl, tool};
+pub use programs::{Programs, programs, real_etcd, real_utl, tool, xtask};
 pub use proxied::Proxied;
 pub use session::{Session, Shown, Token};
 pub use shell::{LONG_TIMEOUTS, Running, Said, Shell};

@@ -95,20 +95,33 @@ fn build() -> PathBuf {
 /// If it cannot be built.
 pub(crate) fn powerfail_library() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(|| {
-        let name = "libetcd_rs_powerfail.so";
-        if let Some(beside) = given_directory().map(|directory| directory.join(name))
-            && beside.exists()
-        {
-            return beside;
-        }
-        let cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-            .current_dir(workspace())
-            .args(["build", "--quiet", "--locked", "--package", "etcd-rs-powerfail"])
-            .status();
-        assert!(cargo.expect("cargo runs this test, so it can be run").success(), "building {name} failed");
-        workspace().join("target/debug").join(name)
-    })
+    FOUND.get_or_init(|| find_or_build("etcd-rs-powerfail", "libetcd_rs_powerfail.so"))
+}
+
+/// The program of `cargo xtask`. It is next to our programs, or built by cargo.
+///
+/// # Panics
+/// If it cannot be built.
+pub fn xtask() -> &'static Path {
+    static FOUND: OnceLock<PathBuf> = OnceLock::new();
+    FOUND.get_or_init(|| find_or_build("etcd-rs-xtask", "etcd-rs-xtask"))
+}
+
+/// Returns the file of this name in the directory of `ETCD_RS_BIN`. If there is none, builds its package.
+fn find_or_build(package: &str, name: &str) -> PathBuf {
+    if let Some(beside) = given_directory().map(|directory| directory.join(name))
+        && beside.exists()
+    {
+        return beside;
+    }
+    let cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+        .current_dir(workspace())
+        // `scripts/run-tests` sets this for the test itself. For a compiler it changes most crates.
+        .env_remove("RUSTC_BOOTSTRAP")
+        .args(["build", "--quiet", "--locked", "--package", package])
+        .status();
+    assert!(cargo.expect("cargo runs this test, so it can be run").success(), "building {name} failed");
+    workspace().join("target/debug").join(name)
 }
 
 /// The directory of a real `etcd` and `etcdctl`: `$ETCD_REAL`, or the one that `scripts/real-etcd` unpacks.

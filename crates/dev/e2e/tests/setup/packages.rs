@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use e2e::{programs, real_etcd};
+use e2e::{programs, real_etcd, xtask};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -16,11 +16,8 @@ use etcd_rs_e2e as e2e;
 fn packaged(name: &str) -> (PathBuf, String) {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     drop(fs::remove_dir_all(&directory));
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut task = Command::new(cargo);
-    task.args(["xtask", "dist"]).arg(&programs().ctl).arg(&directory);
-    // `scripts/run-tests` sets this for the test itself. For a compiler it changes most crates.
-    task.env_remove("RUSTC_BOOTSTRAP");
+    let mut task = Command::new(xtask());
+    task.arg("dist").arg(&programs().ctl).arg(&directory);
     // Otherwise a commit during the tests would change the files' time.
     task.env("SOURCE_DATE_EPOCH", "1700000000");
     let listed = run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")));

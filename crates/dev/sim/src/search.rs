@@ -16,10 +16,10 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::standby;
 
-/// A run that takes more seconds of CPU time than this is in an endless loop.
-const CPU_SECONDS_MAX: u64 = 20;
+/// A run that takes more seconds of CPU time than this, even without optimisation, is in an endless loop.
+const CPU_SECONDS_MAX: u64 = 200;
 /// A run that takes more seconds than this, even on a busy machine, is in a deadlock.
-const SECONDS_MAX: u32 = 300;
+const SECONDS_MAX: u32 = 900;
 /// Every seed that is a multiple of this runs twice, and must have the same trace.
 const REPEAT_EVERY: u64 = 20;
 /// How many lines of the trace of the first finding are printed.

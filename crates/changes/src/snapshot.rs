@@ -9,7 +9,7 @@ use api::mvccpb::event::EventType;
 use boltdb::{Bucket, Reader, Source};
 use client::Client;
 use prost::Message as _;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::follower::{Clock, within};
 use crate::position::add_to_digest;
@@ -41,15 +41,15 @@ impl Snapshot {
     pub(crate) async fn receive(client: &Client, clock: &Clock, mut file: File) -> Result<Self> {
         let (since, mut until) = (clock.stamp(), None);
         let mut pieces = within(PIECE_TIMEOUT, client.snapshot()).await?;
-        let (mut hash, mut tail) = (Sha256::new(), Vec::new());
+        let (mut hash, mut tail) = (Context::new(&SHA256), Vec::new());
         while let Some(piece) = within(PIECE_TIMEOUT, pieces.next()).await? {
             until.get_or_insert_with(|| clock.stamp());
             file.write_all(&piece.blob)
                 .map_err(|error| Error::Snapshot(format!("cannot write the temporary file: {error}")))?;
             tail.extend_from_slice(&piece.blob);
-            hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)));
+            hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
         }
-        let Some(until) = until.filter(|_| hash.finalize()[..] == tail[..]) else {
+        let Some(until) = until.filter(|_| hash.finish().as_ref() == tail) else {
             return Err(Error::Snapshot("the snapshot does not match its hash".to_owned()));
         };
         let copy = file.try_clone().map_err(boltdb::Error::from)?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use api::{ClusterId, MemberId};
 use backend::Backend;
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{SHA256, digest};
 use state::{AppliedMeta, Entry, Life, PrefixQuotas, Standby};
 
 use crate::error::{Error, Result};
@@ -54,8 +54,8 @@ impl Founder {
     /// does not tell two clusters apart that were converted with different lists.
     pub(crate) fn members_hash(&self) -> u64 {
         let ids: BTreeSet<u64> = self.origin.members.iter().map(|member| member.id).collect();
-        let hash = Sha256::digest(ids.iter().flat_map(|id| id.to_be_bytes()).collect::<Vec<u8>>());
-        u64::from_be_bytes(*hash.first_chunk().expect("SHA-256 has 32 bytes"))
+        let hash = digest(&SHA256, &ids.iter().flat_map(|id| id.to_be_bytes()).collect::<Vec<u8>>());
+        u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
     }
 
     /// Creates the data directory of this member, and an empty `wal_dir`. `write` writes the state to the given

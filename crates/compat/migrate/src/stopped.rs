@@ -18,7 +18,7 @@ use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Writer;
 use raftlog::{Application, ApplicationError, Applied, Entry, Node};
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 use state::{StateMachine, Unobserved};
 
 use crate::error::{Error, Result};
@@ -132,9 +132,11 @@ impl StoppedMember {
     pub fn write_snapshot(&self, sink: impl Write) -> Result<()> {
         let view = self.backend.read()?;
         let (_, shape) = export::write(&*view, Writer::measure())?;
-        let hashing = HashingSink { sink, hash: Sha256::new() };
+        let hashing = HashingSink { sink, hash: Context::new(&SHA256) };
         let (HashingSink { mut sink, hash }, _) = export::write(&*view, Writer::with_shape(hashing, shape)?)?;
-        sink.write_all(&hash.finalize()).and_then(|()| sink.flush()).map_err(Error::io("write the snapshot"))
+        sink.write_all(hash.finish().as_ref())
+            .and_then(|()| sink.flush())
+            .map_err(Error::io("write the snapshot"))
     }
 }
 
@@ -200,7 +202,7 @@ async fn replay(
 /// Computes the hash of everything that is written.
 struct HashingSink<W> {
     sink: W,
-    hash: Sha256,
+    hash: Context,
 }
 
 impl<W: Write> Write for HashingSink<W> {

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use boltdb::Reader;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::error::{Error, Result};
 use crate::import;
@@ -55,7 +55,7 @@ pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
 pub(crate) fn check_hash(path: &Path) -> Result<()> {
     let (file, len) = open_with_hash(path)?;
     let mut database = (&file).take(len - TRAILER);
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     let mut buffer = vec![0; 1 << 16];
     let read = || format!("read {}", path.display());
     loop {
@@ -66,10 +66,10 @@ pub(crate) fn check_hash(path: &Path) -> Result<()> {
     }
     let mut expected = [0; 32];
     (&file).read_exact(&mut expected).map_err(Error::io(read()))?;
-    let found: [u8; 32] = hash.finalize().into();
-    if found == expected {
+    let found = hash.finish();
+    if found.as_ref() == expected {
         return Ok(());
     }
-    let list = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
-    Err(Error::DataDir(format!("expected sha256 [{}], got [{}]", list(expected), list(found))))
+    let list = |hash: &[u8]| hash.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
+    Err(Error::DataDir(format!("expected sha256 [{}], got [{}]", list(&expected), list(found.as_ref()))))
 }

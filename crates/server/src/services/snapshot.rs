@@ -17,7 +17,7 @@ use backend::Backend;
 use boltdb::Writer;
 use bytes::Bytes;
 use host::Host;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{self, SHA256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -110,7 +110,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     let pieces = SnapshotPieces {
         piece: Vec::with_capacity(PIECE_BYTES),
         remaining: total_bytes,
-        hash: Sha256::new(),
+        hash: digest::Context::new(&SHA256),
         client,
     };
     let writer = Writer::with_shape(pieces, shape).map_err(Error::from)?;
@@ -125,7 +125,7 @@ struct SnapshotPieces<'a> {
     piece: Vec<u8>,
     /// The number of bytes that are not sent yet.
     remaining: u64,
-    hash: Sha256,
+    hash: digest::Context,
     client: &'a Client,
 }
 
@@ -133,8 +133,7 @@ impl SnapshotPieces<'_> {
     /// Sends the last piece and the hash.
     fn finish(mut self) -> io::Result<()> {
         self.send()?;
-        let hash = std::mem::take(&mut self.hash).finalize().to_vec();
-        self.answer(hash.into())
+        self.answer(Bytes::copy_from_slice(self.hash.clone().finish().as_ref()))
     }
 
     fn send(&mut self) -> io::Result<()> {

@@ -50,7 +50,8 @@ pub struct Plan {
     pub rest: Duration,
     /// Whether keepers stop renewing some leases, which must then expire.
     pub abandons: bool,
-    /// Records serializable reads as linearizable ones, so that the checker has a violation to find.
+    /// Records serializable reads as linearizable ones, so that the checker has a violation to find. The first
+    /// client of each member makes only such reads.
     pub takes_past_for_now: bool,
     /// The seed of all random choices.
     pub seed: u64,

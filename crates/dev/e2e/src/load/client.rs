@@ -29,8 +29,13 @@ pub(super) async fn run(shared: Arc<Shared>, plan: Plan, number: usize, source: 
     };
     let mut members = Members::new(shared.clone(), number);
     let mut calls = Vec::new();
+    // Other calls get no response from a member that is cut off, and their clients leave it.
+    let only_serializable = plan.takes_past_for_now && number < members.channels.len();
     while !shared.is_over() {
         let (request, serializable) = client.next();
+        if only_serializable && !serializable {
+            continue;
+        }
         let message = Message::new(&request, serializable);
         let called = shared.now();
         let answered = tokio::time::timeout(CALL_TIMEOUT, send(&members.session(), message)).await;

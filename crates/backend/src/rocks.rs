@@ -9,6 +9,7 @@
 mod generation;
 mod load;
 mod options;
+mod without_links;
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
@@ -327,9 +328,10 @@ impl Backend for DiskBackend {
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {
         self.flush()?;
-        Checkpoint::new(&self.db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
-            .map_err(|error| failure(error, "create a checkpoint of", &self.path))
+        match Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir)) {
+            Err(error) if without_links::is_refused_link(&error) => self.copy_checkpoint(dir),
+            linked => linked.map_err(|error| failure(error, "create a checkpoint of", &self.path)),
+        }
     }
 
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>> {

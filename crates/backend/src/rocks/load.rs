@@ -3,6 +3,7 @@
 use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::DiskBackend;
+use super::without_links::is_refused_link;
 use crate::{Backend as _, Operation, Result, Table, Value, WriteTx};
 
 /// The name of a file until RocksDB has taken it over.
@@ -38,7 +39,14 @@ impl DiskBackend {
                 file.open(&path)?;
                 tables[table.at()].iter().try_for_each(|(key, value)| file.put(key, value.as_slice()))?;
                 file.finish()?;
-                self.db.ingest_external_file_cf_opts(self.family(table), &ingest, vec![&path])
+                match self.db.ingest_external_file_cf_opts(self.family(table), &ingest, vec![&path]) {
+                    Err(error) if is_refused_link(&error) => {
+                        let copied = self.db.ingest_external_file_cf(self.family(table), vec![&path]);
+                        drop(std::fs::remove_file(&path));
+                        copied
+                    }
+                    moved => moved,
+                }
             };
             write().map_err(|error| self.writing("load data into", error))?;
         }

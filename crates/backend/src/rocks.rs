@@ -99,6 +99,17 @@ impl DiskBackend {
         Ok(Some(Self::new(db.map_err(refusal)?, generation, options)))
     }
 
+    /// Deletes what an interrupted [`install`](Backend::install) has left. Opening does this, too, but must write
+    /// first, which fails if the remains fill the disk. No process may use the directory meanwhile, and
+    /// [`open_read_only`](Self::open_read_only) must have accepted it.
+    ///
+    /// # Errors
+    /// The directory is corrupt, or its files cannot be deleted.
+    pub fn clear_remains(path: impl AsRef<Path>) -> Result<()> {
+        let generation = Generation::find(path.as_ref())?;
+        if has_database(&generation.dir())? { generation.clear_others() } else { Ok(()) }
+    }
+
     /// Whether the directory has table files, even if the database does not list them.
     ///
     /// # Errors
@@ -126,12 +137,14 @@ impl DiskBackend {
         if !has_database(&incoming.dir())? {
             return Err(Error::Corrupt { path: dir.to_owned(), detail: "it has no database".to_owned() });
         }
+        // The disk holds both generations now, so compactions have less room than before.
+        let paused = self.paused.load(Ordering::Relaxed);
         // Open the database first, to check that it is complete.
-        let db = database(&incoming.dir(), self.options, false)?;
+        let db = database(&incoming.dir(), self.options, paused)?;
         at(Step::Opened);
         let generation = incoming.switch(at).inspect_err(|_| self.failed.store(true, Ordering::Release))?;
         self.generation.retire();
-        Ok(Self::new(db, generation, self.options))
+        Ok(Self { paused: paused.into(), ..Self::new(db, generation, self.options) })
     }
 
     fn family(&self, table: Table) -> &ColumnFamily {

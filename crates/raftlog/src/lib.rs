@@ -92,6 +92,7 @@ mod application;
 mod config;
 mod confirmations;
 mod contact;
+mod disk_space;
 mod error;
 mod failover;
 mod failure;
@@ -127,6 +128,7 @@ mod unreachable_leader;
 
 pub use application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 pub use config::{Config, Member};
+pub use disk_space::{clear_snapshots, received_snapshot_bytes};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use host::Host;
 pub use leadership::Leadership;

@@ -117,9 +117,11 @@ impl Generation {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// Deletes the files of all other generations. This one must be current and open.
+    /// Deletes the files of all other generations. This one must be current and complete.
     pub(super) fn clear_others(&self) -> Result<()> {
         let clear = || {
+            // A killed process may have switched the pointer without syncing it.
+            File::open(&self.root)?.sync_all()?;
             remove_if_there(&self.root.join(NEXT_POINTER))?;
             for entry in fs::read_dir(&self.root)? {
                 let path = entry?.path();

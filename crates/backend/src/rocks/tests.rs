@@ -298,6 +298,16 @@ fn a_crash_during_the_installation_of_a_checkpoint_leaves_old_or_new_data() {
             })
             .unwrap();
         for (step, crashed) in &steps {
+            let cleared = crashed.with_extension("cleared");
+            copy_dir(crashed, &cleared);
+            DiskBackend::clear_remains(&cleared).unwrap();
+            let names = |dir: &Path| -> Vec<_> {
+                let entries = fs::read_dir(dir).unwrap().flatten();
+                entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name()).collect()
+            };
+            let left = names(&cleared);
+            assert_eq!(open(&cleared).last(Table::Rev).unwrap(), open(crashed).last(Table::Rev).unwrap());
+            assert_eq!(left, names(crashed), "{step:?}");
             for _ in 0..2 {
                 let found = open(crashed);
                 let mine = found.get(Table::Rev, b"mine").unwrap();

@@ -15,7 +15,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tonic::body::Body;
 use tonic::server::Grpc;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use super::dial::RequestHandler;
@@ -28,6 +28,7 @@ use super::wire::{
     TransferResponse, VoteMessage,
 };
 use crate::contact::Contact;
+use crate::disk_space;
 use crate::failover::Failover;
 use crate::forward::Proposer;
 use crate::leader_clock::LeaderClock;
@@ -288,6 +289,7 @@ impl PeerHandler {
         if !is_refused(&appended) {
             self.contact.heard(leader);
             self.clock.heard(leader, time);
+            self.drop_outdated_snapshot();
         }
         let (beacon, cut_off) = (self.handler.beacon(), self.reach.has_lost(leader));
         Ok(AppendResponse { beacon, cut_off, ..AppendResponse::new(&appended) })
@@ -351,6 +353,29 @@ impl PeerHandler {
     async fn offer(&self, from: u64, mut offer: SnapshotOffer) -> Result<SnapshotHave, Status> {
         let checked = self.handler.offered(from, std::mem::take(&mut offer.application));
         checked.map_err(Status::failed_precondition)?;
+        let lacks_room = |status: &Status| status.code() == Code::ResourceExhausted;
+        let accepted = self.accept(from, offer.clone()).await;
+        if !accepted.as_ref().is_err_and(lacks_room) {
+            return accepted;
+        }
+        // This purges only entries that the flushed state contains, so it is safe if the snapshot never arrives.
+        disk_space::shrink_log(&self.raft, &self.log, self.log.positions().committed)
+            .await
+            .map_err(internal)?;
+        let accepted = self.accept(from, offer).await;
+        accepted.inspect_err(|status| tracing::error!(error = status.message(), "cannot receive a snapshot"))
+    }
+
+    /// Deletes the files of an interrupted transfer once entries have brought this member beyond that snapshot.
+    fn drop_outdated_snapshot(&self) {
+        if let Ok(mut incoming) = Arc::clone(&self.incoming).try_lock_owned()
+            && incoming.offered().is_some_and(|last| Some(last) < self.log.positions().committed)
+        {
+            incoming.host.blocking(move || incoming.discard());
+        }
+    }
+
+    async fn accept(&self, from: u64, offer: SnapshotOffer) -> Result<SnapshotHave, Status> {
         // The data of a dropped call may still be written or installed.
         let mut incoming = Arc::clone(&self.incoming).lock_owned().await;
         let accepted = incoming.host.blocking(move || incoming.accept(from, offer)).await;

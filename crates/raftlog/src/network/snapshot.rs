@@ -5,7 +5,8 @@
 //! checksum, and the snapshot is only installed if all checksums match. If the receiver stops reading, the
 //! transfer is aborted and the snapshot offered again.
 //!
-//! The receiver can only resume a transfer from the same sender, and only until it restarts.
+//! The receiver can only resume a transfer from the same sender, and only until it restarts. It refuses a
+//! snapshot that does not fit on its disk.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -21,16 +22,17 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::dial::RequestHandler;
 use super::links::{self, Links, Purpose};
 use super::wire::{self, FileRecord, PingMessage, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece};
+use crate::application::LogId;
 use crate::lag::Lag;
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::state_machine::SnapshotData;
-use crate::types::Vote;
+use crate::types::{self, Vote};
 
 /// The size of a file chunk in one message.
 const PIECE_BYTES: usize = 512 << 10;
@@ -42,6 +44,10 @@ const PIECES_WAITING: usize = 4;
 const STALLED: Duration = Duration::from_secs(20);
 /// The largest number of files a snapshot may have.
 const FILES_MAX: usize = 100_000;
+/// The disk space that a snapshot must leave free, for the log and for the installation.
+const MARGIN_BYTES: u64 = 16 << 20;
+/// The pause after a receiver has had no room. Each offer costs the leader a flush.
+const NO_ROOM_BACKOFF: Duration = Duration::from_secs(3);
 
 fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
@@ -79,7 +85,14 @@ pub(crate) async fn send(
         files: files.clone(),
         application: handler.offer(),
     };
-    let have: SnapshotHave = links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, offer).await?;
+    let have: SnapshotHave = match links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, offer).await {
+        Err(status) if status.code() == Code::ResourceExhausted => {
+            drop((transfer, outgoing));
+            tokio::time::sleep(NO_ROOM_BACKOFF).await;
+            return Err(status);
+        }
+        have => have?,
+    };
     let (reader, read) = mpsc::channel(PIECES_WAITING);
     let reading = async move { read_files(host, &from, &files, &have.bytes, &reader).await };
     let reading = async {
@@ -229,15 +242,29 @@ impl Incoming {
         &self.dir
     }
 
-    /// Deletes the files of an installed snapshot. Otherwise they would keep using the space of files that
+    /// Deletes the files. Those of an installed snapshot would keep using the space of files that
     /// the state has deleted.
     pub(crate) async fn clear(&self) -> Result<(), Status> {
         let dir = self.dir.clone();
         blocking(self.host, move || fs::remove_dir_all(dir)).await
     }
 
+    /// The last entry of the snapshot whose transfer can be resumed.
+    pub(crate) fn offered(&self) -> Option<LogId> {
+        let meta = self.offer.as_ref()?.1.meta().ok()?;
+        meta.last_log_id.as_ref().map(types::from_raft)
+    }
+
+    /// Forgets the offer, and deletes its files.
+    pub(crate) fn discard(&mut self) {
+        self.offer = None;
+        if let Err(error) = fs::remove_dir_all(&self.dir) {
+            tracing::warn!(%error, "cannot delete an incomplete snapshot");
+        }
+    }
+
     /// Accepts an offer from a member. Returns how much of each file exists already. Replaces an earlier
-    /// offer.
+    /// offer. Fails with `ResourceExhausted` if the rest does not fit on the disk.
     pub(crate) fn accept(&mut self, from: u64, offer: SnapshotOffer) -> Result<SnapshotHave, Status> {
         if offer.files.len() > FILES_MAX || !offer.files.iter().all(|file| is_plain(&file.name)) {
             return Err(wire::malformed("list of files"));
@@ -257,12 +284,24 @@ impl Incoming {
         let length =
             |file: &FileRecord| fs::metadata(self.dir.join(&file.name)).map_or(0, |found| found.len());
         let have = SnapshotHave { bytes: offer.files.iter().map(length).collect() };
+        let missing = offer.files.iter().zip(&have.bytes).map(|(file, have)| file.size.saturating_sub(*have));
+        let needed = missing.fold(MARGIN_BYTES, u64::saturating_add);
+        // A file system that does not tell counts as empty.
+        let free = rustix::fs::statvfs(&self.dir)
+            .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        if needed > free {
+            self.discard();
+            return Err(Status::resource_exhausted(format!(
+                "the member needs {} MiB more free disk space to receive the snapshot; enlarge its disk",
+                (needed - free).div_ceil(1 << 20)
+            )));
+        }
         self.offer = Some((from, offer));
         Ok(have)
     }
 
     /// Writes the received chunks. Returns the offer once all files are complete, correct and durable. Fails
-    /// if a chunk is invalid; after a wrong checksum the next transfer starts over.
+    /// if a chunk is invalid; after a wrong checksum or a failed write the next transfer starts over.
     pub(crate) async fn receive(
         &mut self,
         from: u64,
@@ -293,15 +332,15 @@ impl Incoming {
         }
         drop(sender);
         let written = writing.join().await.map_err(internal)?;
+        if written.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
+            // The files are damaged, or they fill the disk.
+            self.offer = None;
+            self.clear().await?;
+        }
         if let Some(status) = ended {
             return Err(status);
         }
-        if let Err(error) = written {
-            if error.kind() == io::ErrorKind::InvalidData {
-                self.offer = None;
-            }
-            return Err(internal(format!("the snapshot is incomplete or damaged: {error}")));
-        }
+        written.map_err(|error| internal(format!("the snapshot is incomplete or damaged: {error}")))?;
         self.offer = None;
         Ok(offer)
     }
@@ -365,7 +404,6 @@ fn checksum_of(file: &mut File) -> io::Result<(u64, u32)> {
 mod tests {
     use futures_util::stream;
     use tokio::task::unconstrained;
-    use tonic::Code;
 
     use super::*;
 
@@ -443,6 +481,7 @@ mod tests {
         data[5] ^= 1;
         pieces[1].data = data.into();
         incoming.receive(1, ok(pieces)).await.unwrap_err();
+        assert!(!incoming.dir().exists());
         assert_eq!(incoming.accept(1, offer(files)).unwrap().bytes, [0, 0, 0]);
     }
 
@@ -482,5 +521,14 @@ mod tests {
             let file = FileRecord { name: name.to_owned(), size: 1 };
             assert!(incoming.accept(1, offer(vec![file])).is_err(), "{name:?}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
+        let to = tempfile::tempdir().unwrap();
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let files = ["a", "b"].map(|name| FileRecord { name: name.to_owned(), size: 1 << 63 });
+        assert_eq!(incoming.accept(1, offer(files.into())).unwrap_err().code(), Code::ResourceExhausted);
+        assert!(!incoming.dir().exists());
     }
 }

@@ -1,8 +1,7 @@
 //! Starts the parts of a node, each after those that it needs.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -17,6 +16,7 @@ use crate::application::{Application, Applied, LogId};
 use crate::config::{Config, Member};
 use crate::confirmations::Confirmations;
 use crate::contact::Contact;
+use crate::disk_space::{INCOMING, clear_snapshots};
 use crate::error::{Error, Result};
 use crate::failover::Failover;
 use crate::failure::Failure;
@@ -294,7 +294,7 @@ impl NodeContext {
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
     ) -> PeerService {
-        let incoming = Incoming::new(self.host, self.snapshot_dir.join("incoming"));
+        let incoming = Incoming::new(self.host, self.snapshot_dir.join(INCOMING));
         PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,
@@ -311,20 +311,6 @@ impl NodeContext {
             incoming: Arc::new(tokio::sync::Mutex::new(incoming)),
         })
     }
-}
-
-/// Deletes the remains of interrupted transfers, and returns their directory. The sender is unknown after a
-/// restart, so the next transfer starts over.
-fn clear_snapshots(dir: &Path) -> Result<PathBuf> {
-    let path = dir.join("snapshot");
-    if path.exists() {
-        fs::remove_dir_all(&path).map_err(|error| Error::Io {
-            operation: "clearing",
-            path: path.clone(),
-            message: error.to_string(),
-        })?;
-    }
-    Ok(path)
 }
 
 /// Creates the cluster if the log is new. Otherwise a sole voter elects itself at once, and other voters wait

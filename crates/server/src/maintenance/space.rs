@@ -105,7 +105,9 @@ impl Space {
     /// The result is `None` if the backend fails or the runtime shuts down.
     async fn measure(&self) -> Option<Room> {
         let member = Arc::clone(&self.member);
-        let measured = member.host.blocking(move || member.disk.measure(&*member.backend.get())).await;
+        let has_peers = member.members.list().len() > 1;
+        let measured =
+            member.host.blocking(move || member.disk.measure(&*member.backend.get(), has_peers)).await;
         measured
             .ok()?
             .inspect_err(|error| tracing::warn!(%error, "cannot determine the size of the state"))

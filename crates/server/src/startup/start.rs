@@ -127,6 +127,9 @@ pub(super) async fn start(
     if given_state.is_none() {
         data_dir.check_log(config.wal_dir.as_deref())?;
         state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
+        // The remains of a snapshot may fill the disk, so nothing is written before this.
+        raftlog::clear_snapshots(&data_dir.member)?;
+        DiskBackend::clear_remains(&data_dir.state)?;
     }
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.

@@ -10,6 +10,9 @@
 //!                          table files
 //! ```
 //!
+//! In a cluster the workspace has the size of the whole state, because a member that has fallen behind receives a
+//! snapshot beside its old state. The old state and the leader's state then each take less than half of a disk.
+//!
 //! Clients can write more than the reserve between two checks. So each check also sets how many bytes may be
 //! admitted until the next one; further requests wait for that check.
 
@@ -101,25 +104,33 @@ impl Disk {
         self.short.load(Ordering::Relaxed)
     }
 
-    /// Measures the free space. This calls the file system, so it may block for a moment.
+    /// Measures the free space. This calls the file system, so it may block for a moment. `has_peers` is whether
+    /// the cluster has other members.
     ///
     /// # Errors
     /// Fails if the backend does.
-    pub(crate) fn measure(&self, backend: &dyn Backend) -> backend::Result<Room> {
+    pub(crate) fn measure(&self, backend: &dyn Backend, has_peers: bool) -> backend::Result<Room> {
         let (ended, state) = (self.ended.load(Ordering::Acquire), backend.size()?);
-        let room = self.room(ended, state, 0);
+        let room = self.room(ended, state, 0, has_peers);
         if room.spare >= Some(self.reserved) {
             return Ok(room);
         }
         // Files that are being written use space that is set aside for them.
-        Ok(self.room(ended, state, backend.unfinished_bytes()?))
+        let unfinished = backend.unfinished_bytes()? + self.received().unwrap_or(0);
+        Ok(self.room(ended, state, unfinished, has_peers))
     }
 
-    fn room(&self, ended: u64, state: Size, unfinished: u64) -> Room {
+    /// How much of a snapshot has arrived, if one is being received.
+    fn received(&self) -> Option<u64> {
+        raftlog::received_snapshot_bytes(&self.data_dir.join("member"))
+    }
+
+    fn room(&self, ended: u64, state: Size, unfinished: u64, has_peers: bool) -> Room {
         if self.reserved == 0 {
             return Room { spare: Some(UNLIMITED), shrinks_log: false, ended };
         }
-        let needed = state.unflushed_bytes.saturating_add(state.workspace_bytes()).saturating_sub(unfinished);
+        let workspace = if has_peers { state.total_bytes } else { state.workspace_bytes() };
+        let needed = state.unflushed_bytes.saturating_add(workspace).saturating_sub(unfinished);
         let (beside_state, beside_log) =
             (free(&self.data_dir), self.wal_dir.as_deref().map_or(UNLIMITED, free));
         let spare =
@@ -171,12 +182,16 @@ impl Disk {
     /// Whether the state's own compactions must wait, because they could fill the disk. They go on while puts
     /// do, which would fill the disk without them.
     pub(crate) fn pauses_compactions(&self, state: Size) -> bool {
-        self.limit.load(Ordering::Acquire) != UNLIMITED && !self.can_rewrite(state, state.total_bytes)
+        !self.can_rewrite(state, state.total_bytes)
+            && (self.limit.load(Ordering::Acquire) != UNLIMITED || self.received().is_some())
     }
 
     /// Whether the disk has the space to rewrite the state, if at most `kept` bytes of it remain.
     pub(crate) fn can_rewrite(&self, state: Size, kept: u64) -> bool {
-        free(&self.data_dir) >= state.unflushed_bytes + state.workspace_bytes().min(kept) + MARGIN_BYTES
+        // A snapshot has about the size of the state.
+        let expected = self.received().map_or(0, |received| state.total_bytes.saturating_sub(received));
+        free(&self.data_dir)
+            >= expected + state.unflushed_bytes + state.workspace_bytes().min(kept) + MARGIN_BYTES
     }
 }
 
@@ -237,7 +252,7 @@ mod tests {
         ];
         for (reserved, unflushed_bytes, unfinished, is_scarce) in cases {
             let disk = disk(dir.path(), reserved);
-            disk.record(disk.room(0, Size { unflushed_bytes, ..Size::default() }, unfinished));
+            disk.record(disk.room(0, Size { unflushed_bytes, ..Size::default() }, unfinished, false));
             assert_eq!(disk.is_scarce(), is_scarce, "{reserved}, {unflushed_bytes} and {unfinished} bytes");
         }
     }
@@ -246,7 +261,8 @@ mod tests {
     fn requests_in_flight_count_against_the_spare_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk(dir.path(), 1);
-        let admit = |spare| disk.admit(Room { spare, ..disk.measure(&backend::MemBackend::new()).unwrap() });
+        let admit =
+            |spare| disk.admit(Room { spare, ..disk.measure(&backend::MemBackend::new(), false).unwrap() });
         let [first, second, third] = [(); 3].map(|()| disk.ticket(100));
         admit(Some(150 * COPIES));
         assert_eq!([&first, &second, &third].map(Ticket::is_admitted), [true, true, false]);
@@ -256,5 +272,18 @@ mod tests {
         drop(second);
         admit(None);
         assert!(third.is_admitted(), "the oldest request never waits for others");
+    }
+
+    /// Regression: a cluster accepted so much data that no member had room for a snapshot.
+    #[test]
+    fn only_a_member_with_peers_keeps_room_for_a_second_state() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, free) = (disk(dir.path(), 1), free(dir.path()));
+        let fits = |total_bytes, has_peers| {
+            disk.room(0, Size { total_bytes, ..Size::default() }, 0, has_peers).spare.is_some()
+        };
+        assert!(fits(free / 2, true));
+        assert!(!fits(free * 2, true));
+        assert!(fits(free * 2, false));
     }
 }

@@ -1,0 +1,89 @@
+//! The disk space of snapshots in transfer, and of the log that must make room for them.
+//!
+//! A member keeps its state until a received snapshot is complete, so its disk must hold both.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use openraft::async_runtime::watch::WatchReceiver;
+
+use crate::application::LogId;
+use crate::error::{Error, Result};
+use crate::log_store::LogStore;
+use crate::raft::Raft;
+use crate::types;
+
+/// The directory of all snapshots in transfer, in [`Config::dir`](crate::Config::dir).
+const TRANSFERS: &str = "snapshot";
+/// The directory of the snapshot that is being received, in [`TRANSFERS`].
+pub(crate) const INCOMING: &str = "incoming";
+
+/// A smaller log is not worth a flush of the application.
+const SHRINK_BYTES_MIN: u64 = 8 << 20;
+/// How long to wait for a snapshot or a purge. openraft puts both off while another member needs the log.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often to look whether the step is done.
+const STEP_POLL: Duration = Duration::from_millis(2);
+
+/// Deletes the remains of interrupted transfers in [`Config::dir`](crate::Config::dir), and returns the directory
+/// that held them. No node may run there.
+///
+/// A node does this when it opens. An application calls it before its own first write, because the remains may fill
+/// the disk.
+///
+/// # Errors
+///
+/// Fails if the files cannot be deleted.
+pub fn clear_snapshots(dir: &Path) -> Result<PathBuf> {
+    let path = dir.join(TRANSFERS);
+    match fs::remove_dir_all(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::Io { operation: "clearing", path, message: error.to_string() })
+        }
+        _ => Ok(path),
+    }
+}
+
+/// How many bytes of a snapshot have arrived in [`Config::dir`](crate::Config::dir); `None` if the node is not
+/// receiving one.
+#[must_use]
+pub fn received_snapshot_bytes(dir: &Path) -> Option<u64> {
+    let files = fs::read_dir(dir.join(TRANSFERS).join(INCOMING)).ok()?;
+    // A file may be deleted meanwhile.
+    Some(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum())
+}
+
+/// Flushes the application, purges the log up to `unneeded`, and deletes its files. A small log stays.
+pub(crate) async fn shrink_log(raft: &Raft, log: &LogStore, unneeded: Option<LogId>) -> Result<()> {
+    if log.table_bytes()? < SHRINK_BYTES_MIN {
+        return Ok(());
+    }
+    let stopped = |error| Error::Core(format!("cannot shrink the log: {error}"));
+    let before = flushed(raft);
+    if before < unneeded {
+        raft.trigger().snapshot().await.map_err(stopped)?;
+        wait_for_step(|| flushed(raft) > before).await;
+    }
+    let upto = flushed(raft).min(unneeded);
+    if let Some(last) = upto.filter(|_| log.positions().purged < upto) {
+        raft.trigger().purge_log(last.index).await.map_err(stopped)?;
+        wait_for_step(|| log.positions().purged >= upto).await;
+    }
+    log.free_purged().await
+}
+
+/// The position of the newest snapshot.
+fn flushed(raft: &Raft) -> Option<LogId> {
+    raft.data_metrics().borrow_watched().snapshot.as_ref().map(types::from_raft)
+}
+
+/// Returns when `is_done`, or after [`STEP_TIMEOUT`].
+async fn wait_for_step(is_done: impl Fn() -> bool) {
+    let done = async {
+        while !is_done() {
+            tokio::time::sleep(STEP_POLL).await;
+        }
+    };
+    tokio::time::timeout(STEP_TIMEOUT, done).await.ok();
+}

@@ -61,9 +61,8 @@ pub struct Config {
     pub cache_bytes: usize,
     /// Creates connections to other members. Default: plain TCP.
     pub dial: Arc<dyn Dial>,
-    /// The URLs at which this member says it can be reached. Other members try them if it does not respond at
-    /// its URLs in the membership, for example because it was restarted at a new address. If empty, it says
-    /// nothing.
+    /// The URLs at which this member listens. The others use only its URLs in the membership, and refuse a process
+    /// that they do not find there. But if one of those is here with `https` instead of `http`, they try TLS first.
     pub advertised_urls: Vec<String>,
     /// Handles requests from the applications on other members, knows the removed members, and compares
     /// states.

@@ -4,9 +4,11 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 
 pub use crate::log_store::recovery::fuzzing::{synced, wal};
+use crate::network::headers::{self, Location, Parties};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
 use crate::record::{self, Identity};
 
@@ -71,6 +73,20 @@ pub fn message(bytes: &[u8]) {
     }
 }
 
+/// Decodes the headers of a call from lines of the form `name=value`.
+pub fn headers(bytes: &[u8]) {
+    let header = |line: &[u8]| {
+        let mut parts = line.splitn(2, |byte| *byte == b'=');
+        Some((HeaderName::from_bytes(parts.next()?).ok()?, HeaderValue::from_bytes(parts.next()?).ok()?))
+    };
+    let received: HeaderMap = bytes.split(|byte| *byte == b'\n').filter_map(header).collect();
+    drop(headers::introduction(&received));
+    let (Some(parties), location) = (Parties::read(&received), Location::read(&received)) else { return };
+    let mut again = parties.headers();
+    location.write(&mut again);
+    assert_eq!((Parties::read(&again), Location::read(&again)), (Some(parties), location));
+}
+
 /// Converts the decoded value back to a message, and checks that it survives encoding.
 fn round_trip<M, R>(bytes: &[u8], read: impl Fn(M) -> Option<R>, write: impl Fn(&R) -> M)
 where
@@ -94,6 +110,7 @@ mod tests {
         smoke::run("raftlog_wal", wal);
         smoke::run("raftlog_synced", synced);
         smoke::run("raftlog_message", message);
+        smoke::run("raftlog_headers", headers);
     }
 
     /// The last entry of a message must leave room for another index.

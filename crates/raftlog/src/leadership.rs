@@ -15,7 +15,7 @@ use crate::membership::Membership;
 use crate::network::links::Links;
 use crate::raft::Raft;
 use crate::sole_voter::SoleVoter;
-use crate::types::TypeConfig;
+use crate::types::{self, TypeConfig};
 
 /// The current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -86,7 +86,7 @@ impl Follower {
                 published = Some(*stored.log_id());
                 let membership = Membership::of_raft(stored.membership());
                 if !membership.members.is_empty() {
-                    self.links.learn(membership.members.iter().map(|(&id, member)| (id, member)));
+                    self.links.learn(stored.log_id().as_ref().map(types::from_raft), &membership.members);
                 }
                 self.membership.send_replace(membership);
             }

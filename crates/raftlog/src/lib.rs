@@ -75,7 +75,8 @@
 //!
 //! Put the URLs of all members into [`Config::bootstrap`], and serve each member's [`PeerService`] at its
 //! URL. The log uses HTTP/2 over the connections that [`Dial`] creates, so the application is responsible for
-//! encryption. Proposals and reads are accepted by any member and forwarded to the leader.
+//! encryption. A member is refused unless the others reach it at its URLs, so a copy of its directory does no harm.
+//! Proposals and reads are accepted by any member and forwarded to the leader.
 //! [`Node::change_membership`] adds and removes members, one voter at a time. A member that is too far behind
 //! receives a [snapshot](Application::snapshot). The example `raft_cluster` runs three members.
 //!

@@ -51,14 +51,16 @@ use crate::types::{CommittedLeaderId, TypeConfig, Vote};
 use crate::unreachable_leader::Reachability;
 
 mod answers;
+pub(crate) mod callers;
+mod connector;
 mod counted;
 pub(crate) mod dial;
+pub(crate) mod headers;
 pub(crate) mod links;
 pub(crate) mod repeat;
 mod requests;
 pub(crate) mod service;
 pub(crate) mod snapshot;
-mod urls;
 pub(crate) mod wire;
 
 /// The pause before an unreachable member is tried again.

@@ -1,6 +1,7 @@
 //! The faults of a run. Each ends by itself; several are active at a time.
 
 pub(crate) mod auto_join;
+mod copies;
 pub(crate) mod links;
 mod members;
 mod observers;
@@ -64,6 +65,8 @@ faults! {
     LoseObservers,
     /// A follower returns with an older copy of its disks.
     RollBack,
+    /// Copies of the disks of members run at other addresses, and must take no part in the cluster.
+    CloneDisks,
     /// All members are lost but one, which forces a new cluster.
     ForceNewCluster,
     /// All members are restored from a snapshot.
@@ -150,6 +153,7 @@ impl Injector {
             | Fault::ForceNewCluster
             | Fault::Restore => self.change_members(fault, target).await,
             Fault::LoseObservers => self.lose_observers().await,
+            Fault::CloneDisks => self.clone_disks(target).await,
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,
             _ => {

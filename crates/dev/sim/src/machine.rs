@@ -208,6 +208,28 @@ impl Machine {
         state.disks = volume.disks;
     }
 
+    /// Starts a new machine on a copy of the disks. It advertises its own peer URL, or that of this machine. Clients,
+    /// faults and the operator do not know it.
+    pub(crate) fn start_copy(&self, tells_its_url: bool) -> &'static Self {
+        let copy = self.world.add_machine_to(self.cluster);
+        let (original, mut state) = (self.state.get(), copy.state.get());
+        let (from, to) = (original.config.data_dir.join("member"), state.config.data_dir.join("member"));
+        fs::create_dir_all(&to).expect("a directory can be created");
+        for file in
+            fs::read_dir(from).expect("the member has run").flatten().filter(|file| file.path().is_file())
+        {
+            fs::copy(file.path(), to.join(file.file_name())).expect("a file can be copied");
+        }
+        let url = if tells_its_url { copy.peer_url() } else { self.peer_url() };
+        state.config.name.clone_from(&original.config.name);
+        state.config.observer = original.config.observer;
+        state.config.initial_cluster = original.config.initial_cluster.replace(&self.peer_url(), &url);
+        state.config.initial_advertise_peer_urls = vec![url];
+        state.disks = original.disks.after_crash();
+        (state.is_enabled, state.is_retired) = (true, true);
+        copy
+    }
+
     /// Runs the member as the program does.
     async fn run_member(&'static self, mut stop: oneshot::Receiver<()>) -> server::Result<()> {
         let (config, disks) = {

@@ -4,7 +4,7 @@
 //! that must not wait behind entries (heartbeats, votes, read indexes), and one for large messages
 //! (snapshots, forwarded proposals, calls of the application). Each is opened at its first use and again
 //! after it has broken. The address is looked up for each connection, because the URLs of the member may
-//! change, and it [may have moved](super::urls) before they do. Open connections are kept.
+//! change. Open connections are kept until [another process](super::callers) is found at those URLs.
 //!
 //! Another member may respond at a URL, for example if an address was reused or a DNS entry is outdated. So a
 //! connection that returns an ID mismatch is closed, and each new connection starts with the URL after the
@@ -24,46 +24,35 @@ use std::error::Error;
 use std::fmt;
 use std::io;
 use std::iter;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue};
-use hyper_util::rt::TokioIo;
 use prost::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::counted::Counted;
-use super::dial::{Dial, NoHandler, RequestHandler};
-use super::urls::{self, Urls};
-use super::wire::{self, MESSAGE_BYTES, PingMessage};
-use crate::config::Member;
+use super::connector::{Connector, NoConnection, Urls};
+use super::dial::RequestHandler;
+use super::headers::{INTRODUCTION, Location, Parties, UNNUMBERED};
+use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage};
+use crate::application::LogId;
+use crate::config::{Config, Member};
 use crate::failure::Failure;
 use crate::metrics::{PeerMetrics, SnapshotMetrics, Snapshots, Stopwatch, Traffic};
 
-/// The receive windows of a stream and of a connection.
-const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 16 << 20;
-
-/// The headers of each call: the cluster, the caller and the called member.
-const CLUSTER: &str = "raftlog-cluster";
-const FROM: &str = "raftlog-from";
-const TO: &str = "raftlog-to";
-/// The header with the caller's [`RequestHandler::introduction`].
-const INTRODUCTION: &str = "raftlog-introduction-bin";
 /// The error message for a member that was removed.
 const REMOVED: &str = "removed member";
 /// The error message of a member that received a call for another member or cluster.
 pub(crate) const MISMATCH: &str = "ID mismatch: ";
+/// The start of the error message for a caller that is not [at its URLs](super::callers).
+pub(super) const MISPLACED: &str = "the caller is not at its peer URLs: ";
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,40 +63,6 @@ pub(crate) enum Purpose {
     Control,
     /// Large messages.
     Bulk,
-}
-
-/// The cluster, caller and called member of a call, from its headers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Parties {
-    pub(crate) cluster: u64,
-    pub(crate) from: u64,
-    pub(crate) to: u64,
-}
-
-impl Parties {
-    fn headers(self) -> HeaderMap {
-        let ids = [(CLUSTER, self.cluster), (FROM, self.from), (TO, self.to)];
-        let headers = ids.map(|(name, id)| {
-            let value = HeaderValue::from_str(&format!("{id:x}")).expect("digits are a header's value");
-            (HeaderName::from_static(name), value)
-        });
-        HeaderMap::from_iter(headers)
-    }
-
-    pub(crate) fn read(headers: &HeaderMap) -> Option<Self> {
-        let id = |name: &str| {
-            let text = headers.get(name)?.to_str().ok()?;
-            u64::from_str_radix(text, 16).ok()
-        };
-        Some(Self { cluster: id(CLUSTER)?, from: id(FROM)?, to: id(TO)? })
-    }
-}
-
-/// The introduction in the headers of a call; empty if there is none, and `None` if it is malformed.
-pub(crate) fn introduction(headers: &HeaderMap) -> Option<Bytes> {
-    let Some(value) = headers.get(INTRODUCTION) else { return Some(Bytes::new()) };
-    let only = HeaderMap::from_iter([(HeaderName::from_static(INTRODUCTION), value.clone())]);
-    MetadataMap::from_headers(only).get_bin(INTRODUCTION)?.to_bytes().ok()
 }
 
 /// The error for a caller that was removed from the cluster.
@@ -125,6 +80,10 @@ fn is_mismatch(status: &Status) -> bool {
     status.message().contains(MISMATCH)
 }
 
+fn is_misplaced(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message().starts_with(MISPLACED)
+}
+
 /// Whether another gRPC server answered, such as that of an etcd.
 fn is_foreign(status: &Status) -> bool {
     status.code() == Code::Unimplemented && status.message().starts_with("unknown service")
@@ -136,23 +95,16 @@ fn cause<E: Error + 'static>(status: &Status) -> Option<&E> {
     causes.find_map(|error| error.downcast_ref())
 }
 
-/// Whether a call failed before anything was sent.
+/// Whether a call failed before anything was sent, or was refused unread.
 pub(crate) fn never_sent(status: &Status) -> bool {
-    cause::<tonic::ConnectError>(status).is_some() || cause::<NoConnection>(status).is_some()
+    cause::<tonic::ConnectError>(status).is_some()
+        || cause::<NoConnection>(status).is_some()
+        || is_misplaced(status)
 }
 
 /// Whether a call failed because no process listens at any URL of the member.
 pub(crate) fn is_refused(status: &Status) -> bool {
     cause::<NoConnection>(status).is_some_and(|error| error.reason.kind() == io::ErrorKind::ConnectionRefused)
-}
-
-/// Why no connection could be opened.
-#[derive(Debug, thiserror::Error)]
-#[error("member {member:x} cannot be reached at {}: {reason}", urls.join(" or "))]
-struct NoConnection {
-    member: u64,
-    urls: Vec<String>,
-    reason: io::Error,
 }
 
 /// The error for a call to an unknown or removed member. Nothing is sent.
@@ -163,25 +115,11 @@ fn unknown(member: u64) -> Status {
     status
 }
 
-/// Opens a connection within a timeout. A channel polls this only while a call waits. So the attempt for a call that has
-/// given up goes on with the next call, maybe hours later, and is then made again.
-async fn attempt<T, F: Future<Output = io::Result<T>>>(
-    timeout: Duration,
-    open: impl Fn() -> F,
-) -> io::Result<T> {
-    let began = Instant::now();
-    let mut opened = tokio::time::timeout(timeout, open()).await;
-    if began.elapsed() > timeout + timeout / 10 {
-        opened = tokio::time::timeout(timeout, open()).await;
-    }
-    opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timeout")))
-}
-
 /// A connection to a member.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     pub(crate) channel: Channel,
-    /// Closed when the member is removed, which ends long streams.
+    /// Closed when the member is removed or has a new process, which ends long streams.
     pub(crate) known: watch::Receiver<()>,
     headers: MetadataMap,
 }
@@ -199,9 +137,7 @@ impl Link {
 #[derive(Debug, Default)]
 struct PeerChannel {
     channel: Option<Channel>,
-    /// The number of the URL with which the next connection attempt starts. It is taken modulo the number of
-    /// URLs.
-    next: Arc<AtomicUsize>,
+    urls: Urls,
     /// When the connection was last closed because another member responded.
     given_up: Option<Instant>,
 }
@@ -219,15 +155,15 @@ impl PeerChannel {
 
 #[derive(Debug, Default)]
 struct Known {
-    urls: Urls,
-    /// The headers of each call; created by the first one.
+    urls: Vec<String>,
+    /// The headers of each call; created by the first one after a change of the membership.
     headers: Option<MetadataMap>,
     /// The connections, indexed by [`Purpose`].
     channels: [PeerChannel; 3],
     known: watch::Sender<()>,
     /// Whether the last message was delivered; `None` before the first.
     is_active: Option<bool>,
-    /// Whether the last message was refused as one for another member or cluster.
+    /// Whether the last message was refused because of the ids in it, or because of this member's address.
     is_mismatched: bool,
     counts: Counts,
     traffic: Arc<Traffic>,
@@ -241,6 +177,12 @@ struct Counts {
 }
 
 impl Known {
+    fn learn(&mut self, member: &Member) {
+        self.urls.clone_from(&member.peer_urls);
+        self.channels.iter().for_each(|channel| channel.urls.set(&member.peer_urls));
+        self.headers = None;
+    }
+
     fn metrics(&self, snapshots_sent: SnapshotMetrics, snapshots_received: SnapshotMetrics) -> PeerMetrics {
         let Counts { disconnects, failures } = self.counts;
         PeerMetrics {
@@ -261,13 +203,14 @@ impl Known {
 pub(crate) struct Links {
     cluster: u64,
     member: u64,
-    dial: Arc<dyn Dial>,
+    /// The random number of this process.
+    pub(crate) process: u64,
+    pub(super) connector: Arc<Connector>,
     handler: Arc<dyn RequestHandler>,
-    /// The timeout for opening a connection, and the interval of keepalive pings.
-    connect_timeout: Duration,
     failure: Failure,
-    /// The header with the URLs at which this member says it can be reached.
-    says: Option<HeaderValue>,
+    advertised_urls: Vec<String>,
+    /// Where the newest membership has this member. It is locked after `known`.
+    location: Mutex<Location>,
     known: Mutex<BTreeMap<u64, Known>>,
     pub(crate) snapshots_sent: Snapshots,
     pub(crate) snapshots_received: Snapshots,
@@ -276,58 +219,77 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(
-        cluster: u64,
-        member: u64,
-        dial: Arc<dyn Dial>,
-        connect_timeout: Duration,
-        failure: Failure,
-        advertised: &[String],
-    ) -> Self {
-        Self {
-            cluster,
-            member,
-            dial,
-            handler: Arc::new(NoHandler),
-            connect_timeout,
+    pub(crate) fn new(config: &Config, random: u64, failure: Failure) -> Self {
+        let links = Self {
+            cluster: config.cluster_id,
+            member: config.id,
+            process: random.max(UNNUMBERED + 1),
+            connector: Connector::new(Arc::clone(&config.dial), config.election_timeout),
+            handler: config.handler(),
             failure,
-            says: urls::say(advertised),
+            advertised_urls: config.advertised_urls.clone(),
+            location: Mutex::default(),
             known: Mutex::default(),
             snapshots_sent: Snapshots::default(),
             snapshots_received: Snapshots::default(),
             late_heartbeats: AtomicU64::new(0),
-        }
-    }
-
-    /// Sends the introduction of `handler` with each call.
-    pub(crate) fn introduced_by(self, handler: Arc<dyn RequestHandler>) -> Self {
-        Self { handler, ..self }
+        };
+        links.learn(None, &config.bootstrap);
+        links
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the URLs of all members, and forgets members that are not listed.
-    pub(crate) fn learn<'a>(&self, members: impl Iterator<Item = (u64, &'a Member)>) {
+    fn location(&self) -> MutexGuard<'_, Location> {
+        self.location.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the URLs of all members from the membership at `position`, and forgets members that it does not list.
+    pub(crate) fn learn(&self, position: Option<LogId>, members: &BTreeMap<u64, Member>) {
         let mut known = self.known();
         // Dropping an entry ends the streams that use it.
-        let mut old = std::mem::take(&mut *known);
+        known.retain(|id, _| members.contains_key(id));
         for (id, member) in members {
-            let entry = old.remove(&id).unwrap_or_default();
-            entry.urls.learn(&member.peer_urls);
-            known.insert(id, entry);
+            known.entry(*id).or_default().learn(member);
+        }
+        let mut location = self.location();
+        location.membership = position;
+        if let Some(own) = members.get(&self.member) {
+            // The initial members may have had other URLs long ago.
+            let advertised: &[String] = if position.is_some() { &self.advertised_urls } else { &[] };
+            location.urls = self.connector.follow_tls(&own.peer_urls, advertised);
         }
     }
 
     /// Like [`learn`](Self::learn), for a single member if it is not known yet.
     pub(crate) fn introduce(&self, id: u64, member: &Member) {
-        let mut known = self.known();
-        known.entry(id).or_insert_with(|| {
-            let entry = Known::default();
-            entry.urls.learn(&member.peer_urls);
+        self.known().entry(id).or_insert_with(|| {
+            let mut entry = Known::default();
+            entry.learn(member);
             entry
         });
+    }
+
+    /// The ids of the other members.
+    pub(super) fn others(&self) -> Vec<u64> {
+        self.known().keys().copied().filter(|id| *id != self.member).collect()
+    }
+
+    /// Where the newest membership has a member. An unknown member has no URLs.
+    pub(super) fn location_of(&self, member: u64) -> Location {
+        let known = self.known();
+        let urls = known.get(&member).map(|entry| entry.urls.clone()).unwrap_or_default();
+        Location { urls, membership: self.location().membership }
+    }
+
+    /// Ends the streams to a member, and makes the next calls open new connections.
+    pub(super) fn disconnect(&self, member: u64) {
+        if let Some(entry) = self.known().get_mut(&member) {
+            entry.channels.iter_mut().for_each(|channel| channel.channel = None);
+            entry.known = watch::Sender::default();
+        }
     }
 
     /// The connection to a member. It may not be open yet.
@@ -336,74 +298,44 @@ impl Links {
         let mut known = self.known();
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
-        let (urls, traffic) = (&entry.urls, &entry.traffic);
-        let PeerChannel { channel, next, .. } = &mut entry.channels[purpose as usize];
-        let headers = entry.headers.get_or_insert_with(|| self.headers(to));
-        let channel = channel.get_or_insert_with(|| self.channel(to, urls, next, traffic, headers)).clone();
-        let mut headers = headers.clone();
-        drop(known);
-        if !introduction.is_empty() {
-            headers.insert_bin(INTRODUCTION, MetadataValue::from_bytes(&introduction));
+        let PeerChannel { channel, urls, .. } = &mut entry.channels[purpose as usize];
+        if urls.take_misnamed() {
+            *channel = None;
         }
-        Ok(Link { channel, known: still_known, headers })
+        let new = || self.connector.channel(to, urls.clone(), Arc::clone(&entry.traffic));
+        let channel = channel.get_or_insert_with(new).clone();
+        let headers = entry.headers.get_or_insert_with(|| self.headers(to)).clone();
+        drop(known);
+        Ok(Link { channel, known: still_known, headers: with_introduction(headers, &introduction) })
     }
 
     fn headers(&self, to: u64) -> MetadataMap {
-        let mut headers = Parties { cluster: self.cluster, from: self.member, to }.headers();
-        if let Some(says) = &self.says {
-            headers.insert(urls::AT, says.clone());
-        }
+        let mut headers =
+            Parties { cluster: self.cluster, from: self.member, process: self.process, to }.headers();
+        self.location().write(&mut headers);
         MetadataMap::from_headers(headers)
     }
 
-    /// A channel that connects at its first use, to the first URL from `next` on that accepts.
-    fn channel(
-        &self,
-        to: u64,
-        urls: &Urls,
-        next: &Arc<AtomicUsize>,
-        traffic: &Arc<Traffic>,
-        headers: &MetadataMap,
-    ) -> Channel {
-        let (dial, urls, connect_timeout) = (Arc::clone(&self.dial), urls.clone(), self.connect_timeout);
-        let (next, traffic, headers) = (Arc::clone(next), Arc::clone(traffic), headers.clone());
-        let connect = tower::service_fn(move |_: Uri| {
-            let (dial, urls, headers) = (Arc::clone(&dial), urls.clone(), headers.clone());
-            let (next, traffic) = (Arc::clone(&next), Arc::clone(&traffic));
-            async move {
-                let first = next.load(Ordering::Relaxed);
-                let sought = urls.sought(first);
-                let asked = sought.is_doubtful().then_some(&headers);
-                let mut reason = io::Error::new(io::ErrorKind::NotFound, "the member has no URLs");
-                for (tried, url) in sought.urls.iter().enumerate() {
-                    match attempt(connect_timeout, || urls::reach(&*dial, url, asked)).await {
-                        Ok(io) => {
-                            next.store(first + tried + 1, Ordering::Relaxed);
-                            if tried >= sought.known {
-                                tracing::warn!(
-                                    peer_id = %format!("{to:x}"), %url,
-                                    "peer does not respond at its peer URLs, but at the URL that it reports; update its peer URLs"
-                                );
-                            }
-                            return Ok::<_, NoConnection>(TokioIo::new(Counted { io, traffic }));
-                        }
-                        // A refusal at one URL says little about a member that may respond at another.
-                        Err(error) if tried == 0 || error.kind() != io::ErrorKind::ConnectionRefused => {
-                            reason = error;
-                        }
-                        Err(_) => {}
-                    }
-                }
-                Err(NoConnection { member: to, urls: sought.urls, reason })
+    /// Returns the number of the process that runs a member at this URL. An open connection may lead to an earlier
+    /// process, so the call has a new one.
+    pub(super) async fn identify(&self, member: u64, url: &str) -> Result<u64, String> {
+        let urls = Urls::default();
+        urls.set(&[url.to_owned()]);
+        let channel = self.connector.channel(member, urls, self.traffic(member));
+        let mut request = Request::new(PingMessage {});
+        *request.metadata_mut() = with_introduction(self.headers(member), &self.handler.introduction());
+        let response =
+            tokio::time::timeout(2 * self.connector.timeout, call(channel, wire::IDENTIFY, request));
+        match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
+            Ok(IdentifyResponse { process }) => Ok(process),
+            Err(status)
+                if status.code() == Code::Unimplemented && status.message().ends_with(wire::IDENTIFY) =>
+            {
+                Ok(UNNUMBERED)
             }
-        });
-        Endpoint::from_static("http://member")
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .http2_keep_alive_interval(self.connect_timeout)
-            .keep_alive_timeout(self.connect_timeout)
-            .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(connect)
+            Err(status) if cause::<NoConnection>(&status).is_some() => Err(Reasons(&status).to_string()),
+            Err(status) => Err(format!("member {member:x} does not respond at {url} ({:?})", status.code())),
+        }
     }
 
     /// Makes a unary call, without a timeout.
@@ -420,15 +352,12 @@ impl Links {
     {
         let link = self.link(to, purpose)?;
         let request = link.request(message);
-        let mut grpc = client(link.channel);
-        grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        let codec = ProstCodec::<Q, A>::default();
         let watch = Stopwatch::start();
-        let answer = grpc.unary(request, PathAndQuery::from_static(path), codec).await;
+        let answer = call(link.channel, path, request).await;
         if purpose == Purpose::Control {
             self.note(to, watch.elapsed(), answer.as_ref().err());
         }
-        Ok(answer.map_err(|status| self.heard(to, purpose, status))?.into_inner())
+        answer.map_err(|status| self.heard(to, purpose, status))
     }
 
     /// Updates the metrics of a member. Logs when it becomes unreachable or another program or member
@@ -445,7 +374,7 @@ impl Links {
         if failure.is_none() {
             entry.traffic.round_trips.add(took);
         }
-        let is_mismatched = failure.is_some_and(is_mismatch);
+        let is_mismatched = failure.is_some_and(|status| is_mismatch(status) || is_misplaced(status));
         let was_mismatched = std::mem::replace(&mut entry.is_mismatched, is_mismatched);
         if was_active == Some(is_active) && (was_mismatched || !is_mismatched) {
             return;
@@ -453,6 +382,12 @@ impl Links {
         drop(known);
         match failure.filter(|_| !is_active) {
             None => tracing::info!(peer_id = %format!("{to:x}"), "peer became active"),
+            Some(status) if is_misplaced(status) => tracing::warn!(
+                peer_id = %format!("{to:x}"),
+                error = status.message(),
+                "peer does not find this process at the peer URLs of its member: if the member has moved, run `member update`; \
+                 if this is a copy of its data, restore the copy as a cluster of its own"
+            ),
             Some(status) if is_mismatch(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),
                 // Start scripts look for etcd's `"error":"cluster ID mismatch"`.
@@ -478,22 +413,9 @@ impl Links {
         others.map(|(&id, entry)| (id, metrics(id, entry))).collect()
     }
 
-    /// Handles the headers of a call from a member, which may contain its URLs. Returns the byte counters of
-    /// the member if it is known.
-    pub(crate) fn called(&self, from: u64, headers: &HeaderMap) -> Option<Arc<Traffic>> {
-        // A member that reports the same URLs as this one, such as `localhost`, cannot be reached there.
-        let said = headers.get(urls::AT).filter(|said| Some(*said) != self.says.as_ref());
-        let known = self.known();
-        let entry = known.get(&from)?;
-        entry.urls.hear(said);
-        Some(Arc::clone(&entry.traffic))
-    }
-
-    /// Calls each other member, which tells them the URLs of this one. Failures are recorded as usual.
-    pub(crate) async fn greet(&self) {
-        let others: Vec<u64> = self.known().keys().copied().filter(|id| *id != self.member).collect();
-        let ping = |to| self.unary::<_, PingMessage>(to, Purpose::Control, wire::PING, PingMessage {});
-        join_all(others.into_iter().map(ping)).await;
+    /// The byte counters of a member. Those of an unknown member are not kept.
+    pub(crate) fn traffic(&self, member: u64) -> Arc<Traffic> {
+        self.known().get(&member).map(|entry| Arc::clone(&entry.traffic)).unwrap_or_default()
     }
 
     /// Handles an error response. If this member was removed from the cluster, it stops. If another member
@@ -502,13 +424,33 @@ impl Links {
         if is_mismatch(&status)
             && let Some(entry) = self.known().get_mut(&from)
         {
-            entry.channels[purpose as usize].give_up(self.connect_timeout);
+            entry.channels[purpose as usize].give_up(self.connector.timeout);
         }
         if is_removal(&status) {
             self.failure.set(crate::Error::Removed { member: self.member });
         }
         status
     }
+}
+
+fn with_introduction(mut headers: MetadataMap, introduction: &[u8]) -> MetadataMap {
+    if !introduction.is_empty() {
+        headers.insert_bin(INTRODUCTION, MetadataValue::from_bytes(introduction));
+    }
+    headers
+}
+
+async fn call<Q, A>(channel: Channel, path: &'static str, request: Request<Q>) -> Result<A, Status>
+where
+    Q: Message + Send + Sync + 'static,
+    A: Message + Default + Send + Sync + 'static,
+{
+    let mut grpc = client(channel);
+    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    Ok(grpc
+        .unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default())
+        .await?
+        .into_inner())
 }
 
 /// Displays the innermost cause of an error, which is the most specific.
@@ -534,7 +476,7 @@ mod tests {
     use futures_util::future::{self, BoxFuture};
 
     use super::*;
-    use crate::network::dial::Io;
+    use crate::network::dial::{Dial, Io};
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -555,7 +497,9 @@ mod tests {
 
     /// The connections from member 1 to member 2.
     fn links(dial: &Arc<ClosingDialer>) -> Links {
-        let links = Links::new(7, 1, Arc::clone(dial) as Arc<dyn Dial>, TIMEOUT, Failure::new(), &[]);
+        let dial = Arc::clone(dial) as Arc<dyn Dial>;
+        let config = Config { dial, election_timeout: TIMEOUT, ..Config::new(1, 7, "unused") };
+        let links = Links::new(&config, 1, Failure::new());
         links.introduce(2, &Member { peer_urls: vec!["a".to_owned(), "b".to_owned()] });
         links
     }
@@ -570,22 +514,6 @@ mod tests {
             pong.unwrap_err();
         }
         assert_eq!(dial.dialed.lock().unwrap()[..3], ["a", "b", "a"]);
-    }
-
-    /// Regression: a call got the timeout of the connection attempt of an earlier, cancelled call.
-    #[tokio::test(start_paused = true)]
-    async fn an_abandoned_connection_attempt_is_made_again() {
-        let attempts = &AtomicUsize::new(0);
-        let open = || async move {
-            if attempts.fetch_add(1, Ordering::Relaxed) == 0 { future::pending().await } else { Ok(()) }
-        };
-        let mut abandoned = Box::pin(attempt(TIMEOUT, open));
-        assert!((&mut abandoned).now_or_never().is_none());
-        tokio::time::advance(10 * TIMEOUT).await;
-        abandoned.await.unwrap();
-
-        attempts.store(0, Ordering::Relaxed);
-        assert_eq!(attempt(TIMEOUT, open).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     /// An address may belong to another member for a short time.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Buf;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use http::{Request as HttpRequest, Response as HttpResponse};
+use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use openraft::Snapshot;
@@ -18,14 +18,16 @@ use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use super::callers::Callers;
 use super::dial::RequestHandler;
-use super::links::{self, Links, MISMATCH, Parties};
+use super::headers::{self, Parties};
+use super::links::{self, Links, MISMATCH};
 use super::snapshot::Incoming;
 use super::wire::{
-    self, AppendRequest, AppendResponse, Appended, CallMessage, LostLeaderRequest, LostLeaderResponse,
-    MESSAGE_BYTES, PingMessage, PingResponse, ProposeRequest, ProposeResponse, ReadIndexRequest,
-    ReadIndexResponse, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece, TransferRequest,
-    TransferResponse, VoteMessage,
+    self, AppendRequest, AppendResponse, Appended, CallMessage, IdentifyResponse, LostLeaderRequest,
+    LostLeaderResponse, MESSAGE_BYTES, PingMessage, PingResponse, ProposeRequest, ProposeResponse,
+    ReadIndexRequest, ReadIndexResponse, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece,
+    TransferRequest, TransferResponse, VoteMessage,
 };
 use crate::contact::Contact;
 use crate::disk_space;
@@ -58,6 +60,7 @@ pub(crate) struct PeerHandler {
     pub(crate) failover: Arc<Failover>,
     pub(crate) handler: Arc<dyn RequestHandler>,
     pub(crate) links: Arc<Links>,
+    pub(crate) callers: Arc<Callers>,
     pub(crate) read_index: ReadIndex,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) incoming: Arc<Mutex<Incoming>>,
@@ -92,6 +95,11 @@ impl PeerService {
         Self { inner: Arc::new(inner) }
     }
 
+    /// The URLs that a calling member reports in the headers of its request. They are not verified.
+    pub fn caller_urls(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+        headers::caller_urls(headers)
+    }
+
     /// Handles an HTTP/2 request.
     pub async fn serve<B>(&self, request: HttpRequest<B>) -> HttpResponse<Body>
     where
@@ -99,13 +107,14 @@ impl PeerService {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send,
         B::Data: Send,
     {
-        let parties = match self.admit(&request) {
+        let (head, body) = request.into_parts();
+        let parties = match self.admit(head.uri.path(), &head.headers).await {
             Ok(parties) => parties,
             Err(status) => return status.into_http(),
         };
-        let traffic = self.inner.links.called(parties.from, request.headers()).unwrap_or_default();
+        let traffic = self.inner.links.traffic(parties.from);
         let received = Arc::clone(&traffic);
-        let request = request.map(|body| {
+        let request = HttpRequest::from_parts(head, body).map(|body| {
             body.map_frame(move |frame| {
                 let bytes = frame.data_ref().map_or(0, Buf::remaining);
                 received.received.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -178,6 +187,10 @@ impl PeerService {
                 let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.ping())));
                 grpc::<PingMessage, PingResponse>().unary(handler, request).await
             }
+            wire::IDENTIFY => {
+                let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.identify())));
+                grpc::<PingMessage, IdentifyResponse>().unary(handler, request).await
+            }
             wire::SNAPSHOT_OFFER => {
                 let handler = handler!(inner, call: SnapshotOffer, inner.offer(from, call.into_inner()));
                 grpc::<SnapshotOffer, SnapshotHave>().unary(handler, request).await
@@ -191,26 +204,14 @@ impl PeerService {
         }
     }
 
-    /// Refuses calls from another cluster, for another member, from a removed member, or that the application does
-    /// not admit.
-    fn admit<B>(&self, request: &HttpRequest<B>) -> Result<Parties, Status> {
+    /// Refuses calls from another cluster, for another member, that the application does not admit, from a removed
+    /// member, or from a process that is not at the URLs of its member.
+    async fn admit(&self, path: &str, headers: &HeaderMap) -> Result<Parties, Status> {
         let refuse = |text: String| Err(Status::failed_precondition(text));
-        let Some(parties) = Parties::read(request.headers()) else {
+        let Some(parties) = Parties::read(headers) else {
             return refuse("the request lacks the headers of a member".to_owned());
         };
-        let Parties { cluster, from, to } = parties;
-        if (cluster, to) == (self.inner.cluster, self.inner.member) {
-            // A member with the id of a removed one may belong to a restored cluster, with this cluster id or another.
-            // It must not be told to stop.
-            let introduction =
-                links::introduction(request.headers()).ok_or_else(|| wire::malformed("introduction"))?;
-            if let Err(reason) = self.inner.handler.admit(from, &introduction) {
-                return refuse(format!("cluster {MISMATCH}{reason}"));
-            }
-            if self.inner.handler.is_removed(from) {
-                return Err(links::removed());
-            }
-        }
+        let Parties { cluster, from, to, .. } = parties;
         if cluster != self.inner.cluster {
             tracing::warn!(
                 local = %format!("{:x}", self.inner.cluster), remote = %format!("{cluster:x}"), from = %format!("{from:x}"),
@@ -233,6 +234,20 @@ impl PeerService {
                 self.inner.member
             ));
         }
+        if path == wire::IDENTIFY {
+            // This call changes nothing, and the last check below makes it.
+            return Ok(parties);
+        }
+        // A member with the id of a removed one may belong to a restored cluster, with this cluster id or another.
+        // It must not be told to stop.
+        let introduction = headers::introduction(headers).ok_or_else(|| wire::malformed("introduction"))?;
+        if let Err(reason) = self.inner.handler.admit(from, &introduction) {
+            return refuse(format!("cluster {MISMATCH}{reason}"));
+        }
+        if self.inner.handler.is_removed(from) {
+            return Err(links::removed());
+        }
+        self.inner.callers.admit(parties, headers).await?;
         Ok(parties)
     }
 }
@@ -321,6 +336,10 @@ impl PeerHandler {
     /// Does not call openraft, which would first wait until the entries that it has received are synced.
     fn ping(&self) -> PingResponse {
         PingResponse { vote: self.log.current_vote().as_ref().map(VoteRecord::new) }
+    }
+
+    fn identify(&self) -> IdentifyResponse {
+        IdentifyResponse { process: self.links.process }
     }
 
     async fn lost_leader(&self, from: u64, request: LostLeaderRequest) -> Result<LostLeaderResponse, Status> {

@@ -22,6 +22,7 @@ pub(crate) const READ_INDEX: &str = "/raftlog.Peer/ReadIndex";
 pub(crate) const PROPOSE: &str = "/raftlog.Peer/Propose";
 pub(crate) const CALL: &str = "/raftlog.Peer/Call";
 pub(crate) const PING: &str = "/raftlog.Peer/Ping";
+pub(crate) const IDENTIFY: &str = "/raftlog.Peer/Identify";
 pub(crate) const SNAPSHOT_OFFER: &str = "/raftlog.Peer/SnapshotOffer";
 pub(crate) const SNAPSHOT_SEND: &str = "/raftlog.Peer/SnapshotSend";
 
@@ -178,6 +179,13 @@ pub(crate) struct PingResponse {
     /// The stored vote of the member. Older versions and stopped members send none.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+}
+
+/// Says [which process](super::callers) runs a member. The request is a [`PingMessage`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct IdentifyResponse {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) process: u64,
 }
 
 /// A file in a snapshot.

@@ -30,6 +30,7 @@ use crate::log_store::LogStore;
 use crate::membership::Membership;
 use crate::metrics::ApplyMetrics;
 use crate::network::Network;
+use crate::network::callers::Callers;
 use crate::network::dial::RequestHandler;
 use crate::network::links::Links;
 use crate::network::service::{self, PeerService};
@@ -88,6 +89,9 @@ pub(super) async fn start(
         changes: Arc::clone(&leader_changes),
     };
     parts.core_ended = Some(tokio::spawn(follower.run()));
+
+    let callers = Arc::clone(&context.callers);
+    tokio::spawn(greet(callers, membership.clone(), leadership.clone(), config.election_timeout));
 
     let transfer = Transfer {
         id: config.id,
@@ -187,6 +191,7 @@ fn start_application(
 struct NodeContext {
     host: Host,
     links: Arc<Links>,
+    callers: Arc<Callers>,
     handler: Arc<dyn RequestHandler>,
     contact: Arc<Contact>,
     confirmations: Arc<Confirmations>,
@@ -197,19 +202,11 @@ struct NodeContext {
 
 impl NodeContext {
     fn new(host: Host, config: &Config, failure: &Failure) -> Result<Self> {
-        let links = Links::new(
-            config.cluster_id,
-            config.id,
-            Arc::clone(&config.dial),
-            config.election_timeout,
-            failure.clone(),
-            &config.advertised_urls,
-        )
-        .introduced_by(config.handler());
-        links.learn(config.bootstrap.iter().map(|(&id, member)| (id, member)));
+        let links = Arc::new(Links::new(config, host.random(), failure.clone()));
         Ok(Self {
             host,
-            links: Arc::new(links),
+            callers: Callers::new(Arc::clone(&links)),
+            links,
             handler: config.handler(),
             contact: Arc::default(),
             confirmations: Arc::default(),
@@ -264,11 +261,6 @@ impl NodeContext {
             election_timeout: config.election_timeout,
         };
         tokio::spawn(probe.run());
-        if !config.advertised_urls.is_empty() {
-            let (membership, leadership) = (membership.clone(), leadership.clone());
-            let links = Arc::clone(&self.links);
-            tokio::spawn(greet_unless_led(links, membership, leadership, config.election_timeout));
-        }
         let failover = Arc::new(Failover {
             id: config.id,
             raft: raft.clone(),
@@ -306,6 +298,7 @@ impl NodeContext {
             failover,
             handler: Arc::clone(&self.handler),
             links: Arc::clone(&self.links),
+            callers: Arc::clone(&self.callers),
             read_index: read_index.clone(),
             proposer: Arc::clone(proposer),
             incoming: Arc::new(tokio::sync::Mutex::new(incoming)),
@@ -357,22 +350,20 @@ async fn flush_when_due(raft: Raft, mut due: mpsc::Receiver<()>) {
     while due.recv().await.is_some() && raft.trigger().snapshot().await.is_ok() {}
 }
 
-/// Calls the other members once per election timeout while there is no leader. The leader may not know the
-/// address of this member, and learns it from the call. A voter would call them anyway to request votes, but
-/// a learner would not. Ends with the node.
-async fn greet_unless_led(
-    links: Arc<Links>,
+/// Greets the other members after each change of the membership, and once per election timeout while there is no
+/// leader. Ends with the node.
+async fn greet(
+    callers: Arc<Callers>,
     mut membership: watch::Receiver<Membership>,
-    mut leadership: watch::Receiver<Leadership>,
+    leadership: watch::Receiver<Leadership>,
     election_timeout: Duration,
 ) {
-    // Before the membership is published, the other members may be unknown.
-    let mut goes_on = membership.changed().await.is_ok();
-    while goes_on {
-        if leadership.borrow_and_update().leader.is_none() {
-            tokio::time::timeout(election_timeout, links.greet()).await.ok();
+    loop {
+        match tokio::time::timeout(election_timeout, membership.changed()).await {
+            Ok(Err(_)) => return,
+            Err(_) if leadership.borrow().leader.is_some() => {}
+            // The response may wait for a search at the known URLs and at newer ones.
+            _ => drop(tokio::time::timeout(5 * election_timeout, callers.greet()).await),
         }
-        let changed = tokio::time::timeout(election_timeout, leadership.changed()).await;
-        goes_on = !matches!(changed, Ok(Err(_)));
     }
 }

@@ -7,6 +7,7 @@
 mod journal;
 mod network;
 
+mod addresses;
 mod elections;
 mod membership;
 mod peers;

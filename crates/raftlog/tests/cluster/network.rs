@@ -185,6 +185,8 @@ pub(crate) struct Listener {
     pub(crate) torn: Arc<AtomicUsize>,
     /// The number of snapshot bytes received.
     pub(crate) arrived: Arc<AtomicUsize>,
+    /// The hosts that calls have named.
+    pub(crate) hosts: Arc<Mutex<Vec<String>>>,
     socket: Option<TcpListener>,
     serving: Option<JoinHandle<()>>,
 }
@@ -204,6 +206,7 @@ impl Listener {
             deaf: Arc::default(),
             torn: Arc::new(AtomicUsize::new(usize::MAX)),
             arrived: Arc::default(),
+            hosts: Arc::default(),
             socket: Some(socket),
             serving: None,
         }
@@ -227,12 +230,15 @@ impl Listener {
         };
         let in_vain = [("/Append", Arc::clone(&self.mute)), ("/SnapshotSend", Arc::clone(&self.deaf))];
         let (torn, arrived) = (Arc::clone(&self.torn), Arc::clone(&self.arrived));
+        let hosts = Arc::clone(&self.hosts);
         self.serving = Some(tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = socket.accept().await {
                 let (peers, in_vain) = (peers.clone(), in_vain.clone());
                 let (torn, arrived) = (Arc::clone(&torn), Arc::clone(&arrived));
+                let hosts = Arc::clone(&hosts);
                 let service = service_fn(move |request: http::Request<Incoming>| {
+                    hosts.lock().unwrap().push(request.uri().authority().unwrap().to_string());
                     let (peers, in_vain) = (peers.clone(), in_vain.clone());
                     let is_snapshot = request.uri().path().ends_with("/SnapshotSend");
                     let most = if is_snapshot { torn.swap(usize::MAX, SeqCst) } else { usize::MAX };

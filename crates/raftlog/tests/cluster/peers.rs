@@ -13,7 +13,6 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::journal::Journal;
-use crate::network::Listener;
 use crate::{Cluster, ELECTION, HEARTBEAT, TIMEOUT, applied, soon};
 
 /// Sends a fixed beacon and offer, records those it receives, and refuses the first two snapshots.
@@ -155,30 +154,6 @@ async fn the_second_url_is_used_if_another_member_responds_at_the_first() {
     soon("adding", node.change_membership(Change::AddLearner { id: 2, member }, "2".into())).await.unwrap();
     cluster.open(2).await;
     let last = soon("a proposal", node.propose("found".into())).await.unwrap();
-    applied(&cluster.node(2), last.index).await;
-    cluster.shutdown().await;
-}
-
-/// No member calls a learner at its new address, and a learner starts no elections. So it must call the
-/// others itself.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_moved_learner_is_reached_before_its_urls_are_updated() {
-    let mut cluster = Cluster::start(1).await;
-    cluster.leader().await;
-    let node = cluster.node(1);
-    let member = cluster.site(2).await;
-    soon("adding", node.change_membership(Change::AddLearner { id: 2, member }, "2".into())).await.unwrap();
-    cluster.open(2).await;
-    let last = soon("a proposal", node.propose("here".into())).await.unwrap();
-    applied(&cluster.node(2), last.index).await;
-
-    cluster.stop(2).await;
-    let listener = Listener::bind().await;
-    let url = listener.url.clone();
-    cluster.listeners.lock().unwrap().insert(url.clone(), 2);
-    cluster.at(2).listener = listener;
-    cluster.open_with(2, |config| config.advertised_urls = vec![url]).await;
-    let last = soon("a proposal", node.propose("there".into())).await.unwrap();
     applied(&cluster.node(2), last.index).await;
     cluster.shutdown().await;
 }

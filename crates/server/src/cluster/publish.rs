@@ -87,7 +87,10 @@ async fn wait_for_leader(node: &Node, interval: Duration) {
     while let Err(_late) =
         tokio::time::timeout(interval, leadership.wait_for(|leadership| leadership.leader.is_some())).await
     {
+        let id = node.status().id;
+        let peer_urls = node.membership().borrow().members.get(&id).map(|own| own.peer_urls.join(","));
         tracing::warn!(
+            peer_urls,
             error = "no leader: a majority of the members must run, belong to this cluster, and reach this member at its peer URLs",
             "failed to publish local member to cluster through raft"
         );

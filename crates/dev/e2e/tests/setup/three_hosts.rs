@@ -280,7 +280,7 @@ fn the_setup_works_with_the_real_command_line() {
 }
 
 /// A member is started at a new address before its peer URL is updated. The others cannot reach it, but it
-/// reaches them. etcd responds over the same connections; etcd-rs learns the new address.
+/// reaches them. etcd responds over the same connections; etcd-rs cannot tell it from a copy, and waits for the update.
 async fn moves_before_its_url_is_updated(target: Target) {
     let place = Place::new(target);
     let nodes = place.found().await;
@@ -298,14 +298,21 @@ async fn moves_before_its_url_is_updated(target: Target) {
     settings.insert("listen-peer-urls", url.clone());
     settings.insert("initial-advertise-peer-urls", url.clone());
     let mut third = place.start_by_flags(&settings, "127.0.0.3");
+    if target == Target::Real {
+        place.serves(&mut third).await;
+    } else {
+        let log = || fs::read_to_string(place.log("node3")).unwrap();
+        eventually("the reason", async || log().contains("run `member update`").then_some(())).await;
+        assert!(!log().contains("ready to serve client requests"));
+    }
+
+    let id = first.id("node3");
+    let said = first.changes(&format!("member update {id} --peer-urls={url}")).await;
+    assert!(said.contains(&format!("{id} updated in cluster")), "{said}");
     place.serves(&mut third).await;
     moved.comes_to_say("get while", "while\naway\n").await;
     moved.comes_to_say("put through it", "OK\n").await;
     first.comes_to_say("get through", "through\nit\n").await;
-
-    let id = moved.id("node3");
-    let said = moved.changes(&format!("member update {id} --peer-urls={url}")).await;
-    assert!(said.contains(&format!("{id} updated in cluster")), "{said}");
     all.all_is_well().await;
     let rows = first.table("member list");
     assert!(rows.iter().any(|row| row[1] == id && row.contains(&url)), "{url} is not in {rows:?}");
@@ -313,4 +320,32 @@ async fn moves_before_its_url_is_updated(target: Target) {
 
 on_both! {
     a_member_can_move_before_its_peer_url_is_updated(target) run_alone(moves_before_its_url_is_updated(target));
+}
+
+#[test]
+fn peers_move_to_tls_before_their_urls_are_updated() {
+    run_alone(async {
+        let place = Place::new(Target::Binary);
+        let mut nodes = HOSTS.map(|(name, host)| {
+            let mut settings = place.founder(name, host);
+            for flag in ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"] {
+                settings.insert(flag, settings[flag].replace("https", "http"));
+            }
+            place.start_by_flags(&settings, host)
+        });
+        let endpoints = nodes.each_ref().map(|node| place.endpoint(&node.host)).join(",");
+        let operator = Operator { program: e2e::programs().ctl.clone(), place: &place, endpoints };
+        operator.all_is_well().await;
+        // One member first, and then all at once.
+        for count in [1, 3] {
+            for node in &mut nodes[..count] {
+                node.process.kill().unwrap();
+                node.ended().await;
+            }
+            for node in &mut nodes[..count] {
+                *node = place.start_by_flags(&place.founder(&node.name, &node.host), &node.host);
+            }
+            operator.all_is_well().await;
+        }
+    });
 }

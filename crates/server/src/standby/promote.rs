@@ -91,7 +91,7 @@ impl Standby {
             return Err(refusal("this cluster is fenced; `standby follow` makes it a standby"));
         }
         if record.generation == 0 {
-            return Err(refusal("this cluster is no standby"));
+            return Err(refusal("this cluster is not a standby"));
         }
         Ok(RoleChange { is_new: false, revision: record.final_revision })
     }

@@ -485,7 +485,7 @@ impl Joined {
             match read::barrier(&self.node, self.config.request_timeout()).await {
                 Ok(()) if was_never_standby() => {
                     return Err(Error::config(
-                        "--standby-of is set, but this cluster has its own data and is no standby. Remove the flag, \
+                        "--standby-of is set, but this cluster has its own data and is not a standby. Remove the flag, \
                          or choose an empty --data-dir for a new standby",
                     ));
                 }

@@ -7,7 +7,7 @@ const TEMP_DIR: Flag =
     Flag::string("temp-dir", "", "directory for temporary files (default: $TMPDIR or /tmp)");
 const CHAIN: Flag = Flag::string("chain", "", "use only this chain of `backup list`");
 const SKIP_HASH_CHECK: Flag =
-    Flag::bool("skip-hash-check", "accept a history that lacks the HashKV that the source reported");
+    Flag::bool("skip-hash-check", "continue if the replayed data does not match the recorded hash");
 const TO_REVISION: Flag = Flag::int("to-revision", "take the state of this revision");
 const TO_TIME: Flag = Flag::string(
     "to-time",

@@ -18,8 +18,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "initial-cluster-token", Kind::Text, "etcd-cluster", [initial_cluster_token: text],
         "Token that keeps clusters with equal URLs apart; the same on all initial members.";
     "auto-join", Kind::Switch, "false", [auto_join: boolean],
-        "Without data, ask the members in --initial-cluster, and then found the cluster, join it, or replace this \
-         member's lost self (only in etcd-rs).";
+        "Without data, ask the members in --initial-cluster, and then create the cluster, join it, or replace the \
+         member that had this name (only in etcd-rs).";
     "observer", Kind::Switch, "false", [observer: boolean],
         "Serve all calls as a learner; with --auto-join, join as a learner (only in etcd-rs).";
     "leader-priority", Kind::Number("NUMBER"), "0", [leader_priority: number],

@@ -67,7 +67,7 @@ fn two_clusters_of_etcd_rs_swap_their_roles() {
     e2e::run_alone(async {
         let first = Member::start(Target::Binary).await;
         let second = standby_of(&first, &[]).await;
-        fails(&Shell::ours(&first), "standby promote", "this cluster is no standby").await;
+        fails(&Shell::ours(&first), "standby promote", "this cluster is not a standby").await;
         let mut watchers = [watch(&first).await, watch(&second).await];
         let mut revision = 1;
         for (old, new) in [(&first, &second), (&second, &first), (&first, &second)] {

@@ -237,6 +237,7 @@ pages! {
     extensions_commands_work: "docs/extensions.md"
     formats_commands_work: "docs/formats.md"
     glossary_commands_work: "docs/glossary.md"
+    history_commands_work: "docs/history.md"
     installation_commands_work: "docs/installation.md"
     kubeadm_commands_work: "docs/kubeadm.md"
     limits_commands_work: "docs/limits.md"

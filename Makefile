@@ -4,13 +4,15 @@
 ARGS ?=
 # What the benchmark is started with: make bench ARGS="--quick --only put,get"
 CARGO ?= cargo
+# The etcd that `make test-all` compares with: a version or a directory.
+OPPONENT = $(or $(ETCD_REAL),3.7.4)
 # The commit that `etcd-rs --version` prints.
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
-.PHONY: help prepare build run cluster test lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
+.PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
 
 help: ## List these commands.
-	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
 
 prepare: ## Install what the build needs besides Rust, where it is missing.
 	@scripts/prepare
@@ -33,16 +35,32 @@ run: build ## Run the server; pass flags with ARGS="...".
 cluster: build ## Run three members on this host until Ctrl-C; see contrib/local-cluster.
 	exec contrib/local-cluster $(ARGS)
 
-test: ## Run every test, comparing with a real etcd that is fetched if need be.
-	@scripts/prepare tests
-	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && echo "comparing with $$ETCD_REAL" && \
-	$(CARGO) build --locked --workspace --all-targets && \
-	ETCD_RS_BIN=target/debug PROPTEST_RNG_SEED=1 CARGO="$(CARGO)" scripts/run-tests --locked --workspace --no-fail-fast
+# With --package, Cargo would select other features, and compile the dependencies again.
+BUILD = $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
+DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
+RUN_TESTS = $(DEBUG)/etcd-rs-runner $(DEBUG)/tests.json
+# `cargo test` leaves out the end-to-end programs, so the argument names them.
+build_tests = mkdir -p $(DEBUG) && { $(BUILD) --all-targets && $(BUILD) $(1); } >$(DEBUG)/tests.json
+
+test: ## Run the tests that need only Rust and the compilers; ONLY="kv:: lease" selects by name.
+	@scripts/prepare
+	@$(call build_tests,--test api --test ctl --test cluster)
+	@$(RUN_TESTS) quick -- $(ONLY)
+
+prepare-tests: ## Install real etcds, a browser and the other programs that `make test-all` needs.
+	@ETCD_REAL=$(OPPONENT) scripts/prepare tests
+
+test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make test`.
+	@$(call build_tests,--test '*')
+	@$(if $(ONLY),,$(CARGO) test --locked --workspace --doc --quiet)
+	@$(RUN_TESTS) $(if $(AFTER_TEST),,quick) \
+		full="$$(ETCD_REAL=$(OPPONENT) scripts/real-etcd)" old="$$(ETCD_REAL= scripts/real-etcd)" -- $(ONLY)
 
 lint: ## Check formatting, lints, the console's types, generated code and house rules.
 	@scripts/prepare lint
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --locked --workspace --test '*' -- -D warnings
 	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth state)
 	$(CARGO) check --locked --no-default-features --package etcd-rs-server
 	cd crates/console && npm ci --no-audit --no-fund && npm run check
@@ -67,16 +85,17 @@ sim-standby: prepare ## Simulate standbys that take over from each other under f
 sim-planted: prepare ## Plant each known bug in turn, and check that the simulator finds it.
 	$(SIM) --planted --seeds $(or $(SEEDS),1000)
 
+# With an example, Cargo selects the features of the tests.
 chaos: prepare ## Inject faults into clusters under load: SECONDS=300 SEED=7 ARGS="--members 5"; a failing seed repeats.
-	$(CARGO) build --locked --package etcd-rs-ctl --package etcd-rs-e2e --bins
-	$(CARGO) build --locked --package etcd-rs-powerfail
-	ETCD_RS_BIN=target/debug target/debug/etcd-rs-chaos --seconds $(or $(SECONDS),300) $(if $(SEED),--seed $(SEED)) $(ARGS)
+	$(BUILD) --lib --bins --example keep_alive >/dev/null
+	ETCD_RS_BIN=$(DEBUG) $(DEBUG)/etcd-rs-chaos --seconds $(or $(SECONDS),300) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 fuzz: prepare ## Fuzz the decoders: SECONDS=60 each, or TARGETS="a b" alone.
 	scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
 install: build ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bin (PREFIX=/usr/local).
 	install -D -m 755 target/release/etcd-rs-ctl "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
+	strip --strip-debug "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-ctl"
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-utl"
 

@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::{env, fs};
 
 /// The programs of etcd-rs.
@@ -40,7 +41,14 @@ impl Programs {
 pub fn programs() -> &'static Programs {
     static FOUND: OnceLock<Programs> = OnceLock::new();
     FOUND.get_or_init(|| {
-        let mut directory = given_directory().unwrap_or_else(build);
+        // A script that starts the tests in the background makes them ignore SIGINT. Children inherit that, unless
+        // this process handles the signal.
+        signal_hook::flag::register_conditional_default(
+            signal_hook::consts::SIGINT,
+            Arc::new(AtomicBool::new(true)),
+        )
+        .expect("SIGINT can be handled");
+        let mut directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs-ctl"]));
         if directory.join("deps").is_dir() {
             directory = link_as_shipped(&directory);
         }
@@ -72,20 +80,27 @@ fn link_as_shipped(built: &Path) -> PathBuf {
     directory
 }
 
-/// Builds the programs with the profile of this test, and returns their directory.
-fn build() -> PathBuf {
+/// Builds these targets with the profile of this test, and returns their directory.
+fn build(targets: &[&str]) -> PathBuf {
     // The test is at target/PROFILE/deps/TEST; a doc test is elsewhere.
     let test = env::current_exe().expect("a running program has a path");
     let profile = test.parent().and_then(Path::parent).filter(|_| test.to_string_lossy().contains("/deps/"));
     let release = profile.is_some_and(|directory| directory.ends_with("release"));
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace()).args(["build", "--quiet", "--locked"]);
-    cargo.args(["--package", "etcd-rs-ctl", "--bin", "etcd-rs-ctl"]);
+    // With an example, Cargo selects the features of the tests, so it compiles no dependency again.
+    cargo.args(["--workspace", "--example", "keep_alive"]).args(targets);
+    // Cargo has set these for the test. A build script that reads one would run again.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            cargo.env_remove(name);
+        }
+    }
     if release {
         cargo.arg("--release");
     }
     let status = cargo.status().expect("cargo runs this test, so it can be run");
-    assert!(status.success(), "building etcd-rs-ctl failed");
+    assert!(status.success(), "building {targets:?} failed");
     profile.map_or_else(|| workspace().join("target/debug"), Path::to_owned)
 }
 
@@ -95,7 +110,7 @@ fn build() -> PathBuf {
 /// If it cannot be built.
 pub(crate) fn powerfail_library() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(|| find_or_build("etcd-rs-powerfail", "libetcd_rs_powerfail.so"))
+    FOUND.get_or_init(|| find_or_build(&["--lib"], "libetcd_rs_powerfail.so"))
 }
 
 /// The program of `cargo xtask`. It is next to our programs, or built by cargo.
@@ -104,24 +119,19 @@ pub(crate) fn powerfail_library() -> &'static Path {
 /// If it cannot be built.
 pub fn xtask() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(|| find_or_build("etcd-rs-xtask", "etcd-rs-xtask"))
+    FOUND.get_or_init(|| find_or_build(&["--bin", "etcd-rs-xtask"], "etcd-rs-xtask"))
 }
 
-/// Returns the file of this name in the directory of `ETCD_RS_BIN`. If there is none, builds its package.
-fn find_or_build(package: &str, name: &str) -> PathBuf {
-    if let Some(beside) = given_directory().map(|directory| directory.join(name))
-        && beside.exists()
-    {
-        return beside;
-    }
-    let cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .current_dir(workspace())
-        // `scripts/run-tests` sets this for the test itself. For a compiler it changes most crates.
-        .env_remove("RUSTC_BOOTSTRAP")
-        .args(["build", "--quiet", "--locked", "--package", package])
-        .status();
-    assert!(cargo.expect("cargo runs this test, so it can be run").success(), "building {name} failed");
-    workspace().join("target/debug").join(name)
+/// Returns the file of this name in the directory of `ETCD_RS_BIN`. If there is none, builds these targets.
+fn find_or_build(targets: &[&str], name: &str) -> PathBuf {
+    let given = given_directory().filter(|directory| directory.join(name).exists());
+    given.unwrap_or_else(|| build(targets)).join(name)
+}
+
+/// Fails a test of `make test` that needs another program, also where that program is installed.
+fn assert_is_not_quick() {
+    let is_quick = env::var_os("ETCD_REAL").is_some_and(|etcd| etcd == "none");
+    assert!(!is_quick, "this test needs another program: list it in crates/dev/runner/groups.txt");
 }
 
 /// The directory of a real `etcd` and `etcdctl`: `$ETCD_REAL`, or the one that `scripts/real-etcd` unpacks.
@@ -130,6 +140,7 @@ fn find_or_build(package: &str, name: &str) -> PathBuf {
 /// If there is none. Tests are not skipped then, because the comparison is half of their purpose.
 pub fn real_etcd() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
+    assert_is_not_quick();
     FOUND.get_or_init(|| {
         let output =
             Command::new(workspace().join("scripts/real-etcd")).output().expect("the script can be run");
@@ -153,6 +164,7 @@ pub fn real_utl() -> PathBuf {
 /// # Panics
 /// If there is none.
 pub fn tool(name: &str) -> PathBuf {
+    assert_is_not_quick();
     let output =
         Command::new(workspace().join("scripts/tool")).arg(name).output().expect("the script can be run");
     assert!(output.status.success(), "scripts/tool: {}", String::from_utf8_lossy(&output.stderr));

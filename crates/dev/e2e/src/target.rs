@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io::{self, Write as _};
+use std::pin::Pin;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -26,13 +27,22 @@ impl Target {
     /// # Panics
     /// If the version is invalid, or there is no real etcd.
     pub fn is_since(self, version: &str, what: &str) -> bool {
-        let is_since = self != Self::Real || real_version() >= numbers(version);
-        if !is_since {
-            // The test harness hides the output of `eprintln!` if a test passes.
-            drop(writeln!(io::stderr(), "not compared with a real etcd before {version}: {what}"));
-        }
-        is_since
+        self != Self::Real || is_compared(!real_is_before(version), &format!("before {version}: {what}"))
     }
+
+    /// Like [`is_since`](Self::is_since), for behaviour that etcd has lost with this version.
+    pub fn is_before(self, version: &str, what: &str) -> bool {
+        self != Self::Real || is_compared(real_is_before(version), &format!("since {version}: {what}"))
+    }
+}
+
+/// The runner of `make test-all` counts a test that prints this line as skipped.
+fn is_compared(has_version: bool, what: &str) -> bool {
+    if !has_version {
+        // The test harness hides the output of `eprintln!` if a test passes.
+        drop(writeln!(io::stderr(), "not compared with a real etcd {what}"));
+    }
+    has_version
 }
 
 /// Whether the real etcd is older than this version, such as `"3.6"`, which removed the v2 API.
@@ -91,6 +101,11 @@ pub fn run_proxied<F: Future<Output = ()>>(body: impl FnOnce(Member) -> F) {
 /// # Panics
 /// If the test panics or exceeds the timeout.
 pub fn run_alone(body: impl Future<Output = ()>) {
+    block_on(Box::pin(body));
+}
+
+/// This function is not generic, so that the runtime is not compiled again for each test.
+fn block_on(body: Pin<Box<dyn Future<Output = ()> + '_>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -121,18 +136,21 @@ macro_rules! each_target {
         mod $name {
             #[allow(unused_imports, reason = "not every body needs what its file imports")]
             use super::*;
-            $crate::each_target!(@tests $targets $member $body);
-            $crate::each_target!(@proxied $proxy $member $body);
+
+            async fn test_body($member: $crate::Member) $body
+
+            $crate::each_target!(@tests $targets);
+            $crate::each_target!(@proxied $proxy);
         }
     )+};
-    (@proxied [] $member:ident $body:block) => {};
-    (@proxied [proxy] $member:ident $body:block) => {
+    (@proxied []) => {};
+    (@proxied [proxy]) => {
         #[test]
         fn through_proxy() {
-            $crate::run_proxied(async |$member: $crate::Member| $body);
+            $crate::run_proxied(test_body);
         }
     };
-    (@tests [$($test:ident $target:ident $($version:literal)?),+] $member:ident $body:block) => {$(
+    (@tests [$($test:ident $target:ident $($version:literal)?),+]) => {$(
         #[test]
         fn $test() {
             $(
@@ -140,7 +158,7 @@ macro_rules! each_target {
                     return;
                 }
             )?
-            $crate::run($crate::Target::$target, async |$member: $crate::Member| $body);
+            $crate::run($crate::Target::$target, test_body);
         }
     )+};
 }

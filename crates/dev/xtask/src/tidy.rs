@@ -41,6 +41,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("races", &[]),
     ("raftlog", &["host", "rocksdb"]),
     ("rocksdb", &[]),
+    ("runner", &[]),
     ("serve", &["tls"]),
     (
         "server",

@@ -13,7 +13,7 @@ use api::authpb::{Permission, permission};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use e2e::random::Source;
-use e2e::{Http, Member, Session, Settings, Target, real_is_before, run_alone};
+use e2e::{Http, Member, Session, Settings, Target, run_alone};
 use serde_json::Value;
 
 use etcd_rs_e2e as e2e;
@@ -215,7 +215,7 @@ async fn compare(seed: u64) {
 
 #[test]
 fn etcd_rs_and_a_real_etcd_return_the_same() {
-    if real_is_before(COMPARED_BEFORE) {
+    if Target::Real.is_before(COMPARED_BEFORE, "the v2 API") {
         let each = (1..=3).chain(crate::extra_seed()).map(compare);
         run_alone(async { drop(futures_util::future::join_all(each).await) });
     }
@@ -362,7 +362,7 @@ fn without_own(value: &mut Value) {
 
 #[test]
 fn users_roles_and_members_are_served_as_in_etcd() {
-    if !real_is_before(COMPARED_BEFORE) {
+    if !Target::Real.is_before(COMPARED_BEFORE, "the v2 API") {
         return;
     }
     run_alone(async {
@@ -408,7 +408,7 @@ fn nodes_with_a_time_to_live_expire() {
         assert_eq!(server.ask("GET", "/d/e", "").await.0, 404);
     };
     run_alone(body(Target::Binary));
-    if real_is_before(COMPARED_BEFORE) {
+    if Target::Real.is_before(COMPARED_BEFORE, "the v2 API") {
         run_alone(body(Target::Real));
     }
 }

@@ -16,7 +16,7 @@ mod watching;
 use std::fmt::Write as _;
 
 use api::etcdserverpb::ResponseHeader;
-use etcd_rs_e2e::{Console, Member, Outcome, Settings, Shell, Target, run_alone};
+use etcd_rs_e2e::{Console, Member, Outcome, Settings, Shell, Target, real_is_before, run_alone};
 use prost::Message as _;
 
 /// A command line, and the expected difference.
@@ -40,14 +40,17 @@ enum Apart {
     AtOurs(&'static Self),
     /// The difference occurs only with members of a real etcd.
     AtReal(&'static Self),
+    /// The difference occurs only with an etcdctl before 3.7.
+    Old(&'static Self),
 }
-use Apart::{AtOurs, AtReal, Everything, Missing, Nothing, Stderr, Stdout, Usage, Words};
+use Apart::{AtOurs, AtReal, Everything, Missing, Nothing, Old, Stderr, Stdout, Usage, Words};
 
 impl Apart {
     fn at(self, target: Target) -> Self {
         match (self, target) {
             (AtOurs(apart), Target::InProcess | Target::Binary) | (AtReal(apart), Target::Real) => *apart,
-            (AtOurs(_) | AtReal(_), _) => Nothing,
+            (Old(apart), _) if real_is_before("3.7") => apart.at(target),
+            (AtOurs(_) | AtReal(_) | Old(_), _) => Nothing,
             (apart, _) => apart,
         }
     }
@@ -141,7 +144,7 @@ fn judged(line: &str, apart: Apart, theirs: &Seen, ours: &Seen) -> String {
         Missing => ([false; 3], "3.4 does not have it"),
         Usage if theirs.first_complaint() == ours.first_complaint() => ([stdout, stderr, false], ""),
         Usage => ([false; 3], "the complaints begin alike"),
-        AtOurs(_) | AtReal(_) => unreachable!("the target has been chosen"),
+        AtOurs(_) | AtReal(_) | Old(_) => unreachable!("the target has been chosen"),
     };
     let mut complaint = String::new();
     if differs != [stdout, stderr, code] {

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use e2e::random::Source;
-use e2e::{Http, Member, Settings, Target, eventually, real_is_before, run_alone};
+use e2e::{Http, Member, Settings, Target, eventually, run_alone};
 use serde_json::Value;
 
 use crate::migrate::{in_log, overwrite};
@@ -88,7 +88,7 @@ async fn restore(data_dir: &Path) -> (Member, String) {
 
 #[test]
 fn keys_and_users_of_the_v2_api_are_migrated_and_restored_with_their_indexes() {
-    if !real_is_before("3.6") {
+    if !Target::Real.is_before("3.6", "the v2 API") {
         return;
     }
     run_alone(async {
@@ -148,7 +148,7 @@ fn keys_and_users_of_the_v2_api_are_migrated_and_restored_with_their_indexes() {
 /// A damaged log is a reason to restore the database, so it must not prevent that.
 #[test]
 fn a_database_beside_a_damaged_log_is_restored_with_the_saved_v2_keys() {
-    if !real_is_before("3.6") {
+    if !Target::Real.is_before("3.6", "the v2 API") {
         return;
     }
     run_alone(async {

@@ -24,10 +24,22 @@ fn packaged(name: &str) -> (PathBuf, String) {
     (directory, listed)
 }
 
-/// The packages, made once for all tests.
+/// The packages, made once for all tests of a run. Those may be processes with one parent.
 pub(super) fn packages() -> &'static Path {
     static MADE: OnceLock<PathBuf> = OnceLock::new();
-    MADE.get_or_init(|| packaged("dist").0)
+    MADE.get_or_init(|| {
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        let lock = fs::File::create(directory.join("dist.lock")).unwrap();
+        lock.lock().unwrap();
+        let built = fs::metadata(&programs().ctl).unwrap().modified().unwrap();
+        let (stamp, run) =
+            (directory.join("dist.run"), format!("{} {built:?}", std::os::unix::process::parent_id()));
+        if !fs::read_to_string(&stamp).is_ok_and(|made_in| made_in == run) {
+            packaged("dist");
+            fs::write(stamp, run).unwrap();
+        }
+        directory.join("dist")
+    })
 }
 
 /// The package whose name ends so.
@@ -145,10 +157,6 @@ fn the_image_runs_the_commands_of_etcds_image_and_flags_alone() {
         words(&json(&path("manifest.json"))[0]["RepoTags"]),
         format!("etcd-rs:{}", tags.join(" etcd-rs:"))
     );
-    if Command::new("skopeo").arg("--version").output().is_err() {
-        eprintln!("not inspected: skopeo is not installed");
-        return;
-    }
     let by_tag = tags.map(|tag| format!("oci-archive:{}:{tag}", image.display()));
     for image in by_tag.into_iter().chain([format!("docker-archive:{}", image.display())]) {
         let shown = run(Command::new("skopeo").args(["inspect", "--config", &image]));

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use e2e::{Member, Settings, Target, real_etcd, real_is_before, run_alone};
+use e2e::{Member, Settings, Target, real_etcd, run_alone};
 use tokio::process::Command;
 
 use super::COMPARED_BEFORE;
@@ -23,7 +23,7 @@ fn python(script: &'static str) {
     };
     run_alone(run(Target::Binary));
     // The script must be right about etcd.
-    if real_is_before("3.6") {
+    if Target::Real.is_before("3.6", "the v2 API") {
         run_alone(run(Target::Real));
     }
 }
@@ -85,7 +85,7 @@ const COMMANDS: &[&str] = &[
 
 #[test]
 fn etcdctl_prints_the_same_as_with_etcd() {
-    if !real_is_before(COMPARED_BEFORE) {
+    if !Target::Real.is_before(COMPARED_BEFORE, "the v2 API") {
         return;
     }
     run_alone(async {

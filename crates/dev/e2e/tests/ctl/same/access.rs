@@ -1,6 +1,6 @@
 //! `auth`, `user`, `role`, and authentication flags.
 
-use super::{AtOurs, AtReal, Line, Nothing, Stderr, Stdout, Words, same_everywhere};
+use super::{AtOurs, AtReal, Line, Nothing, Old, Stderr, Stdout, Words, same_everywhere};
 
 const STTY: &str = "etcdctl runs stty to have no echo, which complains of a pipe";
 
@@ -104,7 +104,10 @@ const LINES: &[Line] = &[
     ("auth enable", Nothing),
     ("get a", Nothing),
     ("get a --password=pw", Nothing),
-    ("elect -l election", AtReal(&Stderr("ours tells what 3.4 keeps for itself: that there is no user"))),
+    (
+        "elect -l election",
+        Old(&AtReal(&Stderr("ours tells what 3.4 keeps for itself: that there is no user"))),
+    ),
     ("put a 1 --user=root:pw", Nothing),
     ("put a 1 --user=root --password=pw", Nothing),
     ("put a 1 --user=root <<< pw\\n", Stderr(STTY)),
@@ -113,13 +116,13 @@ const LINES: &[Line] = &[
     ("put a 1 --user=nobody:pw", Nothing),
     ("put a 1 --user=flagged:pw", Nothing),
     ("get a --user=flagged:pw", Nothing),
-    ("endpoint health --user=flagged:pw", Words("3.4 has healthy endpoints among the complaints")),
+    ("endpoint health --user=flagged:pw", Old(&Words("3.4 has healthy endpoints among the complaints"))),
     ("lease grant 10 --user=flagged:pw", Nothing),
     ("member list --user=root:pw", Nothing),
     ("role list --user=flagged:pw", Nothing),
     ("user delete root --user=root:pw", Nothing),
     ("role delete root --user=root:pw", Nothing),
-    ("role get root --user=root:pw", AtOurs(&Stdout("3.4 takes the whole keyspace for a prefix"))),
+    ("role get root --user=root:pw", Old(&AtOurs(&Stdout("3.4 takes the whole keyspace for a prefix")))),
     ("auth disable --user=flagged:pw", Nothing),
     ("auth disable --user=root:pw", Nothing),
     ("get a", Nothing),

@@ -2,7 +2,7 @@
 
 use etcd_rs_e2e::{Console, Member, Shell, Target, eventually, range, run};
 
-use super::{Line, Nothing, Seen, Stderr, same_everywhere};
+use super::{Line, Nothing, Old, Seen, Stderr, same_everywhere};
 
 const QUOTES: &str = "newer ones put the command in quotes";
 
@@ -10,10 +10,10 @@ const LINES: &[Line] = &[
     ("check perf --load=nonsense", Nothing),
     ("check datascale --load=nonsense", Nothing),
     ("put /etcdctl-check-perf/k v", Nothing),
-    ("check perf", Stderr(QUOTES)),
+    ("check perf", Old(&Stderr(QUOTES))),
     ("put /etcdctl-check-datascale/k v", Nothing),
     ("check datascale", Nothing),
-    ("check perf --load=small --prefix=/etcdctl", Stderr(QUOTES)),
+    ("check perf --load=small --prefix=/etcdctl", Old(&Stderr(QUOTES))),
     ("check datascale --load=small --prefix=/etcdctl", Nothing),
     // The failed checks must not delete the keys.
     ("get --prefix /etcdctl", Nothing),

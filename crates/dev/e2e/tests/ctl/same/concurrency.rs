@@ -1,6 +1,6 @@
 //! `lock` and `elect`.
 
-use super::{Everything, Line, Nothing, Stdout, Usage, same_everywhere};
+use super::{Everything, Line, Nothing, Old, Stdout, Usage, same_everywhere};
 
 const IN_THE_KEY: &str = "the key holds the lease's id, not to be seen so";
 
@@ -10,7 +10,7 @@ const LINES: &[Line] = &[
     ("[1] lock name -w json", Stdout(IN_THE_KEY)),
     ("lock name -- echo held", Nothing),
     ("lock name -- true", Nothing),
-    ("lock name -- sh -c 'exit 7'", Everything("newer ones exit as the command does")),
+    ("lock name -- sh -c 'exit 7'", Old(&Everything("newer ones exit as the command does"))),
     ("lock name -- no-such-program", Nothing),
     ("lock name -- ./no-such-program", Nothing),
     ("lock", Nothing),

@@ -1,6 +1,6 @@
 //! Invalid flags and commands, unreachable endpoints, and global flags.
 
-use super::{AtOurs, Everything, Line, Nothing, Stderr, Stdout, Usage, Words, same_everywhere};
+use super::{AtOurs, Everything, Line, Nothing, Old, Stderr, Stdout, Usage, Words, same_everywhere};
 
 const HELP: &str = "newer ones lay their help out otherwise";
 const TWICE: &str = "3.4 says it twice";
@@ -8,8 +8,8 @@ const TWICE: &str = "3.4 says it twice";
 const NO_ENDPOINTS: &str = "newer ones visit none";
 
 const LINES: &[Line] = &[
-    ("nonsense", Stderr(TWICE)),
-    ("gett", Stderr(TWICE)),
+    ("nonsense", Old(&Stderr(TWICE))),
+    ("gett", Old(&Stderr(TWICE))),
     ("get a --nonsense", Usage),
     ("get a -z", Usage),
     ("get a --limit", Usage),
@@ -20,9 +20,9 @@ const LINES: &[Line] = &[
     ("get a --command-timeout=5", Usage),
     ("get a --hex=maybe", Usage),
     ("put k -1", Usage),
-    ("lease nonsense", Stdout(HELP)),
-    ("lease", Stdout(HELP)),
-    ("endpoint nonsense", Stdout(HELP)),
+    ("lease nonsense", Old(&Stdout(HELP))),
+    ("lease", Old(&Stdout(HELP))),
+    ("endpoint nonsense", Old(&Stdout(HELP))),
     ("get a -w nonsense", Nothing),
     ("get a -w ''", Nothing),
     ("get a -wjson", Nothing),
@@ -46,9 +46,9 @@ const LINES: &[Line] = &[
     ("compaction 1 2", Nothing),
     ("get a --endpoints ''", Nothing),
     ("endpoint health --endpoints ''", Nothing),
-    ("endpoint status --endpoints ''", Everything(NO_ENDPOINTS)),
-    ("endpoint status --endpoints '' -w json", Everything(NO_ENDPOINTS)),
-    ("defrag --endpoints ''", Everything(NO_ENDPOINTS)),
+    ("endpoint status --endpoints ''", Old(&Everything(NO_ENDPOINTS))),
+    ("endpoint status --endpoints '' -w json", Old(&Everything(NO_ENDPOINTS))),
+    ("defrag --endpoints ''", Old(&Everything(NO_ENDPOINTS))),
     ("get a --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("put a 1 --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("del a --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
@@ -62,7 +62,10 @@ const LINES: &[Line] = &[
     ("endpoint status --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("endpoint hashkv --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("endpoint health --cluster --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
-    ("defrag --endpoints 127.0.0.1:1 --command-timeout=100ms", Stderr("newer ones say how long it took")),
+    (
+        "defrag --endpoints 127.0.0.1:1 --command-timeout=100ms",
+        Old(&Stderr("newer ones say how long it took")),
+    ),
     ("move-leader 7b --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("auth enable --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
     ("snapshot save $DIR/dead --endpoints 127.0.0.1:1 --command-timeout=100ms", Nothing),
@@ -79,7 +82,7 @@ const LINES: &[Line] = &[
     ("get a --user :pw", Nothing),
     ("get a --user nobody:", Nothing),
     ("get a --insecure-transport=false --command-timeout=100ms", AtOurs(&Stderr("ours says why"))),
-    ("help nonsense", Words(HELP)),
+    ("help nonsense", Old(&Words(HELP))),
 ];
 
 same_everywhere!(LINES);

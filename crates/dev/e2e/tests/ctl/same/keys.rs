@@ -1,6 +1,6 @@
 //! `get`, `put`, `del`, `txn`, `compaction`.
 
-use super::{Line, Missing, Nothing, Stdout, same_everywhere};
+use super::{Line, Missing, Nothing, Old, Stdout, same_everywhere};
 
 const OP_KEYS: &str = "3.4 names the operations by Go's field names";
 
@@ -93,9 +93,9 @@ const LINES: &[Line] = &[
         Nothing,
     ),
     ("get q r", Nothing),
-    ("get r -w fields", Stdout("3.4 cuts words in single quotes short")),
+    ("get r -w fields", Old(&Stdout("3.4 cuts words in single quotes short"))),
     ("txn --hex <<< \\nget a\\n\\n\\n", Nothing),
-    ("txn -w json <<< \\nget a\\nput a 5 --prev-kv\\ndel nothing\\n\\n\\n", Stdout(OP_KEYS)),
+    ("txn -w json <<< \\nget a\\nput a 5 --prev-kv\\ndel nothing\\n\\n\\n", Old(&Stdout(OP_KEYS))),
     ("txn -w fields <<< \\nget a\\nput a 5 --prev-kv\\ndel nothing\\n\\n\\n", Nothing),
     ("txn -w protobuf <<< \\nget a\\nput a 5 --prev-kv\\ndel nothing\\n\\n\\n", Nothing),
     ("txn -w json <<< val(\"a\") = \"no\"\\n\\nget a\\n\\n\\n", Nothing),

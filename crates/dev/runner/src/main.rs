@@ -1,0 +1,103 @@
+//! Runs groups of tests: `etcd-rs-runner ARTIFACTS GROUP[=ETCD]... [-- PATTERN...]`.
+//!
+//! `ARTIFACTS` has the JSON messages of the build. `ETCD` is the directory of the real etcd for that group. With
+//! patterns, only the tests whose names contain one of them run.
+//!
+//! Each test has a process of its own. So a deadline can end it with all its children. And it shares no sockets with
+//! other tests: between `fork` and `exec`, the child of one test would keep the closed port of another in use.
+//! cargo-nextest works alike, but a newcomer would have to compile it first.
+
+#![expect(clippy::print_stdout, reason = "the results are the output")]
+
+mod process;
+mod suite;
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+
+use crate::suite::Test;
+
+/// No test takes half of this, even on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(15 * 60);
+/// Many tests wait for elections and leases.
+const TESTS_PER_CORE: usize = 2;
+/// What a test prints if the real etcd has the wrong version for it.
+const NOT_COMPARED: &str = "not compared with a real etcd";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Passed,
+    Skipped,
+    Failed,
+}
+
+fn main() -> Result<ExitCode> {
+    // The children of a process that handles a signal do not ignore it, even if a script has started that process
+    // in the background.
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
+    }
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let mut parts = arguments.split(|argument| argument == "--");
+    let (artifacts, groups) = parts.next().and_then(<[_]>::split_first).context("no file of artifacts")?;
+    let patterns = parts.next().unwrap_or_default();
+    let etcds: BTreeMap<&str, &str> =
+        groups.iter().map(|group| group.split_once('=').unwrap_or((group, "none"))).collect();
+
+    let mut tests = suite::list(&fs::read_to_string(artifacts).with_context(|| artifacts.clone())?)?;
+    tests.retain(|test| etcds.contains_key(test.group));
+    tests.retain(|test| patterns.is_empty() || patterns.iter().any(|pattern| test.id.contains(pattern)));
+    ensure!(!tests.is_empty(), "no test matches");
+
+    let verdicts = run_all(&tests, &etcds, &is_interrupted);
+    let count = |kind| verdicts.iter().filter(|verdict| **verdict == kind).count();
+    let (passed, failed) = (count(Verdict::Passed), count(Verdict::Failed));
+    let skipped = tests.len() - passed - failed;
+    println!("{passed} passed, {failed} failed, {skipped} skipped");
+    // A developer may compare with any version of etcd, but CI must make every comparison.
+    let is_complete = skipped == 0 || (verdicts.len() == tests.len() && env::var_os("CI").is_none());
+    Ok(if failed == 0 && is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints each result, and at the end again the names of the tests that did not pass.
+fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &AtomicBool) -> Vec<Verdict> {
+    let (started, (finished, results)) = (AtomicUsize::new(0), mpsc::channel());
+    let next = || tests.get(started.fetch_add(1, Ordering::Relaxed));
+    thread::scope(|scope| {
+        for finished in
+            vec![finished; TESTS_PER_CORE * thread::available_parallelism().map_or(1, usize::from)]
+        {
+            scope.spawn(move || {
+                while let Some(test) = next().filter(|_| !is_interrupted.load(Ordering::Relaxed)) {
+                    let began = Instant::now();
+                    let outcome = process::run(test.command(etcds[test.group]), DEADLINE, is_interrupted);
+                    finished.send((test, began.elapsed(), outcome)).ok();
+                }
+            });
+        }
+        let (mut verdicts, mut summary) = (Vec::new(), String::new());
+        for (test, took, outcome) in results {
+            let (verdict, word, output) = match outcome {
+                Ok(output) if output.contains(NOT_COMPARED) => (Verdict::Skipped, "SKIPPED", output),
+                Ok(_) => (Verdict::Passed, "ok", String::new()),
+                Err(error) => (Verdict::Failed, "FAILED", format!("{error:#}\n")),
+            };
+            let line = format!("{word:7} {:6.1} s  {}\n", took.as_secs_f64(), test.id);
+            print!("{line}{output}");
+            if verdict != Verdict::Passed {
+                summary += &line;
+            }
+            verdicts.push(verdict);
+        }
+        print!("\n{summary}");
+        verdicts
+    })
+}

@@ -1,0 +1,59 @@
+//! Runs one process with a deadline, and leaves none of its children behind.
+
+use std::io::{Read as _, Seek as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+
+const POLL: Duration = Duration::from_millis(5);
+
+/// Returns the output of a process that has succeeded. Otherwise the error has the output.
+pub(crate) fn run(mut command: Command, deadline: Duration, is_interrupted: &AtomicBool) -> Result<String> {
+    // A pipe would stay open in a child that survives.
+    let mut file = tempfile::tempfile()?;
+    command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
+    let (mut child, began) = (command.process_group(0).spawn()?, Instant::now());
+    let pid = Pid::from_child(&child);
+    // The process keeps its id until it is waited for, so no other group can have that id below.
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    let has_ended = loop {
+        let has_ended = waitid(WaitId::Pid(pid), peek)?.is_some();
+        if has_ended || began.elapsed() >= deadline || is_interrupted.load(Ordering::Relaxed) {
+            break has_ended;
+        }
+        thread::sleep(POLL);
+    };
+    // This fails if no process of the group is left.
+    kill_process_group(pid, Signal::KILL).ok();
+    let status = child.wait()?;
+    let mut output = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut output)?;
+    let output = String::from_utf8_lossy(&output).into_owned();
+    ensure!(has_ended, "{output}killed after {:.0?}", began.elapsed());
+    ensure!(status.success(), "{output}{status}");
+    Ok(output)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shell(script: &str, deadline: Duration) -> Result<String, String> {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        run(command, deadline, &AtomicBool::new(false)).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_process_passes_only_if_it_succeeds_in_time() {
+        assert_eq!(shell("sleep 9999 & echo done", Duration::MAX).unwrap(), "done\n");
+        assert_eq!(shell("echo why >&2; exit 3", Duration::MAX).unwrap_err(), "why\nexit status: 3");
+        assert!(shell("sleep 9999", Duration::ZERO).unwrap_err().starts_with("killed after"));
+    }
+}

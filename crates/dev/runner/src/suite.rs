@@ -1,0 +1,93 @@
+//! The tests of the programs that Cargo has built, and their groups.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+pub(crate) struct Test {
+    /// `CRATE/PROGRAM::NAME`.
+    pub(crate) id: String,
+    pub(crate) group: &'static str,
+    name: String,
+    program: PathBuf,
+    /// The directory of the crate.
+    directory: PathBuf,
+}
+
+impl Test {
+    pub(crate) fn command(&self, real_etcd: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(["--exact", &self.name, "--nocapture"]).current_dir(&self.directory);
+        // The program is in `deps`, below the programs under test.
+        command.envs(self.program.ancestors().nth(2).map(|built| ("ETCD_RS_BIN", built)));
+        command.env("ETCD_REAL", real_etcd).env("PROPTEST_RNG_SEED", "1");
+        command
+    }
+}
+
+/// Asks each test program in Cargo's messages for its tests.
+pub(crate) fn list(messages: &str) -> Result<Vec<Test>> {
+    let messages = messages.lines().filter_map(|line| serde_json::from_str(line).ok());
+    let programs: BTreeMap<_, _> = messages.filter_map(|message| test_program(&message)).collect();
+    let mut tests = Vec::new();
+    for (program, (label, directory)) in programs {
+        let listed = Command::new(&program).args(["--list", "--format=terse"]).output();
+        let listed = listed.with_context(|| program.display().to_string())?;
+        ensure!(listed.status.success(), "{} does not list its tests: {}", program.display(), listed.status);
+        for name in String::from_utf8(listed.stdout)?.lines().filter_map(|line| line.strip_suffix(": test")) {
+            let id = format!("{label}::{name}");
+            let group = group(&id).with_context(|| format!("groups.txt has no pattern for {id}"))?;
+            let (name, program, directory) = (name.to_owned(), program.clone(), directory.clone());
+            tests.push(Test { id, group, name, program, directory });
+        }
+    }
+    tests.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(tests)
+}
+
+/// The file of a test program, its `CRATE/PROGRAM`, and the directory of its crate.
+fn test_program(message: &Value) -> Option<(PathBuf, (String, PathBuf))> {
+    let program = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
+    let directory = Path::new(message["manifest_path"].as_str()?).parent()?;
+    let target = &message["target"];
+    let name = if target["kind"][0] == "test" { target["name"].as_str()? } else { "src" };
+    let label = format!("{}/{name}", directory.file_name()?.display());
+    Some((program.into(), (label, directory.to_owned())))
+}
+
+fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = include_str!("../groups.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split_once(' ')).map(|(group, pattern)| (group, pattern.trim()))
+}
+
+fn group(id: &str) -> Option<&'static str> {
+    rules().find(|(_, pattern)| matches(pattern, id)).map(|(group, _)| group)
+}
+
+fn matches(pattern: &str, text: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
+    let Some(text) = text.strip_prefix(start) else { return false };
+    (0..=text.len()).filter_map(|skipped| text.get(skipped..)).any(|end| matches(rest, end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No command would run the tests of another group.
+    #[test]
+    fn each_rule_names_a_group_of_the_makefile() {
+        assert!(rules().all(|(group, _)| ["quick", "full", "old"].contains(&group)));
+    }
+
+    #[test]
+    fn the_first_matching_pattern_decides() {
+        assert_eq!(group("e2e/exchange::v2::a_test"), Some("old"));
+        assert_eq!(group("e2e/api::kv::a_test::real_etcd"), Some("full"));
+        assert_eq!(group("e2e/api::kv::a_test::binary"), Some("quick"));
+        assert!(!matches("a*b", "abc") && !matches("b*", "ab"));
+    }
+}

@@ -52,6 +52,9 @@ pub struct Node {
 }
 
 struct Inner {
+    /// Tells the supervisor to stop the node. So does dropping it with the last handle. It is dropped first, because
+    /// tasks end with the other fields.
+    stop: mpsc::Sender<()>,
     id: u64,
     raft: Raft,
     log: LogStore,
@@ -70,8 +73,6 @@ struct Inner {
     snapshots_installed: Arc<AtomicU64>,
     leadership: watch::Receiver<Leadership>,
     membership: watch::Receiver<Membership>,
-    /// Tells the supervisor to stop the node. So does dropping it with the last handle.
-    stop: mpsc::Sender<()>,
     stopped: watch::Receiver<bool>,
 }
 

@@ -1,10 +1,12 @@
-//! Stops the parts of a node in the right order.
+//! Stops the parts of a node in the right order: on request, after an error, or if one of its tasks is gone.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use crate::error::Error;
 use crate::failure::Failure;
@@ -19,8 +21,8 @@ pub(crate) struct Parts {
     pub(crate) failure: Failure,
     pub(crate) apply: Option<(Arc<ApplyQueue>, ApplyThread)>,
     pub(crate) raft: Option<Raft>,
-    /// Ends when openraft does.
-    pub(crate) core_ended: Option<JoinHandle<()>>,
+    /// Each task returns a sentence about its end.
+    tasks: JoinSet<String>,
     writer: WriterThread,
     /// Set to true when everything has stopped.
     stopped: watch::Sender<bool>,
@@ -29,7 +31,14 @@ pub(crate) struct Parts {
 impl Parts {
     pub(crate) fn new(log: LogStore, writer: WriterThread, failure: Failure) -> Self {
         let stopped = watch::Sender::new(false);
-        Self { log, failure, apply: None, raft: None, core_ended: None, writer, stopped }
+        Self { log, failure, apply: None, raft: None, tasks: JoinSet::new(), writer, stopped }
+    }
+
+    /// Starts a task that must last as long as openraft, and then ends by itself.
+    pub(crate) fn spawn(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |outcome| {
+            format!("the task `{name}` has {}", if outcome.is_ok() { "ended" } else { "panicked" })
+        }));
     }
 
     pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
@@ -41,20 +50,13 @@ impl Parts {
 /// is dropped.
 pub(crate) async fn run(mut parts: Parts, mut asked: mpsc::Receiver<()>) {
     let failure = parts.failure.clone();
-    let core_ended = parts.core_ended.take();
-    let core_ended = async {
-        match core_ended {
-            Some(task) => drop(task.await),
-            None => std::future::pending().await,
-        }
-    };
     tokio::select! {
+        biased;
         _ = asked.recv() => {}
         _ = failure.wait() => {}
-        () = core_ended => {
-            let reason = parts.raft.as_ref().and_then(|raft| raft.metrics().borrow_watched().running_state.clone().err());
-            let reason = reason.map_or_else(|| "for no known reason".to_owned(), |fatal| fatal.to_string());
-            failure.set(Error::Core(reason));
+        Some(Ok(end)) = parts.tasks.join_next() => {
+            let fatal = parts.raft.as_ref().and_then(|raft| raft.metrics().borrow_watched().running_state.clone().err());
+            failure.set(Error::Core(fatal.map_or(end, |fatal| fatal.to_string())));
         }
     }
     stop(parts).await;
@@ -62,7 +64,9 @@ pub(crate) async fn run(mut parts: Parts, mut asked: mpsc::Receiver<()>) {
 
 /// Stops all started parts: first those that create work, then those that do it.
 pub(crate) async fn stop(parts: Parts) {
-    let Parts { log, failure, apply, raft, writer, stopped, .. } = parts;
+    let Parts { log, failure, apply, raft, writer, stopped, mut tasks } = parts;
+    // One of them still has to publish that there is no leader.
+    tasks.detach_all();
     if let Some(raft) = raft {
         // Cannot fail: the metrics contain the error of openraft.
         raft.shutdown().await.ok();
@@ -79,5 +83,30 @@ pub(crate) async fn stop(parts: Parts) {
 async fn join(thread: host::Worker, what: &str, failure: &Failure) {
     if thread.join().await.is_err() {
         failure.set(Error::Core(format!("{what} panicked")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use host::Host;
+
+    use super::*;
+    use crate::MemoryLog;
+    use crate::sole_voter::SoleVoter;
+
+    #[tokio::test]
+    async fn a_node_stops_if_a_task_ends_or_panics() {
+        for how in ["ended", "panicked"] {
+            let (disk, failure) = (Arc::new(MemoryLog::default()), Failure::new());
+            let sole_voter = Arc::new(SoleVoter::new(1));
+            let (log, writer) =
+                LogStore::open(Host::REAL, disk, 0, failure.clone(), sole_voter, Arc::default()).unwrap();
+            let mut parts = Parts::new(log, writer, failure.clone());
+            parts.spawn("test", async move { assert_eq!(how, "ended") });
+            let (_stop, asked) = mpsc::channel(1);
+            run(parts, asked).await;
+            let error = failure.get().unwrap().to_string();
+            assert!(error.ends_with(&format!("the task `test` has {how}")), "{error}");
+        }
     }
 }

@@ -60,6 +60,15 @@ pub enum Error {
     /// The raft log failed.
     #[error(transparent)]
     Log(raftlog::Error),
+    /// A task or thread that the member needs is gone. This is a bug.
+    #[error("the task `{name}` has {how}")]
+    #[non_exhaustive]
+    Task {
+        /// What the task does.
+        name: &'static str,
+        /// `panicked` or `ended`.
+        how: &'static str,
+    },
 }
 
 /// The result of this crate's operations.

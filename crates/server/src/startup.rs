@@ -6,6 +6,7 @@ mod peer_log;
 mod program;
 mod start;
 pub(crate) mod systemd;
+mod tasks;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use ::migrate::DataDir;
 use ::state::MemberRole;
 use client::ConnectOptions;
+use futures_util::FutureExt as _;
 use host::{Host, Worker};
 use nix::sys::prctl::set_thp_disable;
 use raftlog::{Dial, Io, Node};
@@ -24,6 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub use self::environment::Environment;
 pub use self::program::main;
 use self::start::Ports;
+use self::tasks::Tasks;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::config::Config;
@@ -69,10 +72,8 @@ pub struct Server {
     /// The tasks that serve clients.
     serving: Vec<tokio::task::JoinHandle<()>>,
     peers: PeerPort,
-    background: tokio::task::JoinSet<()>,
+    tasks: Tasks,
     threads: Threads,
-    /// Errors that stopped one of the threads.
-    failures: mpsc::UnboundedReceiver<Error>,
     /// Sends the spans of calls, if tracing is enabled.
     tracer: Option<Tracer>,
     #[expect(dead_code, reason = "it holds the lock on the directory")]
@@ -85,19 +86,6 @@ struct Threads {
     handles: Vec<Worker>,
     /// Dropping this stops the thread that flushes.
     flusher: Option<oneshot::Sender<()>>,
-}
-
-impl Threads {
-    fn start(
-        &mut self,
-        host: Host,
-        name: &str,
-        run: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<()> {
-        let thread = host.worker(name, run);
-        self.handles.push(thread.map_err(Error::io(format!("start thread {name}")))?);
-        Ok(())
-    }
 }
 
 impl Server {
@@ -147,8 +135,7 @@ impl Server {
         // The guards of the channels must not be held during a wait: their senders would block.
         let is_removed = async { self.role.wait_for(|role| *role == MemberRole::Removed).await.is_ok() };
         tokio::select! {
-            error = self.node.failed() => error.into(),
-            Some(error) = self.failures.recv() => error,
+            error = first_failure(&self.node, &mut self.tasks) => error,
             true = is_removed => {
                 // Give the member time to respond to the client that removed it.
                 tokio::time::sleep(REMOVED_STOP).await;
@@ -185,7 +172,7 @@ impl Server {
         if let Some(tracer) = self.tracer.take() {
             tracer.stop().await;
         }
-        self.background.shutdown().await;
+        self.tasks.stop().await;
         self.peer_handler.stop();
         let stopped = self.node.shutdown().await;
         self.peers.stop().await;
@@ -200,6 +187,23 @@ impl Server {
             drop(thread.join().await);
         }
         Ok(stopped?)
+    }
+
+    fn start_thread<E: Into<Error> + 'static>(
+        &mut self,
+        host: Host,
+        name: &'static str,
+        work: impl Future<Output = std::result::Result<(), E>> + Send + 'static,
+    ) -> Result<()> {
+        let thread =
+            host.worker(name, self.tasks.supervised(name, work.map(|outcome| outcome.map_err(E::into))));
+        self.threads.handles.push(thread.map_err(Error::io(format!("start thread {name}")))?);
+        Ok(())
+    }
+
+    /// Starts the task of a listener, which ends when the member begins to stop.
+    fn start_listener(&mut self, serving: impl Future<Output = ()> + Send + 'static) {
+        self.serving.push(tokio::spawn(self.tasks.supervised("listener", serving.map(Ok))));
     }
 
     /// Runs a member as a program: until a signal or a fatal error stops it.
@@ -265,6 +269,16 @@ impl Server {
             (Some(_), _) => ExitCode::FAILURE,
         }
     }
+}
+
+/// Waits until the log or a task fails. Tasks end with the log, whose error is then the cause.
+async fn first_failure(node: &Node, tasks: &mut Tasks) -> Error {
+    let error = tokio::select! {
+        error = node.failed() => return error.into(),
+        error = tasks.failed() => error,
+    };
+    let has_log_ended = node.leadership().has_changed().is_err() || node.applied().has_changed().is_err();
+    if has_log_ended { node.failed().await.into() } else { error }
 }
 
 /// Waits until a reason to stop is set.

@@ -71,7 +71,7 @@ pub(super) async fn start(
     let context = NodeContext::new(log.host(), &config, &parts.failure)?;
     let (raft, snapshots_installed) = context.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
-    tokio::spawn(flush_when_due(raft.clone(), flush_due));
+    parts.spawn("flushes", flush_when_due(raft.clone(), flush_due));
 
     let (publish_leadership, leadership) = watch::channel(Leadership::default());
     let (publish_membership, membership) = watch::channel(Membership::default());
@@ -88,10 +88,10 @@ pub(super) async fn start(
         membership: publish_membership,
         changes: Arc::clone(&leader_changes),
     };
-    parts.core_ended = Some(tokio::spawn(follower.run()));
+    parts.spawn("leadership", follower.run());
 
     let callers = Arc::clone(&context.callers);
-    tokio::spawn(greet(callers, membership.clone(), leadership.clone(), config.election_timeout));
+    parts.spawn("greetings", greet(callers, membership.clone(), leadership.clone(), config.election_timeout));
 
     let transfer = Transfer {
         id: config.id,
@@ -102,11 +102,11 @@ pub(super) async fn start(
         reach: Arc::clone(&context.reach),
         election_timeout: config.election_timeout,
     };
-    let failover = context.watch_leader(&config, &transfer);
+    let failover = context.watch_leader(parts, &config, &transfer);
     let (links, confirmations) = (Arc::clone(&context.links), Arc::clone(&context.confirmations));
     let (read_index, rounds) =
         ReadIndex::new(raft.clone(), log.clone(), links, confirmations, leadership.clone());
-    tokio::spawn(rounds);
+    parts.spawn("read indexes", rounds);
     let proposer = Arc::new(Proposer {
         id: config.id,
         raft: raft.clone(),
@@ -248,9 +248,9 @@ impl NodeContext {
     }
 
     /// Starts the tasks that replace a leader that is dead, or alive but of no use.
-    fn watch_leader(&self, config: &Config, transfer: &Transfer) -> Arc<Failover> {
+    fn watch_leader(&self, parts: &mut Parts, config: &Config, transfer: &Transfer) -> Arc<Failover> {
         let Transfer { raft, log, leadership, membership, .. } = transfer;
-        tokio::spawn(transfer.clone().when_unfit());
+        parts.spawn("transfer", transfer.clone().when_unfit());
         let probe = Probe {
             id: config.id,
             reach: Arc::clone(&self.reach),
@@ -260,7 +260,7 @@ impl NodeContext {
             heartbeat: config.heartbeat,
             election_timeout: config.election_timeout,
         };
-        tokio::spawn(probe.run());
+        parts.spawn("probe", probe.run());
         let failover = Arc::new(Failover {
             id: config.id,
             raft: raft.clone(),
@@ -274,7 +274,7 @@ impl NodeContext {
             is_enabled: config.immediate_failover,
             suspicion: Notify::new(),
         });
-        tokio::spawn(Arc::clone(&failover).run());
+        parts.spawn("failover", Arc::clone(&failover).run());
         failover
     }
 

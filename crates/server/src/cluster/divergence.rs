@@ -27,7 +27,6 @@ use api::internal::{Diverged, Fenced};
 use bytes::Bytes;
 use mvcc::KvHash;
 use raftlog::Node;
-use tokio::task::JoinSet;
 
 use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
@@ -55,32 +54,30 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Starts all comparisons that are enabled. Only the leader compares.
-    pub(crate) fn start(&self, config: &Config, tasks: &mut JoinSet<()>) {
-        let checker = self.clone();
-        tasks.spawn(async move { checker.follow_heartbeats().await });
-        if !config.corrupt_check_time.is_zero() {
-            let (checker, interval) = (self.clone(), config.corrupt_check_time);
+    /// Runs all comparisons that are enabled. Only the leader compares.
+    pub(crate) async fn run(self, config: Arc<Config>) {
+        let periodically = async {
+            let interval = config.corrupt_check_time;
             tracing::info!(?interval, "enabled corruption checking");
-            tasks.spawn(async move {
-                loop {
-                    checker.turn(interval).await;
-                    if let Ok(own) = checker.own().await {
-                        checker.compare(&own).await;
-                        tracing::info!("finished peer corruption check");
-                    }
+            loop {
+                self.turn(interval).await;
+                if let Ok(own) = self.own().await {
+                    self.compare(&own).await;
+                    tracing::info!("finished peer corruption check");
                 }
-            });
-        }
-        if config.compact_hash_check {
-            let (checker, interval) = (self.clone(), config.compact_hash_check_time);
-            tasks.spawn(async move {
-                let mut checked = -1;
-                loop {
-                    checker.turn(interval).await;
-                    checker.compare_compactions(&mut checked).await;
-                }
-            });
+            }
+        };
+        let after_compactions = async {
+            let mut checked = -1;
+            loop {
+                self.turn(config.compact_hash_check_time).await;
+                self.compare_compactions(&mut checked).await;
+            }
+        };
+        tokio::select! {
+            () = self.follow_heartbeats() => {}
+            () = periodically, if !config.corrupt_check_time.is_zero() => {}
+            () = after_compactions, if config.compact_hash_check => {}
         }
     }
 

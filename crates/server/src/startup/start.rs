@@ -17,7 +17,7 @@ use raftlog::{Dial, MemoryLog, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Environment, Server, Threads, check_files};
+use super::{Environment, Server, Tasks, Threads, check_files};
 use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
@@ -246,7 +246,6 @@ async fn open_log(
         request_timeout: config.request_timeout(),
     });
     let initialized = data_dir.initialized;
-    let (failed, failures) = mpsc::unbounded_channel();
     let (stopping, stop) = watch::channel(false);
     let (alive, open_calls) = mpsc::channel(1);
     let (in_process, accepted) = mpsc::unbounded_channel();
@@ -266,9 +265,8 @@ async fn open_log(
         stopping,
         serving: Vec::new(),
         peers,
-        background: tokio::task::JoinSet::new(),
+        tasks: Tasks::new(),
         threads: Threads::default(),
-        failures,
         tracer: None,
         data_dir,
     };
@@ -282,7 +280,7 @@ async fn open_log(
         stop,
         alive,
     };
-    Ok((server, Starting { joined, founders, initialized, hub, compactor, failed, serving }))
+    Ok((server, Starting { joined, founders, initialized, hub, compactor, serving }))
 }
 
 fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raftlog::Config {
@@ -343,8 +341,6 @@ struct Starting {
     initialized: bool,
     hub: ::watch::Hub,
     compactor: Worker,
-    /// Receives the errors of threads.
-    failed: mpsc::UnboundedSender<Error>,
     serving: Serving,
 }
 
@@ -376,8 +372,8 @@ impl Starting {
     /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
     /// down.
     async fn finish(self, server: &mut Server, source_dialer: SourceDialer) -> Result<()> {
-        let Self { joined, founders, initialized, hub, compactor, failed, serving } = self;
-        joined.start_threads(&mut server.threads, hub, compactor, failed)?;
+        let Self { joined, founders, initialized, hub, compactor, serving } = self;
+        joined.start_threads(server, hub, compactor)?;
         let Serving { clients, in_process, metrics, connections_max, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
         let grpc_server = joined.grpc_server(server, source_dialer, stop.clone(), alive);
@@ -386,70 +382,49 @@ impl Starting {
             tracing::info!(address = listener.to_string(), "serving metrics");
             let grpc_server = Arc::clone(&grpc_server);
             let answer = move |request| crate::http::serve_metrics(Arc::clone(&grpc_server), request);
-            server.serving.push(tokio::spawn(serve::metrics(
-                listener,
-                joined.memory.clone(),
-                answer,
-                stop.clone(),
-            )));
+            server.start_listener(serve::metrics(listener, joined.memory.clone(), answer, stop.clone()));
         }
         joined.get_ready(server, founders, initialized).await?;
         joined.check_role().await?;
         joined.start_tasks(server)?;
-        server.background.spawn(Arc::clone(&grpc_server.standby).run());
-        server.background.spawn(services::expire_directories(Arc::clone(&grpc_server)));
+        server.tasks.spawn_finite("standby", Arc::clone(&grpc_server.standby).run());
+        server.tasks.spawn_finite("v2 expiry", services::expire_directories(Arc::clone(&grpc_server)));
         tracing::info!("ready to serve client requests");
         for (listener, traffic) in clients {
             joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
         }
         let answer = move |request| crate::http::answer(Traffic::Grpc, Arc::clone(&grpc_server), request);
         let port = serve::client_port(&joined.config, Traffic::Grpc, connections_max);
-        server.serving.push(tokio::spawn(port.serve(in_process, joined.memory.clone(), answer, stop)));
+        server.start_listener(port.serve(in_process, joined.memory.clone(), answer, stop));
         Ok(())
     }
 }
 
 impl Joined {
     /// Starts the threads of the watch hub, the flusher and the compactor.
-    fn start_threads(
-        &self,
-        threads: &mut Threads,
-        hub: ::watch::Hub,
-        compactor: Worker,
-        failed: mpsc::UnboundedSender<Error>,
-    ) -> Result<()> {
-        let (member, failures) = (Arc::clone(&self.member), failed.clone());
+    fn start_threads(&self, server: &mut Server, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
+        let (host, member) = (self.member.host, Arc::clone(&self.member));
         let interval = self.config.watch_progress_notify_interval;
-        threads.start(member.host, "watch-hub", async move {
-            if let Err(error) = Watches::run(member.watch_source(), hub, interval).await {
-                // The send fails only if the member is already stopping.
-                drop(failures.send(error.into()));
-            }
+        server.start_thread(host, "watch-hub", async move {
+            Watches::run(member.watch_source(), hub, interval).await
         })?;
-        let (member, failures) = (Arc::clone(&self.member), failed.clone());
-        let (flusher, running) = oneshot::channel();
-        threads.flusher = Some(flusher);
-        threads.start(member.host, "flusher", async move {
-            if let Err(error) = flush::run(&member, running).await {
-                drop(failures.send(error.into()));
-            }
-        })?;
-        threads.start(self.member.host, "compactor", async move {
-            if let Err(error) = compactor.run().await {
-                drop(failed.send(error.into()));
-            }
-        })
+        let (member, (flusher, running)) = (Arc::clone(&self.member), oneshot::channel());
+        server.threads.flusher = Some(flusher);
+        server.start_thread(host, "flusher", async move { flush::run(&member, running).await })?;
+        server.start_thread(host, "compactor", compactor.run())
     }
 
     /// Registers the member in its cluster. Returns when it may serve clients.
     async fn get_ready(&self, server: &mut Server, founders: Vec<Member>, initialized: bool) -> Result<()> {
         let Self { config, member, node, membership, peer_client, .. } = self;
         member.signals.leader.follow(node.leadership());
-        server.background.spawn(leader_log::follow(member.member_id.get(), node.leadership()));
+        server.tasks.spawn("leader log", leader_log::follow(member.member_id.get(), node.leadership()));
         let (caller, pause) = (peer_client.clone(), config.election_timeout);
-        server.background.spawn(super::peer_log::log_first_response(Arc::clone(member), caller, pause));
+        server
+            .tasks
+            .spawn_finite("peer log", super::peer_log::log_first_response(Arc::clone(member), caller, pause));
         let proposals = Arc::clone(&member.proposals);
-        server.background.spawn(async move {
+        server.tasks.spawn("request timeouts", async move {
             loop {
                 tokio::time::sleep(EXPIRE_INTERVAL).await;
                 proposals.expire();
@@ -457,10 +432,10 @@ impl Joined {
         });
         let checker =
             Checker { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
-        checker.start(config, &mut server.background);
+        server.tasks.spawn("divergence", checker.clone().run(Arc::clone(config)));
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
-        server.background.spawn(Arc::clone(membership).reconcile());
+        server.tasks.spawn("reconciler", Arc::clone(membership).reconcile());
         let ready = async {
             publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {
@@ -474,6 +449,7 @@ impl Joined {
             biased;
             Some(why) = super::reason(&mut fenced) => Err(Error::Diverged(why)),
             ready = ready => ready,
+            error = super::first_failure(node, &mut server.tasks) => Err(error),
         }
     }
 
@@ -499,29 +475,39 @@ impl Joined {
     /// Starts the background tasks.
     fn start_tasks(&self, server: &mut Server) -> Result<()> {
         let Self { config, member, node, peer_client, .. } = self;
-        let tasks = &mut server.background;
+        let tasks = &mut server.tasks;
         let swept = Arc::clone(member);
-        tasks.spawn(async move { swept.authenticator.sweep(&swept.users.tokens).await });
-        tasks.spawn(publish::repeat_after_upgrades(Arc::clone(member)));
-        tasks.spawn(versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
+        tasks.spawn("token expiry", async move { swept.authenticator.sweep(&swept.users.tokens).await });
+        tasks.spawn_finite("publication", publish::repeat_after_upgrades(Arc::clone(member)));
+        tasks
+            .spawn("cluster version", versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
         let (timeout, client) = (config.election_timeout, peer_client.clone());
-        tasks.spawn(leader_priority::watch(Arc::clone(member), node.clone(), client, timeout));
+        tasks.spawn(
+            "leader priority",
+            leader_priority::watch(Arc::clone(member), node.clone(), client, timeout),
+        );
         if let Some(retention) = config.auto_compaction.retention()? {
-            tasks.spawn(auto_compaction::run(Arc::clone(member), node.clone(), retention));
+            tasks.spawn("auto-compaction", auto_compaction::run(Arc::clone(member), node.clone(), retention));
         } else if config.enable_v2 && config.compact_v2_history {
-            tasks.spawn(v2_compaction::run(Arc::clone(member), node.clone(), config.quota_backend_bytes));
+            tasks.spawn(
+                "v2 compaction",
+                v2_compaction::run(Arc::clone(member), node.clone(), config.quota_backend_bytes),
+            );
         }
         if !config.downgrade_check_time.is_zero() {
             let interval = config.downgrade_check_time;
-            tasks.spawn(downgrade::watch(Arc::clone(member), node.clone(), peer_client.clone(), interval));
+            tasks.spawn(
+                "downgrade",
+                downgrade::watch(Arc::clone(member), node.clone(), peer_client.clone(), interval),
+            );
         }
         let space =
             Space { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
-        tasks.spawn(space.watch(config.quota_auto_disarm));
+        tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         // `new` takes the first step, so that a leader can renew leases when the first client connects.
         let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);
-        tasks.spawn(Arc::clone(&expirer).follow());
-        tasks.spawn(leases::expire(expirer));
+        tasks.spawn("lease clock", Arc::clone(&expirer).follow());
+        tasks.spawn("lease expiry", leases::expire(expirer));
         Ok(())
     }
 
@@ -535,10 +521,10 @@ impl Joined {
     ) -> Arc<GrpcServer> {
         let Self { config, member, node, membership, peer_client, .. } = self;
         let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
-        server.background.spawn(counting);
+        server.tasks.spawn("time without a leader", counting);
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
-        server.background.spawn(recorded);
+        server.tasks.spawn("activity", recorded);
         Arc::new(GrpcServer {
             metrics,
             activity,
@@ -594,7 +580,7 @@ impl Joined {
         let grpc_server = Arc::clone(grpc_server);
         let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
         let port = serve::client_port(&self.config, traffic, connections_max);
-        server.serving.push(tokio::spawn(port.serve(listener, self.memory.clone(), answer, stop.clone())));
+        server.start_listener(port.serve(listener, self.memory.clone(), answer, stop.clone()));
         Ok(())
     }
 }

@@ -74,7 +74,8 @@ bench: build ## Measure against a real etcd; plots and tables go to target/bench
 	$(CARGO) build --release --locked --package etcd-rs-bench
 	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && exec target/release/etcd-rs-bench $(ARGS)
 
-SIM = $(CARGO) run --locked --profile sim --package etcd-rs-sim -- $(if $(BUG),--bug $(BUG))
+PLANTED = CARGO="$(CARGO)" scripts/sim-planted
+SIM = $(if $(BUG),$(PLANTED) --bug $(BUG),$(CARGO) run --locked --profile sim --package etcd-rs-sim --)
 
 sim: prepare ## Simulate clusters with faults: SEEDS=1000 FROM=1; SEED=7 prints one trace; BUG=NAME plants a bug.
 	$(SIM) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),1000) --from $(or $(FROM),1))
@@ -83,7 +84,7 @@ sim-standby: prepare ## Simulate standbys that take over from each other under f
 	$(SIM) --seeds $(or $(SEEDS),100) --from 1000000001
 
 sim-planted: prepare ## Plant each known bug in turn, and check that the simulator finds it.
-	$(SIM) --planted --seeds $(or $(SEEDS),1000)
+	$(PLANTED) $(or $(SEEDS),1000)
 
 # With an example, Cargo selects the features of the tests.
 chaos: prepare ## Inject faults into clusters under load: SECONDS=300 SEED=7 ARGS="--members 5"; a failing seed repeats.

@@ -31,7 +31,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use host::planted::Bug;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
@@ -84,7 +83,7 @@ impl Failover {
                 biased;
                 is_replaced = self.replace_if_dead(leader) => replaced = is_replaced.then_some(leader).or(replaced),
                 // Calls of a silent leader must not delay the check of its successor.
-                _ = leadership.wait_for(|now| now.term > leader.leader_id.term), if !Bug::FailoverHangs.is_planted() => {}
+                _ = leadership.wait_for(|now| now.term > leader.leader_id.term) => {}
             }
         }
     }
@@ -147,9 +146,6 @@ impl Failover {
                 pause *= 2;
             }
         };
-        if Bug::FailoverHangs.is_planted() {
-            return is_refused.await;
-        }
         // The timeout covers the pauses, too: the call of a removed member fails without ever waiting.
         tokio::time::timeout(self.election_timeout / 2, is_refused).await.unwrap_or(false)
     }

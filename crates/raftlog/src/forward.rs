@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use host::planted::Bug;
 use openraft::raft::ClientWriteResult;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -188,9 +187,7 @@ impl Proposer {
             Ok(ProposeResponse { log_id: Some(log_id), .. }) => Ok(log_id.into_log_id()),
             Ok(ProposeResponse { not_leader: true, .. }) => Err(ProposeError::NotLeader { leader: None }),
             Ok(ProposeResponse { overloaded: true, .. }) => Err(ProposeError::Overloaded),
-            Err(status) if never_sent(&status) || Bug::ProposalRepeated.is_planted() => {
-                Err(ProposeError::NotLeader { leader: None })
-            }
+            Err(status) if never_sent(&status) => Err(ProposeError::NotLeader { leader: None }),
             // The entry may have been proposed.
             Ok(_) | Err(_) => Err(ProposeError::LeaderChanged),
         }

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use host::planted::Bug;
 use http::uri::PathAndQuery;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -233,7 +232,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let mut answer: AppendResponse = answer.map_err(|status| rpc_error(&status))?;
         self.late_heartbeats.answered();
         if answer.higher_vote.is_none() {
-            let sent = if Bug::LateAckConfirmsRead.is_planted() { self.confirmations.now() } else { sent };
             self.confirmations.record(self.target, Message::Heartbeat, request.vote, sent);
         }
         // A heartbeat names the last entry that the member has acknowledged.

@@ -11,8 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use host::planted::Bug;
-
 use crate::confirmations::{Confirmations, Message};
 use crate::network::links::{Links, Purpose};
 use crate::network::wire::{self, PingMessage, PingResponse};
@@ -64,7 +62,7 @@ impl Pings {
         let sent = self.confirmations.now();
         let ping = self.links.unary(member, Purpose::Control, wire::PING, PingMessage {});
         let Ok(Ok(PingResponse { vote: stored })) = tokio::time::timeout(TIMEOUT, ping).await else { return };
-        if stored.map(VoteRecord::into_vote) == Some(vote) || Bug::AnyPingConfirmsRead.is_planted() {
+        if stored.map(VoteRecord::into_vote) == Some(vote) {
             self.confirmations.record(member, Message::Ping, vote, sent);
         } else {
             // The member has an older version or has stopped, does not know this leader yet, or knows a newer one. A

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use host::planted::Bug;
 use openraft::ServerState;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -181,9 +180,7 @@ impl LeaderView {
             let vote = (state.server_state == ServerState::Leader).then(|| *state.vote_ref())?;
             // Before the first entry of its term is committed, a leader may not know how far its predecessor had
             // committed. But its log contains all of these entries.
-            let committed = state.local_committed().filter(|last| {
-                last.leader_id.term == vote.leader_id.term || Bug::ReadBeforeFirstCommit.is_planted()
-            });
+            let committed = state.local_committed().filter(|last| last.leader_id.term == vote.leader_id.term);
             let index = committed.or(state.log_ids.last())?.index;
             Some(Self { vote, membership: Arc::clone(state.membership_state.effective()), index })
         });

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use ::migrate::{log_position, state_entry};
 use ::state::{Event, Observer, Outcome, StateMachine};
-use host::planted::Bug;
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
 
@@ -146,9 +145,7 @@ impl Applier {
             self.member.compactions.start(interrupted);
         }
         self.member.applied.restart(self.machine.meta());
-        if !Bug::WatchMissesSnapshot.is_planted() {
-            self.member.watches.installed();
-        }
+        self.member.watches.installed();
         self.member.proposals.installed();
         tracing::info!(
             applied_index = self.machine.meta().index(),
@@ -183,9 +180,7 @@ impl Application for Applier {
     fn begin_flush(&mut self) -> Option<Flushing> {
         let (backend, applied) = (self.member.backend.get(), self.applied());
         Some(Box::new(move || {
-            if !Bug::PurgeBeforeFlush.is_planted() {
-                backend.flush()?;
-            }
+            backend.flush()?;
             Ok(applied)
         }))
     }

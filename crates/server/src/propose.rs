@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use ::state::{ApplyResult, Command};
 use api::status::{self, Status};
-use host::planted::Bug;
 #[cfg(test)]
 use races::sync::{Mutex, MutexGuard};
 use raftlog::{Awaited, Node, ProposeError, Submission};
@@ -190,7 +189,7 @@ impl Proposals {
             return Err(status::STOPPED);
         }
         // A member has few commands of its own in flight, and they end the leases and alarms of its clients.
-        if command.own.is_none() || Bug::LimitRefusesExpiry.is_planted() {
+        if command.own.is_none() {
             self.admit_as(id, command)?;
             // The backlog counts entries, so only a request that starts a new batch is rejected because of it.
             if waiting.begins_batch(command) && self.log.get().is_some_and(|log| log.backlog() > BACKLOG_MAX)

@@ -55,7 +55,6 @@ use tokio::sync::mpsc;
 
 use activity::Activity;
 use caller::Caller;
-use host::planted::Bug;
 use methods::{Handler, Method};
 
 pub(crate) use self::methods::reserves_memory;
@@ -332,9 +331,6 @@ impl GrpcServer {
 
     /// Waits until this member has applied every write that was acknowledged before.
     pub(crate) async fn barrier(&self) -> Result<(), Failure> {
-        if Bug::ReadWithoutBarrier.is_planted() {
-            return Ok(());
-        }
         let _span = spans::below_current("read_index");
         let barrier = crate::propose::read::barrier(&self.node, self.limits.request_timeout).await;
         barrier.map_err(|status| {

@@ -32,7 +32,6 @@ use std::process::ExitCode;
 
 use allocator as _;
 use clap::Parser;
-use host::planted::Bug;
 
 /// Runs clusters of etcd-rs in a deterministic simulation.
 #[derive(Parser)]
@@ -46,12 +45,12 @@ struct Arguments {
     /// The first of these seeds. From 1000000000 on, a run has standbys that take over from each other.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Plant each bug in turn, and fail unless one of the seeds finds it.
-    #[arg(long)]
+    /// Fail unless one of the seeds finds the bug.
+    #[arg(long, requires = "bug")]
     planted: bool,
-    /// Plant this bug.
-    #[arg(long, value_parser = bug)]
-    bug: Option<Bug>,
+    /// Switch this bug on. Only the build of scripts/sim-planted has the bugs.
+    #[arg(long)]
+    bug: Option<String>,
     /// Run the seed in this process, in the current directory.
     #[arg(long, hide = true, requires = "seed")]
     child: bool,
@@ -60,24 +59,18 @@ struct Arguments {
     quiet: bool,
 }
 
-fn bug(name: &str) -> Result<Bug, String> {
-    let found = Bug::ALL.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
-    found.copied().ok_or_else(|| format!("the bugs are {:?}", Bug::ALL))
-}
-
 fn main() -> ExitCode {
     let Arguments { seed, seeds, from, planted, bug, child, quiet } = Arguments::parse();
-    let seeds = from..from.saturating_add(seeds);
+    let (seeds, bug) = (from..from.saturating_add(seeds), bug.as_deref());
     let has_passed = match seed {
         Some(seed) if child => {
-            bug.into_iter().for_each(Bug::plant);
             // A new thread has not drawn the keys of its hash maps yet.
             let thread =
                 std::thread::Builder::new().stack_size(16 << 20).spawn(move || run::run(seed, !quiet));
             thread.is_ok_and(|thread| thread.join().is_ok())
         }
         Some(seed) => search::show(seed, bug),
-        None if planted => search::find_planted(seeds, bug),
+        None if planted => bug.is_some_and(|bug| search::find_planted(seeds, bug)),
         None => search::sweep(seeds, bug),
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }

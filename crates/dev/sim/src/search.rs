@@ -11,10 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use host::planted::Bug;
 use rustix::process::{Resource, Rlimit, setrlimit};
-
-use crate::standby;
 
 /// A run that takes more seconds of CPU time than this, even without optimisation, is in an endless loop.
 const CPU_SECONDS_MAX: u64 = 200;
@@ -35,7 +32,7 @@ struct Verdict {
     output: String,
 }
 
-fn run(seed: u64, bug: Option<Bug>, is_shown: bool) -> Verdict {
+fn run(seed: u64, bug: Option<&str>, is_shown: bool) -> Verdict {
     let (status, output) = start(seed, bug, is_shown).expect("a process can be started");
     let end = output.lines().last().and_then(|last| last.strip_prefix("end "));
     let Some([millis, hash, verdict]) =
@@ -49,11 +46,11 @@ fn run(seed: u64, bug: Option<Bug>, is_shown: bool) -> Verdict {
 }
 
 #[expect(unsafe_code, reason = "the limits must be set in the child")]
-fn start(seed: u64, bug: Option<Bug>, is_shown: bool) -> io::Result<(std::process::ExitStatus, String)> {
+fn start(seed: u64, bug: Option<&str>, is_shown: bool) -> io::Result<(std::process::ExitStatus, String)> {
     // The members sync a few small files, which takes no time in memory.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--child", "--seed", &seed.to_string()]).args(bug.map(|bug| format!("--bug={bug:?}")));
+    command.args(["--child", "--seed", &seed.to_string()]).envs(bug.map(|bug| (format!("BUG_{bug}"), "1")));
     command.args((!is_shown).then_some("--quiet")).current_dir(directory.path()).stderr(Stdio::inherit());
     command.stdout(if is_shown { Stdio::inherit() } else { Stdio::piped() });
     let limit = Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) };
@@ -88,7 +85,7 @@ fn run_all(
 }
 
 /// Runs one seed and prints its trace. Returns whether it passed.
-pub(crate) fn show(seed: u64, bug: Option<Bug>) -> bool {
+pub(crate) fn show(seed: u64, bug: Option<&str>) -> bool {
     run(seed, bug, true).finding.inspect(|_| println!("seed {seed} has failed")).is_none()
 }
 
@@ -100,7 +97,7 @@ fn pinned() -> impl Iterator<Item = u64> {
 }
 
 /// Runs the pinned seeds and these. Returns whether all passed.
-pub(crate) fn sweep(seeds: Range<u64>, bug: Option<Bug>) -> bool {
+pub(crate) fn sweep(seeds: Range<u64>, bug: Option<&str>) -> bool {
     let run_and_repeat = |seed| {
         let mut verdict = run(seed, bug, false);
         if verdict.finding.is_none() && seed % REPEAT_EVERY == 0 && run(seed, bug, false).hash != verdict.hash
@@ -139,34 +136,25 @@ pub(crate) fn sweep(seeds: Range<u64>, bug: Option<Bug>) -> bool {
     failures == 0
 }
 
-/// Plants each bug, or only this one. Returns whether all were found.
-pub(crate) fn find_planted(seeds: Range<u64>, only: Option<Bug>) -> bool {
-    let mut missed = 0;
-    for bug in Bug::ALL.iter().filter(|bug| only.is_none_or(|only| only == **bug)) {
-        let mut first: Option<(u64, String)> = None;
-        let skipped =
-            if bug.needs_standby() && seeds.start < standby::FIRST_SEED { standby::FIRST_SEED } else { 0 };
-        let seeds = seeds.start + skipped..seeds.end + skipped;
-        run_all(
-            seeds.clone(),
-            |seed| run(seed, Some(*bug), false),
-            |Verdict { seed, finding, .. }| {
-                // A finding counts only if the bug is its cause.
-                if let Some(finding) = finding.filter(|_| run(seed, None, false).finding.is_none()) {
-                    first = first.take().into_iter().chain([(seed, finding)]).min();
-                }
-                first.is_none()
-            },
-        );
-        match first {
-            Some((seed, finding)) => {
-                println!("{bug:?}: found by seed {seed}: {:.110}", finding.trim_start_matches("FAILED: "));
+/// Returns whether one of the seeds finds this bug.
+pub(crate) fn find_planted(seeds: Range<u64>, bug: &str) -> bool {
+    let mut first: Option<(u64, String)> = None;
+    run_all(
+        seeds.clone(),
+        |seed| run(seed, Some(bug), false),
+        |Verdict { seed, finding, .. }| {
+            // A finding counts only if the bug is its cause.
+            if let Some(finding) = finding.filter(|_| run(seed, None, false).finding.is_none()) {
+                first = first.take().into_iter().chain([(seed, finding)]).min();
             }
-            None => {
-                println!("{bug:?}: NOT FOUND by the seeds {seeds:?}");
-                missed += 1;
-            }
+            first.is_none()
+        },
+    );
+    match &first {
+        Some((seed, finding)) => {
+            println!("{bug}: found by seed {seed}: {:.110}", finding.trim_start_matches("FAILED: "));
         }
+        None => println!("{bug}: NOT FOUND by the seeds {seeds:?}"),
     }
-    missed == 0
+    first.is_some()
 }

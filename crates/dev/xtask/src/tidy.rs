@@ -133,6 +133,9 @@ pub(crate) fn run() -> Result<(), String> {
             no_ignored_tests(file, &mut violations);
             no_sleeping_tests(file, &mut violations);
         }
+        if file.path.starts_with("crates/dev/sim/bugs/") {
+            patch_applies(&root, file, &mut violations);
+        }
         if file.path.ends_with("/Cargo.toml") {
             versions_in_one_list(file, &mut violations);
             arrows(file, &mut violations);
@@ -236,6 +239,14 @@ fn no_sleeping_tests(file: &File, violations: &mut Vec<String>) {
         if in_tests && sleeps && !line.contains("poll") {
             violations.push(file.violation(number, "the test sleeps: wait for a condition instead"));
         }
+    }
+}
+
+/// A planted bug must follow the code that it changes.
+fn patch_applies(root: &Path, file: &File, violations: &mut Vec<String>) {
+    let checked = Command::new("git").args(["apply", "--check", &file.path]).current_dir(root).output();
+    if !checked.is_ok_and(|checked| checked.status.success()) {
+        violations.push(file.violation(0, "the patch no longer applies"));
     }
 }
 

@@ -12,7 +12,6 @@ use std::mem;
 use std::sync::{Arc, PoisonError};
 
 use host::Work;
-use host::planted::Bug;
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -81,12 +80,7 @@ impl Writer {
         self.shared.disk.close();
     }
 
-    async fn write(&mut self, mut steps: Vec<Step>, deferred: DeferredPositions) {
-        for step in steps.iter_mut().filter(|_| Bug::AckBeforeSync.is_planted()) {
-            if let Step::Append { flushed, .. } = step {
-                mem::replace(flushed, IOFlushed::noop()).io_completed(Ok(()));
-            }
-        }
+    async fn write(&mut self, steps: Vec<Step>, deferred: DeferredPositions) {
         let result = match self.shared.failure.get() {
             // After a failed write the content of the disk is unknown. Further writes could leave a gap.
             Some(failure) => Err(failure),

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use host::planted::Bug;
 use host::{Host, Work};
 use openraft::storage::ApplyResponder;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -161,9 +160,6 @@ impl<A: Application> ApplyWorker<A> {
     async fn apply(&mut self, mut batch: ApplyBatch) -> Result<()> {
         while let Some(first) = batch.entries.first() {
             self.host.stall(Work::Processor).await;
-            if Bug::ApplyBeforeSync.is_planted() {
-                return self.apply_durable(batch);
-            }
             // The writer only ends after a failure or when the node stops. The next start then replays these
             // entries.
             let Some(durable) = self.durable.wait(first.index).await else { return Ok(()) };

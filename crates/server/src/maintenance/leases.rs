@@ -21,7 +21,6 @@ use api::etcdserverpb::{
 };
 use api::internal::LeaseExpire;
 use api::status::{self, Status};
-use host::planted::Bug;
 use raftlog::{Leadership, Node};
 
 use crate::grpc::Failure;
@@ -105,7 +104,7 @@ impl LeaderTerm {
     /// the leases resume with the remaining TTLs from before.
     fn step(&mut self, member: &MemberState, leadership: Leadership, now: Duration) -> Option<u64> {
         let (lessor, term) = (&member.lessor, leadership.term);
-        if self.term != term && !Bug::OldLeaseDeadlines.is_planted() {
+        if self.term != term {
             // Another leader may have renewed leases that are expired by this member's clock.
             lessor.demote();
             self.term = term;
@@ -281,9 +280,6 @@ fn refuse_as_standby(member: &MemberState) -> Result<(), Status> {
 /// Waits until a quorum has confirmed that this member still leads, and until it has applied all grants and
 /// revocations that any member acknowledged before the call.
 async fn confirmed(node: &Node) -> Result<(), Status> {
-    if Bug::UnconfirmedLeaseAnswer.is_planted() {
-        return Ok(());
-    }
     let index = node.read_index_as_leader().await.ok_or(status::NOT_PRIMARY_LESSOR)?;
     // The read index of a sole member is its applied index. Committed grants are waited for there too, as in etcd.
     let index = node.status().committed.map_or(index, |committed| committed.index.max(index));

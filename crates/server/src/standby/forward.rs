@@ -15,7 +15,6 @@ use api::internal::StandbyRecord;
 use api::status::{self, Code};
 use bytes::Bytes;
 use client::Client;
-use host::planted::Bug;
 use prost::Message as _;
 
 use super::link::check_cluster;
@@ -36,7 +35,7 @@ impl Standby {
         let caught_up = async {
             loop {
                 let record = usable(self.record())?;
-                if record.phase() == Phase::Primary || Bug::StandbyReadsAlone.is_planted() {
+                if record.phase() == Phase::Primary {
                     return self.reach(record.final_revision).await;
                 }
                 tokio::select! {
@@ -153,7 +152,6 @@ impl Standby {
                     () = self.link.loses(&member) => continue,
                 };
                 match response.and_then(|response| self.link.check_fences().map(|()| response)) {
-                    Ok(response) if Bug::StandbyRenewsUnconfirmed.is_planted() => return Ok(Some(response)),
                     Ok(response) => {
                         let now = self.learn_role().await?;
                         if now.generation == record.generation && now.phase() == Phase::Following {

@@ -14,7 +14,6 @@ use api::mvccpb::{Event, KeyValue};
 use api::{MemberId, status};
 use changes::{Discontinuity, Follower, Position, Record, Revision, Source, Update, UsersVersion};
 use futures_util::FutureExt as _;
-use host::planted::Bug;
 use mvcc::ChangeKind;
 use prost::Message as _;
 
@@ -121,10 +120,7 @@ impl Standby {
         if record.generation != member.generation {
             return Err(status::STANDBY_ROLE_CHANGED.into());
         }
-        let is_early = Bug::FenceDisarmedEarly.is_planted() && record.phase() == Phase::Promoting;
-        for fence in
-            alarms.iter().filter_map(Fence::of).filter(|fence| fence.is_obsolete(&record) || is_early)
-        {
+        for fence in alarms.iter().filter_map(Fence::of).filter(|fence| fence.is_obsolete(&record)) {
             // The source has not seen the renewals that this cluster served since its snapshot.
             if fence.kind == FenceKind::Handover
                 && let Err(failure) = self.renew_all(&member.source).await

@@ -15,7 +15,6 @@ use api::{LeaseId, MemberId};
 use changes::{LeaseList, Observation, Source};
 use client::Client;
 use futures_util::{StreamExt as _, stream};
-use host::planted::Bug;
 use prost::Message as _;
 
 use super::link::SourceMember;
@@ -118,12 +117,11 @@ impl Standby {
 
     async fn take_over(&self, member: &SourceMember, fence: Fence) -> Result<(), Failure> {
         let (source, client) = (&member.source, member.source.client());
-        let before = self.member.reader.revision();
         client.raise_alarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
         tracing::info!(fence = format!("{:x}", fence.id()), "fenced the source");
         let drained = async {
             let last = client.get("\0").count_only().await?.header.unwrap_or_default();
-            let revision = if Bug::PromotionWithoutDrain.is_planted() { before } else { last.revision };
+            let revision = last.revision;
             self.reach(revision).await?;
             // A list of leases is no linearizable read. But the member that has served one has all grants.
             let (responder, leases) = self.list_leases(source, |id| !self.member.lessor.contains(id)).await?;

@@ -19,8 +19,6 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
-#[doc(hidden)]
-pub mod planted;
 mod thread;
 mod worker;
 
@@ -85,10 +83,10 @@ impl Host {
         self.simulation.is_some()
     }
 
-    /// See [`Simulation::acts_as_etcd`].
+    /// See [`Simulation::acts_as_etcd`]. It switches a fence off, so it is always false in a release build.
     #[must_use]
     pub fn acts_as_etcd(self) -> bool {
-        self.simulation.is_some_and(Simulation::acts_as_etcd)
+        cfg!(debug_assertions) && self.simulation.is_some_and(Simulation::acts_as_etcd)
     }
 
     /// Runs `work` on a thread of its own, where it may block. `work` is outside any tokio runtime: it may use

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::dial::{Dial, NoHandler, RequestHandler, Tcp};
 use crate::error::{Error, Result};
-use crate::network::dial::{Dial, NoHandler, RequestHandler, Tcp};
 
 /// The address of a member, as stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -10,7 +10,7 @@ use prost::Message;
 pub use crate::log_store::recovery::fuzzing::{synced, wal};
 use crate::network::headers::{self, Location, Parties};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
-use crate::record::{self, Identity};
+use crate::types::record::{self, Identity};
 
 const AGAIN: &str = "an encoded record decodes";
 
@@ -102,7 +102,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{EntryRecord, LogIdRecord, VoteRecord};
+    use crate::types::record::{EntryRecord, LogIdRecord, VoteRecord};
 
     #[test]
     fn seeds_and_mutated_seeds_do_not_panic() {

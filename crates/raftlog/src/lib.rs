@@ -80,6 +80,22 @@
 //! [`Node::change_membership`] adds and removes members, one voter at a time. A member that is too far behind
 //! receives a [snapshot](Application::snapshot). The example `raft_cluster` runs three members.
 //!
+//! # Modules
+//!
+//! Each uses only those below it.
+//!
+//! | module | content |
+//! |---|---|
+//! | `node` | starts, supervises and stops the others |
+//! | `service` | handles the calls of other members |
+//! | `reads`, `writes` | read indexes; proposals and changes of the membership |
+//! | `leader` | who leads, failover and transfers |
+//! | `network` | calls to other members |
+//! | `disk_space`, `raft` | room for snapshots; the handle of openraft |
+//! | `state_machine` | the apply thread and snapshots |
+//! | `log_store` | the log on disk, and its writer |
+//! | `apply_queue`, `types` and the rest | what they share |
+//!
 //! # What it does not do
 //!
 //! It does not interpret the entries, and it does not serve clients.
@@ -90,58 +106,44 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod application;
+mod apply_queue;
 mod config;
-mod confirmations;
-mod contact;
+mod dial;
 mod disk_space;
 mod error;
-mod failover;
 mod failure;
-mod force_new_cluster;
-mod forward;
-mod founding;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
-mod lag;
-mod late_heartbeats;
-mod leader_clock;
-mod leadership;
+mod leader;
 mod log_store;
-mod membership;
 mod metrics;
 mod network;
 mod node;
-mod pings;
-mod proposal;
 mod raft;
-mod read_index;
-mod record;
-mod replay;
-mod runtime;
-mod sole_voter;
+mod reads;
+mod service;
 mod state_machine;
-mod supervisor;
 mod sync;
-mod transfer;
 mod types;
-mod unreachable_leader;
+mod writes;
 
 pub use application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 pub use config::{Config, Member};
+#[doc(hidden)]
+#[deprecated(note = "renamed to `RequestHandler`")]
+pub use dial::RequestHandler as Answer;
+pub use dial::{Dial, Io, RequestHandler, Tcp};
 pub use disk_space::{clear_snapshots, received_snapshot_bytes};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use host::Host;
-pub use leadership::Leadership;
+pub use leader::leadership::Leadership;
+pub use leader::transfer::{Progress, TransferError};
 pub use log_store::check::check_log;
 pub use log_store::memory::MemoryLog;
-pub use membership::{Change, ChangeError, Membership};
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RequestHandler`")]
-pub use network::dial::RequestHandler as Answer;
-pub use network::dial::{Dial, Io, RequestHandler, Tcp};
-pub use network::service::PeerService;
 pub use node::{Node, Status};
-pub use proposal::{Awaited, Proposal, Submission};
-pub use transfer::{Progress, TransferError};
+pub use service::PeerService;
+pub use types::membership::Membership;
+pub use types::proposal::{Awaited, Proposal, Submission};
+pub use writes::change::{Change, ChangeError};

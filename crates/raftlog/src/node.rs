@@ -13,34 +13,38 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 use tonic::Status as GrpcStatus;
 
+use self::supervisor::Parts;
 use crate::application::{Application, LogId};
+use crate::apply_queue::ApplyQueue;
 use crate::config::Config;
-use crate::confirmations::Confirmations;
+use crate::dial::RequestHandler;
 use crate::error::{CallError, Error, ProposeError, ReadIndexError, Result};
 use crate::failure::Failure;
-use crate::forward::Proposer;
-use crate::leadership::Leadership;
+use crate::leader::leadership::Leadership;
+use crate::leader::transfer::{Progress, Transfer, TransferError};
 use crate::log_store::LogStore;
 use crate::log_store::disk::{Disk, RocksDisk};
 use crate::log_store::memory::MemoryLog;
-use crate::membership::{self, Change, ChangeError, Membership};
+use crate::log_store::sole_voter::SoleVoter;
 use crate::metrics::{ApplyMetrics, Metrics};
-use crate::network::dial::RequestHandler;
+use crate::network::confirmations::Confirmations;
 use crate::network::links::{Links, Purpose, never_sent};
-use crate::network::service::PeerService;
 use crate::network::wire::{self, CallMessage};
-use crate::proposal::{Proposal, Submission, UnconditionalSubmission};
 use crate::raft::Raft;
-use crate::read_index::ReadIndex;
-use crate::runtime;
-use crate::sole_voter::SoleVoter;
-use crate::state_machine::ApplyQueue;
-use crate::supervisor::{self, Parts};
-use crate::transfer::{Progress, Transfer, TransferError};
-use crate::types;
+use crate::reads::read_index::ReadIndex;
+use crate::service::PeerService;
+use crate::types::membership::Membership;
+use crate::types::proposal::{Proposal, Submission, UnconditionalSubmission};
+use crate::types::{self, runtime};
+use crate::writes::change::{self, Change, ChangeError};
+use crate::writes::forward::Proposer;
 
+mod force_new_cluster;
+mod founding;
 mod shrink;
 mod start;
+mod stopped;
+mod supervisor;
 
 /// A handle to a member of the cluster. Clones are handles to the same member.
 ///
@@ -349,7 +353,7 @@ impl Node {
 
     /// The position of the newest membership in the log, which may not be committed.
     pub fn membership_position(&self) -> Option<LogId> {
-        membership::position(&self.inner.raft)
+        change::position(&self.inner.raft)
     }
 
     /// Like [`change_membership`](Self::change_membership), for a change that the caller has checked against the
@@ -374,7 +378,7 @@ impl Node {
             let why = "a leader cannot become a learner: transfer the leadership first";
             return Err(ChangeError::Refused(why.to_owned()));
         }
-        let changed = membership::change(&self.inner.raft, basis, &change, data).await?;
+        let changed = change::change(&self.inner.raft, basis, &change, data).await?;
         tracing::info!(%change, at = %changed, "membership changed");
         Ok(changed)
     }

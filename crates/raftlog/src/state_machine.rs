@@ -27,17 +27,14 @@ use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::oneshot;
 
-pub(crate) use self::queue::ApplyQueue;
-use self::queue::{Command, Job};
 use crate::application::Applied;
+use crate::apply_queue::{ApplyQueue, Command, Job};
 use crate::error::{Error, Result};
 use crate::failure::Failure;
-use crate::lag::Lag;
 use crate::log_store::LogStore;
-use crate::record;
-use crate::types::{self, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::log_store::lag::Lag;
+use crate::types::{self, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, record};
 
-pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 pub(crate) mod worker;

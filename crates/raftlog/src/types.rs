@@ -1,5 +1,10 @@
 //! The types with which openraft is instantiated. They are private to this crate.
 
+pub(crate) mod membership;
+pub(crate) mod proposal;
+pub(crate) mod record;
+pub(crate) mod runtime;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,8 +14,8 @@ use openraft::vote::leader_id_std;
 
 use crate::application::LogId;
 use crate::config::Member;
-use crate::proposal::Responder;
-use crate::runtime::Runtime;
+use crate::types::proposal::Responder;
+use crate::types::runtime::Runtime;
 
 /// There is one leader per term, so a position consists of a term and an index, as in the Raft paper.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,8 +10,8 @@ use crate::application::Applied;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::failure::Failure;
-use crate::replay;
-use crate::sole_voter::SoleVoter;
+use crate::log_store::replay;
+use crate::log_store::sole_voter::SoleVoter;
 
 /// Checks that the log of `config` has everything that it acknowledged, and fits a state that has applied
 /// `state`. This changes no file. Returns whether there is a log that was used.
@@ -39,7 +39,7 @@ pub async fn check_log(config: &Config, state: &Applied) -> Result<bool> {
     checked.map(|()| log.positions().last.is_some())
 }
 
-/// Whether a cluster is [created](crate::founding) from this state.
+/// Whether a cluster is [created](crate::node::founding) from this state.
 fn precedes_log(config: &Config, state: &Applied) -> bool {
     config.bootstrap.contains_key(&config.id)
         && state.membership.is_none()

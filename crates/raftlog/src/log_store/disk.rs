@@ -21,8 +21,7 @@ use super::recovery::{self, Flushed};
 use super::synced::Synced;
 use super::wal_size::WalSize;
 use crate::error::{Error, Result};
-use crate::record;
-use crate::types::LogEntry;
+use crate::types::{LogEntry, record};
 
 /// The newest directory format that this version supports, and the one it writes. It is stored in the lock
 /// file, because opening the files of a newer format might damage them.

@@ -4,9 +4,9 @@ use prost::Message as _;
 
 use super::disk::Meta;
 use super::{LogStore, damaged};
+use crate::dial::RequestHandler;
 use crate::error::{Error, Result};
-use crate::network::dial::RequestHandler;
-use crate::record::Identity;
+use crate::types::record::Identity;
 
 impl LogStore {
     /// Records the ids and the [incarnation](RequestHandler::incarnation) in a new log. Refuses the log of another

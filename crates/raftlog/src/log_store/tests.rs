@@ -13,15 +13,16 @@ use super::disk::{DiskChange, RocksDisk};
 use super::memory::MemoryLog;
 use super::*;
 use crate::application::{Application, ApplicationError, Applied, Entry};
+use crate::apply_queue::ApplyQueue;
 use crate::config::{Config, Member};
 use crate::error::ProposeError;
-use crate::lag::Lag;
+use crate::log_store::lag::Lag;
+use crate::log_store::replay;
 use crate::metrics::ApplyMetrics;
 use crate::node::Node;
 use crate::node::tests::members::Machine;
-use crate::replay;
+use crate::state_machine::StateMachine;
 use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
-use crate::state_machine::{ApplyQueue, StateMachine};
 use crate::types::{CommittedLeaderId, Data, Payload, RaftMembership};
 
 const CACHE: usize = 1 << 20;
@@ -412,9 +413,9 @@ async fn a_newer_format_is_refused() {
 async fn a_log_belongs_to_one_member_of_one_cluster() {
     let dir = TempDir::new().unwrap();
     let opened = open(dir.path()).unwrap();
-    opened.log.identify(1, 2, &crate::network::dial::NoHandler).await.unwrap();
-    opened.log.identify(1, 2, &crate::network::dial::NoHandler).await.unwrap();
-    let refused = opened.log.identify(1, 3, &crate::network::dial::NoHandler).await.unwrap_err();
+    opened.log.identify(1, 2, &crate::dial::NoHandler).await.unwrap();
+    opened.log.identify(1, 2, &crate::dial::NoHandler).await.unwrap();
+    let refused = opened.log.identify(1, 3, &crate::dial::NoHandler).await.unwrap_err();
     assert!(matches!(refused, Error::Identity { found_id: 2, id: 3, .. }), "{refused}");
 }
 

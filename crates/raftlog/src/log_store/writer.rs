@@ -21,11 +21,10 @@ use super::disk::{DiskChange, Meta};
 use super::queue::{DeferredPositions, Drain, Step};
 use super::reclaimer::Reclaimer;
 use crate::application::LogId;
+use crate::apply_queue::Job;
 use crate::error::Error;
 use crate::metrics::Stopwatch;
-use crate::record;
-use crate::state_machine::queue::Job;
-use crate::types::{LogEntry, TypeConfig};
+use crate::types::{LogEntry, TypeConfig, record};
 
 /// The maximum size of a batch, which limits the memory for writing.
 const BATCH_BYTES: usize = 8 << 20;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::counted::Counted;
-use super::dial::{Dial, Io};
+use crate::dial::{Dial, Io};
 use crate::metrics::Traffic;
 
 /// The receive windows of a stream and of a connection.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::dial::Io;
+use crate::dial::Io;
 use crate::metrics::Traffic;
 
 /// A connection that counts its bytes.

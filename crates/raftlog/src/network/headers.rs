@@ -10,7 +10,7 @@ const CLUSTER: &str = "raftlog-cluster";
 const FROM: &str = "raftlog-from";
 const TO: &str = "raftlog-to";
 const PROCESS: &str = "raftlog-process";
-/// The caller's [`RequestHandler::introduction`](super::dial::RequestHandler::introduction).
+/// The caller's [`RequestHandler::introduction`](crate::dial::RequestHandler::introduction).
 pub(super) const INTRODUCTION: &str = "raftlog-introduction-bin";
 /// The two parts of a [`Location`].
 const AT: &str = "raftlog-at";

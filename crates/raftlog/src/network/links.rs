@@ -39,11 +39,11 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::connector::{Connector, NoConnection, Urls};
-use super::dial::RequestHandler;
 use super::headers::{INTRODUCTION, Location, Parties, UNNUMBERED};
 use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage};
 use crate::application::LogId;
 use crate::config::{Config, Member};
+use crate::dial::RequestHandler;
 use crate::failure::Failure;
 use crate::metrics::{PeerMetrics, SnapshotMetrics, Snapshots, Stopwatch, Traffic};
 
@@ -476,7 +476,7 @@ mod tests {
     use futures_util::future::{self, BoxFuture};
 
     use super::*;
-    use crate::network::dial::{Dial, Io};
+    use crate::dial::{Dial, Io};
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 

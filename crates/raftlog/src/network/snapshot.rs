@@ -25,13 +25,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use super::dial::RequestHandler;
 use super::links::{self, Links, Purpose};
 use super::wire::{self, FileRecord, PingMessage, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece};
 use crate::application::LogId;
-use crate::lag::Lag;
-use crate::record::{LogIdRecord, VoteRecord};
+use crate::dial::RequestHandler;
+use crate::log_store::lag::Lag;
 use crate::state_machine::SnapshotData;
+use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{self, Vote};
 
 /// The size of a file chunk in one message.

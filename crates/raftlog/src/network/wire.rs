@@ -7,7 +7,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteR
 use prost::Message;
 use tonic::Status;
 
-use crate::record::{self, EntryRecord, LogIdRecord, VoteRecord};
+use crate::types::record::{self, EntryRecord, LogIdRecord, VoteRecord};
 use crate::types::{self, LogEntry, RaftLogId, TypeConfig, Vote};
 
 /// The prefix of all paths.
@@ -40,7 +40,7 @@ pub(crate) struct AppendRequest {
     pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "4")]
     pub(crate) committed: Option<LogIdRecord>,
-    /// In a heartbeat: the [time](crate::leader_clock) by the leader's clock.
+    /// In a heartbeat: the [time](crate::network::leader_clock) by the leader's clock.
     #[prost(uint64, tag = "5")]
     pub(crate) time: u64,
 }
@@ -60,7 +60,7 @@ pub(crate) struct AppendResponse {
     /// In a response to a heartbeat: the beacon of the receiver's application.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) beacon: Bytes,
-    /// In an answer to a heartbeat: the receiver [cannot reach](crate::unreachable_leader) the leader, and a majority can
+    /// In an answer to a heartbeat: the receiver [cannot reach](crate::leader::unreachable_leader) the leader, and a majority can
     /// do without it.
     #[prost(bool, tag = "5")]
     pub(crate) cut_off: bool,
@@ -100,7 +100,7 @@ pub(crate) struct TransferResponse {
     pub(crate) refused: String,
 }
 
-/// Asks whether the receiver has [lost the leader](crate::failover), too.
+/// Asks whether the receiver has [lost the leader](crate::leader::failover), too.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LostLeaderRequest {
     /// The vote by which the leader was elected.
@@ -138,7 +138,7 @@ pub(crate) struct ReadIndexResponse {
 pub(crate) struct ProposeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) data: Bytes,
-    /// When no caller waits for the entry any more, by the [receiver's clock](crate::leader_clock); 0 if the
+    /// When no caller waits for the entry any more, by the [receiver's clock](crate::network::leader_clock); 0 if the
     /// sender does not say.
     #[prost(uint64, tag = "2")]
     pub(crate) until: u64,

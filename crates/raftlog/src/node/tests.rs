@@ -3,7 +3,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::members::{Cuts, ELECTION, Members, until};
-use crate::read_index::confirmed;
+use crate::reads::read_index::confirmed;
 use crate::types::Vote;
 use crate::{Awaited, Change, Node, ProposeError, Submission};
 

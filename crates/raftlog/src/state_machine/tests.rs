@@ -4,17 +4,17 @@ use std::sync::{Arc, Mutex};
 use openraft::RaftSnapshotBuilder;
 use tokio::sync::watch;
 
-use super::queue::{ApplyQueue, Command, Job};
 use super::worker::{ApplyWorker, FlushPolicy};
 use super::{Builder, SnapshotData, snapshot_meta};
 use crate::application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
+use crate::apply_queue::{ApplyQueue, Command, Job};
 use crate::config::Config;
 use crate::failure::Failure;
-use crate::lag::Lag;
 use crate::log_store::durable::Durable;
+use crate::log_store::lag::Lag;
+use crate::log_store::sole_voter::SoleVoter;
 use crate::log_store::{LogStore, memory::MemoryLog};
 use crate::metrics::ApplyMetrics;
-use crate::sole_voter::SoleVoter;
 use crate::types::{CommittedLeaderId, LogEntry, Payload};
 
 /// Records the indexes of each batch, and completes a flush when the test says so.

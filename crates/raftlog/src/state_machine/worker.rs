@@ -9,14 +9,13 @@ use host::{Host, Work};
 use openraft::storage::ApplyResponder;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::queue::{ApplyQueue, Command, Job};
 use crate::application::{Application, ApplicationError, Applied, Entry, LogId};
+use crate::apply_queue::{ApplyQueue, Command, Job};
 use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::log_store::durable::Durable;
 use crate::metrics::ApplyMetrics;
-use crate::record;
-use crate::types::{LogEntry, TypeConfig};
+use crate::types::{LogEntry, TypeConfig, record};
 
 /// The thread that owns the application; joined when the node stops.
 pub(crate) type ApplyThread = host::Worker;

@@ -1,7 +1,7 @@
 //! Entries that reach a follower while its snapshot is on the way.
 
 use super::members::{Members, until};
-use crate::network::service::install;
+use crate::service::install;
 use crate::state_machine::SnapshotData;
 use crate::types::{self, SnapshotMeta, Vote};
 

@@ -19,8 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use crate::log_store::disk::{Disk as _, DiskChange, Meta};
-use crate::record;
-use crate::types::Vote;
+use crate::types::{Vote, record};
 use crate::{
     Application, ApplicationError, Applied, Config, Dial, Entry, Io, Member, MemoryLog, Node, PeerService,
     Result,

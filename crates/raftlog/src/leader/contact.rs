@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::raft::Raft;
 
 /// Whether openraft has counted an acknowledgement by a quorum within the last election timeout. This is only a
-/// hint: see [`confirmations`](crate::confirmations).
+/// hint: see [`confirmations`](crate::network::confirmations).
 pub(crate) fn is_confirmed(raft: &Raft, election_timeout: Duration) -> bool {
     let metrics = raft.data_metrics();
     let acknowledged = metrics.borrow_watched().last_quorum_acked;

@@ -11,59 +11,22 @@
 //!
 //! So each voter regularly calls its leader. If that fails for an election timeout, and the voter can reach a
 //! majority of the voters without the leader, it reports this in its heartbeat responses. If too many voters
-//! do, the leader [transfers its leadership](crate::transfer::Transfer) to one of them.
+//! do, the leader [transfers its leadership](crate::leader::transfer::Transfer) to one of them.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-use crate::leadership::Leadership;
-use crate::membership::Membership;
+use crate::leader::leadership::Leadership;
 use crate::network::links::Links;
+use crate::network::reachability::Reachability;
 use crate::network::repeat;
 use crate::network::wire::{self, PingMessage};
-
-/// Which members cannot reach the leader.
-#[derive(Debug, Default)]
-pub(crate) struct Reachability {
-    /// The leader that this member cannot reach although it reaches a majority of the voters; 0 if there is
-    /// none.
-    lost_leader: AtomicU64,
-    /// The members that reported that they cannot reach this one.
-    cut_off: Mutex<BTreeSet<u64>>,
-}
-
-impl Reachability {
-    /// Whether this member cannot reach `leader`, but could elect another one.
-    pub(crate) fn has_lost(&self, leader: u64) -> bool {
-        self.lost_leader.load(Ordering::Relaxed) == leader
-    }
-
-    /// Records the report in a member's heartbeat response.
-    pub(crate) fn told(&self, by: u64, is_cut_off: bool) {
-        let mut cut_off = self.cut_off.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_cut_off {
-            cut_off.insert(by);
-        } else {
-            cut_off.remove(&by);
-        }
-    }
-
-    /// Drops all reports. They are only valid for the term in which they were received.
-    pub(crate) fn forget(&self) {
-        self.cut_off.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    }
-
-    /// The members whose last report was that they cannot reach this one.
-    pub(crate) fn cut_off(&self) -> BTreeSet<u64> {
-        self.cut_off.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
+use crate::types::membership::Membership;
 
 /// Regularly calls the leader.
 pub(crate) struct Probe {

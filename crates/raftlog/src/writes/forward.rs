@@ -17,13 +17,15 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::application::LogId;
 use crate::error::ProposeError;
-use crate::leader_clock::LeaderClock;
-use crate::leadership::Leadership;
+use crate::leader::leadership::Leadership;
+use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{Links, Purpose, never_sent};
 use crate::network::wire::{self, ProposeRequest, ProposeResponse};
-use crate::proposal::{Awaited, Pending, Proposal, Responder, Share, Submission, UnconditionalSubmission};
 use crate::raft::Raft;
-use crate::record::LogIdRecord;
+use crate::types::proposal::{
+    Awaited, Pending, Proposal, Responder, Share, Submission, UnconditionalSubmission,
+};
+use crate::types::record::LogIdRecord;
 use crate::types::{Data, TypeConfig};
 
 /// How often to check for a leader and for waiting callers. There are no notifications of callers that stop

@@ -1,4 +1,4 @@
-//! The pings with which a leader asks the voters for a [confirmation](crate::confirmations).
+//! The pings with which a leader asks the voters for a [confirmation](crate::network::confirmations).
 //!
 //! Heartbeats would do, but openraft responds to one only after it has synced all entries before it, and sends the next
 //! only after that response. A member responds to a ping at once, with its stored vote.
@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::confirmations::{Confirmations, Message};
+use crate::network::confirmations::{Confirmations, Message};
 use crate::network::links::{Links, Purpose};
 use crate::network::wire::{self, PingMessage, PingResponse};
 use crate::raft::Raft;
-use crate::record::VoteRecord;
 use crate::types::Vote;
+use crate::types::record::VoteRecord;
 
 /// The time after which a ping is given up. If it is lost, the regular heartbeats confirm the leader meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);

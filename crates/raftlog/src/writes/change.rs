@@ -1,9 +1,9 @@
-//! The members of the cluster, and changes of the membership.
+//! Changes of the membership.
 //!
 //! Each change is one entry with the application's bytes and the new membership. It changes at most one
 //! voter, so no joint consensus is needed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -17,30 +17,13 @@ use tokio::time::Instant;
 use crate::application::LogId;
 use crate::config::Member;
 use crate::raft::Raft;
+use crate::types::membership::Membership;
 use crate::types::{self, Data, Payload, TypeConfig};
 
 /// How long a change waits for the previous one to be committed.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it is tried again meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The membership of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Membership {
-    /// The voters. A majority of them commits entries and elects the leader.
-    pub voters: BTreeSet<u64>,
-    /// All members. Those that are not voters are learners: they receive all entries but have no vote.
-    pub members: BTreeMap<u64, Member>,
-}
-
-impl Membership {
-    pub(crate) fn of_raft(membership: &types::RaftMembership) -> Self {
-        Self {
-            voters: membership.voter_ids().collect(),
-            members: membership.nodes().map(|(&id, member)| (id, member.clone())).collect(),
-        }
-    }
-}
 
 /// A change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]

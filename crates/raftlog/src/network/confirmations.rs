@@ -1,4 +1,4 @@
-//! The responses to this member's heartbeats and [pings](crate::pings), by which a leader learns that it still leads.
+//! The responses to this member's heartbeats and [pings](crate::reads::pings), by which a leader learns that it still leads.
 //!
 //! A member that accepts a heartbeat, or responds to a ping with its vote for this leader, had voted for no newer leader
 //! when the message was sent. Each message is a call of its own, so a response belongs to exactly one of them, however

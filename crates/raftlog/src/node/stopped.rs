@@ -8,16 +8,15 @@ use std::sync::Arc;
 use host::Host;
 
 use crate::application::{Application, ApplicationError, Entry};
+use crate::dial::NoHandler;
 use crate::error::{Error, Result};
 use crate::failure::Failure;
-use crate::log_store::LogStore;
 use crate::log_store::disk::RocksDisk;
-use crate::network::dial::NoHandler;
+use crate::log_store::sole_voter::SoleVoter;
+use crate::log_store::{LogStore, replay};
 use crate::node::Node;
-use crate::record;
-use crate::sole_voter::SoleVoter;
-use crate::supervisor::{self, Parts};
-use crate::types::LogEntry;
+use crate::node::supervisor::{self, Parts};
+use crate::types::{LogEntry, record};
 
 impl Node {
     /// Applies all entries of the log in `dir` that the application lacks, and starts no node. `owner` has the
@@ -74,7 +73,7 @@ impl Node {
 
 async fn apply_rest(log: &LogStore, application: &mut impl Application) -> Result<()> {
     let applied = application.applied().last;
-    super::check(log, applied).await?;
+    replay::check(log, applied).await?;
     let mut next = applied.map_or(0, |applied| applied.index + 1);
     loop {
         let batch: Vec<Entry> = log.read(next, u64::MAX).await?.into_iter().map(entry).collect();

@@ -21,8 +21,7 @@ use crate::application::Applied;
 use crate::config::Member;
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;
-use crate::record;
-use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership};
+use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership, record};
 
 /// Changes `log` so that replaying it makes member `id` the only one. Does nothing if the log was never used.
 pub(crate) async fn force(

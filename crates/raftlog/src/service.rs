@@ -1,4 +1,4 @@
-//! The service for other members, which call it through [`Links`](super::links::Links).
+//! The service for other members, which call it through [`Links`](crate::network::links::Links).
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,29 +18,29 @@ use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::callers::Callers;
-use super::dial::RequestHandler;
-use super::headers::{self, Parties};
-use super::links::{self, Links, MISMATCH};
-use super::snapshot::Incoming;
-use super::wire::{
+use crate::dial::RequestHandler;
+use crate::disk_space;
+use crate::leader::contact::Contact;
+use crate::leader::failover::Failover;
+use crate::log_store::LogStore;
+use crate::network::callers::Callers;
+use crate::network::headers::{self, Parties};
+use crate::network::leader_clock::LeaderClock;
+use crate::network::links::{self, Links, MISMATCH};
+use crate::network::reachability::Reachability;
+use crate::network::snapshot::Incoming;
+use crate::network::wire::{
     self, AppendRequest, AppendResponse, Appended, CallMessage, IdentifyResponse, LostLeaderRequest,
     LostLeaderResponse, MESSAGE_BYTES, PingMessage, PingResponse, ProposeRequest, ProposeResponse,
     ReadIndexRequest, ReadIndexResponse, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece,
     TransferRequest, TransferResponse, VoteMessage,
 };
-use crate::contact::Contact;
-use crate::disk_space;
-use crate::failover::Failover;
-use crate::forward::Proposer;
-use crate::leader_clock::LeaderClock;
-use crate::log_store::LogStore;
 use crate::raft::Raft;
-use crate::read_index::{self, ReadIndex};
-use crate::record::{LogIdRecord, VoteRecord};
+use crate::reads::read_index::{self, ReadIndex};
 use crate::state_machine::SnapshotData;
+use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
-use crate::unreachable_leader::Reachability;
+use crate::writes::forward::Proposer;
 
 /// The service that a member provides to the others. Pass it each request whose path begins with
 /// [`PeerService::PREFIX`].

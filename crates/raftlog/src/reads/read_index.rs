@@ -1,6 +1,6 @@
 //! Read indexes: the position up to which entries must be applied before a linearizable read.
 //!
-//! A leader must [confirm](crate::confirmations) with a quorum that it still leads; other members ask the leader.
+//! A leader must [confirm](crate::network::confirmations) with a quorum that it still leads; other members ask the leader.
 //! One round of requests serves all reads that were queued before it started. Reads that arrive later wait for
 //! the next round:
 //!
@@ -19,15 +19,15 @@ use std::time::Duration;
 use openraft::ServerState;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::confirmations::{self, Confirmations};
 use crate::error::ReadIndexError;
-use crate::leadership::Leadership;
+use crate::leader::leadership::Leadership;
 use crate::log_store::LogStore;
+use crate::network::confirmations::{self, Confirmations};
 use crate::network::links::{Links, Purpose};
 use crate::network::wire::{self, ReadIndexRequest, ReadIndexResponse};
-use crate::pings::Pings;
 use crate::raft::Raft;
-use crate::record::VoteRecord;
+use crate::reads::pings::Pings;
+use crate::types::record::VoteRecord;
 use crate::types::{StoredMembership, Vote};
 
 /// The timeout of a round, after which it is repeated.

@@ -10,12 +10,12 @@ use openraft::rt::Instant as _;
 use tokio::sync::watch;
 
 use crate::application::LogId;
-use crate::leadership::Leadership;
+use crate::leader::leadership::Leadership;
 use crate::log_store::LogStore;
-use crate::membership::Membership;
+use crate::network::reachability::Reachability;
 use crate::raft::Raft;
 use crate::types;
-use crate::unreachable_leader::Reachability;
+use crate::types::membership::Membership;
 
 /// The maximum number of entries that the next leader may be behind.
 const LAG_MAX: u64 = 500;

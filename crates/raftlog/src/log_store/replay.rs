@@ -13,15 +13,12 @@
 //! - The log never begins after the state, because it is only purged up to the flushed state.
 //! - At the same index both have the same entry.
 
-mod stopped;
-
 use openraft::storage::RaftLogStorage;
 
 use crate::application::LogId;
+use crate::apply_queue::{ApplyQueue, Job};
 use crate::error::{Error, Result};
 use crate::log_store::LogStore;
-use crate::state_machine::ApplyQueue;
-use crate::state_machine::queue::Job;
 use crate::types;
 
 /// Refuses a log and a state that do not match.

@@ -10,11 +10,11 @@ use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
 use crate::application::LogId;
-use crate::contact::{self, Contact};
-use crate::membership::Membership;
+use crate::leader::contact::{self, Contact};
+use crate::log_store::sole_voter::SoleVoter;
 use crate::network::links::Links;
 use crate::raft::Raft;
-use crate::sole_voter::SoleVoter;
+use crate::types::membership::Membership;
 use crate::types::{self, TypeConfig};
 
 /// The current leader.

@@ -8,11 +8,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use crate::apply_queue::ApplyQueue;
 use crate::error::Error;
 use crate::failure::Failure;
 use crate::log_store::{LogStore, WriterThread};
 use crate::raft::Raft;
-use crate::state_machine::ApplyQueue;
 use crate::state_machine::worker::ApplyThread;
 
 /// The running parts of a node. Those that are not started yet are `None`.
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
     use crate::MemoryLog;
-    use crate::sole_voter::SoleVoter;
+    use crate::log_store::sole_voter::SoleVoter;
 
     #[tokio::test]
     async fn a_node_stops_if_a_task_ends_or_panics() {

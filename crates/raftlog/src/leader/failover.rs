@@ -20,8 +20,8 @@
 //! for example because of a firewall.
 //!
 //! Members do not vote against a leader that they have heard recently, unless it asked for its replacement by
-//! a [transfer](crate::transfer). So the follower starts the election as if the leader had chosen it. No
-//! guarantee depends on the old leader being dead: a quorum [confirms](crate::confirmations) the leader for each
+//! a [transfer](crate::leader::transfer). So the follower starts the election as if the leader had chosen it. No
+//! guarantee depends on the old leader being dead: a quorum [confirms](crate::network::confirmations) the leader for each
 //! read. So a proxy in front of a live leader that refuses connections for a moment only costs an election.
 //!
 //! If several followers started an election at the same time, the votes would be split. So of two followers
@@ -36,14 +36,14 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
-use crate::contact::Contact;
-use crate::leadership::Leadership;
+use crate::leader::contact::Contact;
+use crate::leader::leadership::Leadership;
 use crate::log_store::LogStore;
-use crate::membership::Membership;
 use crate::network::links::{self, Links, Purpose};
 use crate::network::wire::{self, LostLeaderRequest, LostLeaderResponse, PingMessage};
 use crate::raft::Raft;
-use crate::record::{LogIdRecord, VoteRecord};
+use crate::types::membership::Membership;
+use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{TypeConfig, Vote};
 
 /// The pause after the first call of a leader. It doubles after each further one.

@@ -1,4 +1,4 @@
-//! The folders of the server: each uses only those below it, and modules form no circles across a folder.
+//! The folders of the server and of raftlog: each uses only those below it, and modules form no circles across a folder.
 //!
 //! Imports are read as text: `crate::` and `super::` paths outside of tests.
 
@@ -6,11 +6,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::tidy::File;
 
-/// Where the server's modules are.
-const SOURCE: &str = "crates/server/src/";
+/// The sources of each checked crate, and its top folders and files, lowest first. Its `lib.rs` says what each does.
+const CRATES: [(&str, &[&str]); 2] = [("crates/server/src/", SERVER), ("crates/raftlog/src/", RAFTLOG)];
 
-/// The top folders and files of the server, lowest first. `crates/server/src/lib.rs` says what each does.
-const LAYERS: &[&str] = &[
+const RAFTLOG: &[&str] = &[
+    "sync",
+    "metrics",
+    "application",
+    "error",
+    "failure",
+    "dial",
+    "config",
+    "types",
+    "apply_queue",
+    "log_store",
+    "state_machine",
+    "raft",
+    "disk_space",
+    "network",
+    "leader",
+    "writes",
+    "reads",
+    "service",
+    "node",
+];
+
+const SERVER: &[&str] = &[
     "error",
     "clock",
     "counter",
@@ -35,17 +56,23 @@ const LAYERS: &[&str] = &[
 /// A module's path, and the paths of modules that it names.
 type Imports = BTreeMap<Vec<String>, BTreeSet<Vec<String>>>;
 
-/// Checks the server's modules.
 pub(crate) fn check(files: &[File], violations: &mut Vec<String>) {
-    let imports = imports(files);
+    for (source, layers) in CRATES {
+        check_crate(source, layers, files, violations);
+    }
+}
+
+fn check_crate(source: &str, layers: &[&str], files: &[File], violations: &mut Vec<String>) {
+    let imports = imports(source, files);
+    let layer = |module: &[String]| layers.iter().position(|layer| *layer == module[0]);
     for (module, used) in &imports {
         let Some(own) = layer(module) else {
-            violations.push(format!("{SOURCE}{}: say in `LAYERS` what may use it", module.join("/")));
+            violations.push(format!("{source}{}: say in `layers.rs` what may use it", module.join("/")));
             continue;
         };
         for above in used.iter().filter(|used| layer(used).is_some_and(|layer| layer > own)) {
             violations.push(format!(
-                "{SOURCE}{}.rs: {} is above {} and must not be used here",
+                "{source}{}.rs: {} is above {} and must not be used here",
                 module.join("/"),
                 above.join("::"),
                 module[0]
@@ -54,17 +81,13 @@ pub(crate) fn check(files: &[File], violations: &mut Vec<String>) {
     }
     for circle in circles(&imports) {
         let names: Vec<String> = circle.iter().map(|module| module.join("::")).collect();
-        violations.push(format!("{SOURCE}: a circle of imports: {}", names.join(", ")));
+        violations.push(format!("{source}: a circle of imports: {}", names.join(", ")));
     }
 }
 
-fn layer(module: &[String]) -> Option<usize> {
-    LAYERS.iter().position(|layer| Some(*layer) == module.first().map(String::as_str))
-}
-
-fn imports(files: &[File]) -> Imports {
+fn imports(source: &str, files: &[File]) -> Imports {
     let modules: BTreeMap<Vec<String>, &File> =
-        files.iter().filter_map(|file| Some((module(&file.path)?, file))).collect();
+        files.iter().filter_map(|file| Some((module(source, &file.path)?, file))).collect();
     let of = |module: &[String], file: &File| {
         let named = paths(code(&file.text), module);
         let modules = named.iter().filter_map(|path| {
@@ -75,10 +98,10 @@ fn imports(files: &[File]) -> Imports {
     modules.iter().map(|(module, file)| (module.clone(), of(module, file))).collect()
 }
 
-/// The module that a file holds, if it is one of the server and not for tests or fuzzers alone.
-fn module(path: &str) -> Option<Vec<String>> {
+/// The module that a file holds, if it is in `source` and not for tests or fuzzers alone.
+fn module(source: &str, path: &str) -> Option<Vec<String>> {
     let module: Vec<String> =
-        path.strip_prefix(SOURCE)?.strip_suffix(".rs")?.split('/').map(str::to_owned).collect();
+        path.strip_prefix(source)?.strip_suffix(".rs")?.split('/').map(str::to_owned).collect();
     let is_for_tests = |name: &String| ["tests", "testing", "fuzzing"].contains(&name.as_str());
     (!module.iter().any(is_for_tests) && !["lib", "main"].contains(&module[0].as_str())).then_some(module)
 }
@@ -178,8 +201,10 @@ mod tests {
     use super::*;
 
     fn violations(files: &[(&str, &str)]) -> Vec<String> {
-        let file =
-            |(path, text): &(&str, &str)| File { path: format!("{SOURCE}{path}"), text: (*text).to_owned() };
+        let file = |(path, text): &(&str, &str)| File {
+            path: format!("crates/server/src/{path}"),
+            text: (*text).to_owned(),
+        };
         let files: Vec<File> = files.iter().map(file).collect();
         let mut violations = Vec::new();
         check(&files, &mut violations);

@@ -45,6 +45,7 @@ pub(crate) mod durable;
 mod identity;
 pub(crate) mod lag;
 mod log;
+mod mark;
 pub(crate) mod memory;
 mod queue;
 mod reclaimer;

@@ -17,7 +17,8 @@ use rocksdb::{
     IteratorMode, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions, properties,
 };
 
-use super::recovery::{self, Flushed};
+use super::mark::Mark;
+use super::recovery::{self, Flushed, Imitations};
 use super::synced::Synced;
 use super::wal_size::WalSize;
 use crate::error::{Error, Result};
@@ -60,7 +61,7 @@ pub(crate) enum DiskChange<'a> {
 
 /// The storage of the log. A real member uses [`RocksDisk`].
 pub(crate) trait Disk: Send + Sync {
-    /// Applies all changes atomically and durably. Returns the number of bytes written.
+    /// Applies all changes atomically and durably. Returns the number of bytes written. Only one thread writes.
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64>;
 
     /// Passes the entries from `from` on to `take`, in order, until it returns false or `to` is reached.
@@ -98,7 +99,7 @@ pub(crate) struct RocksDisk {
 /// Opens the log in `dir/log` for reading; `None` if there is no log yet. Refuses a log in which an
 /// acknowledged batch is damaged or missing. Opening it for writing would remove that batch and all later
 /// ones.
-fn inspect(dir: &Path) -> Result<Option<DB>> {
+fn inspect(dir: &Path) -> Result<Option<(DB, Imitations)>> {
     let path = dir.join("log");
     let damaged = |reason| Error::Damaged { path: path.clone(), reason };
     let refusal = |inspect::Fault { path: file, reason, is_damage, .. }| match is_damage {
@@ -111,18 +112,22 @@ fn inspect(dir: &Path) -> Result<Option<DB>> {
     if !has_log {
         return if synced == 0 { Ok(None) } else { Err(damaged("its files are missing".to_owned())) };
     }
+    let open = |wal_dir: &Path| {
+        let mut options = db_options();
+        options.set_wal_dir(wal_dir);
+        inspect::open_read_only(&options, &path, families()).map_err(refusal)
+    };
     // The parent directory has no write-ahead logs, so this shows the table files alone.
-    let mut options = db_options();
-    options.set_wal_dir(dir);
-    let tables = inspect::open_read_only(&options, &path, families()).map_err(refusal)?;
+    let tables = open(dir)?;
+    let mark = Mark::of(&tables).map_err(|error| convert("opening", &path, &error))?;
     let first_file = tables.property_int_value(properties::MIN_LOG_NUMBER_TO_KEEP);
     let first_file = first_file.map_err(|error| convert("opening", &path, &error))?.unwrap_or(0);
     let flushed = Flushed { change: tables.latest_sequence_number(), first_file };
-    let last = recovery::survey(&path, flushed, synced)?;
-    let db = inspect::open_read_only(&db_options(), &path, families()).map_err(refusal)?;
+    let (last, imitations) = recovery::survey(&path, flushed, synced, mark)?;
+    let db = imitations.hide(&path, open).map_err(failed("copying the write-ahead log", dir))??;
     match db.latest_sequence_number() {
         found if found < last => Err(damaged(format!("only {found} of {last} changes can be recovered"))),
-        _ => Ok(Some(db)),
+        _ => Ok(Some((db, imitations))),
     }
 }
 
@@ -168,6 +173,7 @@ const OPEN_FILES: i32 = 32;
 
 struct OpenDisk {
     db: DB,
+    mark: Mark,
     /// `None` if the log is only read.
     synced: Option<Synced>,
     /// Held while the files are open. RocksDB has a lock of its own, but this crate reads the files before
@@ -183,7 +189,9 @@ impl RocksDisk {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
         let mut file = file.map_err(failed("creating the lock file", dir))?;
         let has_format = lock(dir, &mut file)?;
-        drop(inspect(dir)?);
+        if let Some((_, imitations)) = inspect(dir)? {
+            imitations.remove().map_err(failed("opening", dir))?;
+        }
         if !has_format {
             let written = file.write_all(format!("{FORMAT}\n").as_bytes()).and_then(|()| file.sync_all());
             written.map_err(failed("writing the format", dir))?;
@@ -196,7 +204,7 @@ impl RocksDisk {
             .map_err(|error| convert("opening", &path, &error))?;
         // The recovery has moved all changes to table files.
         synced.record(db.latest_sequence_number()).map_err(failed("opening", dir))?;
-        Ok(Self::new(dir, OpenDisk { db, synced: Some(synced), _lock: Some(file) }))
+        Self::new(dir, db, Some(synced), Some(file))
     }
 
     /// Like [`open`](Self::open), but changes no file. The result is `None` if there is no log yet.
@@ -206,11 +214,14 @@ impl RocksDisk {
             file => Some(file.map_err(failed("opening the lock file", dir))?),
         };
         file.as_mut().map(|file| lock(dir, file)).transpose()?;
-        Ok(inspect(dir)?.map(|db| Self::new(dir, OpenDisk { db, synced: None, _lock: file })))
+        inspect(dir)?.map(|(db, _)| Self::new(dir, db, None, file)).transpose()
     }
 
-    fn new(dir: &Path, open: OpenDisk) -> Self {
-        Self { path: dir.join("log"), open: RwLock::new(Some(open)), wal_size: WalSize::default() }
+    fn new(dir: &Path, db: DB, synced: Option<Synced>, lock: Option<File>) -> Result<Self> {
+        let path = dir.join("log");
+        let mark = Mark::of(&db).map_err(|error| convert("opening", &path, &error))?;
+        let open = OpenDisk { db, mark, synced, _lock: lock };
+        Ok(Self { path, open: RwLock::new(Some(open)), wal_size: WalSize::default() })
     }
 
     fn with<T>(&self, operation: &'static str, f: impl FnOnce(&OpenDisk) -> Result<T, Fault>) -> Result<T> {
@@ -245,11 +256,12 @@ impl From<rocksdb::Error> for Fault {
 
 impl Disk for RocksDisk {
     fn write(&self, changes: &[DiskChange<'_>]) -> Result<u64> {
-        self.with("writing", |OpenDisk { db, synced, .. }| {
+        self.with("writing", |OpenDisk { db, mark, synced, .. }| {
             let (log, meta) = (family(db, "log"), family(db, "meta"));
             let capacity = capacity(changes);
             let (mut batch, mut record) =
                 (WriteBatch::with_capacity_bytes(capacity), Vec::with_capacity(capacity));
+            mark.begin(db, &mut batch);
             for change in changes {
                 match change {
                     DiskChange::Entry(entry) => {

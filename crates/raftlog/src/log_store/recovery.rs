@@ -14,22 +14,21 @@
 //! gap between the table files and the intact batches, or among these. A lost end leaves no gap; the file
 //! [`SYNCED`](super::synced) shows it.
 //!
-//! The files consist of blocks of 32 KiB, and these of fragments. Each fragment has a header of 11 bytes: the
-//! checksum of what follows, the length, the type, and the number of the file, which distinguishes it from
-//! remains in a recycled file. A batch is a single fragment, or a first one, middle ones and a last one. It
-//! begins with the number of its first change and their count.
+//! A value of a client may look like a batch, so only batches with the [mark](super::mark) count. The files of versions
+//! without marks are judged by the positions and the numbers of their batches; see [`Origin`].
 
+pub(super) mod fragments;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
+mod imitations;
 
 use std::fs;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use self::fragments::{Fragment, Fragments, Search};
+pub(super) use self::imitations::Imitations;
+use super::mark::{HEAD, Mark};
 use crate::error::{Error, Result};
-
-const BLOCK: usize = 32 * 1024;
-const HEADER: usize = 11;
 
 /// What RocksDB has moved from write-ahead logs to table files.
 #[derive(Debug, Default, Clone, Copy)]
@@ -40,12 +39,12 @@ pub(super) struct Flushed {
     pub(super) first_file: u64,
 }
 
-/// Reads the write-ahead logs in a directory, and returns the number of the last change.
+/// Reads the write-ahead logs in a directory. Returns the number of the last change, and what RocksDB must not read.
 ///
 /// # Errors
 ///
 /// Fails if a change is missing before the last one, or before the change `synced`.
-pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64) -> Result<u64> {
+pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64, mark: Mark) -> Result<(u64, Imitations)> {
     let mut files = wal_files(dir)?;
     files.retain(|(number, _)| *number >= flushed.first_file);
     // RocksDB creates the next file before it gives up the previous one.
@@ -53,7 +52,7 @@ pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64) -> Result<u64> {
         let reason = "the write-ahead log (NUMBER.log) is missing".to_owned();
         return Err(Error::Damaged { path: dir.to_owned(), reason });
     };
-    let mut survey = Survey::new(first, flushed.change);
+    let mut survey = Survey::new(first, flushed.change, synced, mark);
     for (number, path) in &files {
         let bytes = fs::read(path).map_err(|error| io(path, &error))?;
         survey.file(path, *number, &bytes)?;
@@ -65,7 +64,7 @@ pub(super) fn survey(dir: &Path, flushed: Flushed, synced: u64) -> Result<u64> {
              or a later one is missing"
         )));
     }
-    Ok(last)
+    Ok((last, survey.imitations))
 }
 
 /// The write-ahead logs in a directory, oldest first.
@@ -88,8 +87,25 @@ fn io(path: &Path, error: &std::io::Error) -> Error {
     Error::Io { operation: "reading", path: path.to_owned(), message: error.to_string() }
 }
 
+/// Which version has written a file. Its first batch shows that, because each start begins a new file.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// No batch with changes has been read.
+    Unknown,
+    Marked,
+    /// A batch counts if it follows the previous one with the change `next`. After damage, reading resumes with the next
+    /// block, and `SYNCED` reveals a loss within the last block. Without `SYNCED` every offset is tried, unless the file
+    /// has remains.
+    Unmarked {
+        next: u64,
+    },
+}
+
 /// Follows the intact batches.
 struct Survey {
+    mark: Mark,
+    lacks_synced: bool,
+    imitations: Imitations,
     /// The number of the last change in a table file.
     flushed: u64,
     /// The number of the last change in an intact batch.
@@ -100,8 +116,16 @@ struct Survey {
 }
 
 impl Survey {
-    fn new(first_file: &Path, flushed: u64) -> Self {
-        Self { flushed, last: None, path: first_file.to_owned(), offset: 0 }
+    fn new(first_file: &Path, flushed: u64, synced: u64, mark: Mark) -> Self {
+        Self {
+            mark,
+            lacks_synced: synced == 0,
+            imitations: Imitations::default(),
+            flushed,
+            last: None,
+            path: first_file.to_owned(),
+            offset: 0,
+        }
     }
 
     fn last_change(&self) -> u64 {
@@ -110,10 +134,18 @@ impl Survey {
 
     /// Reads the next file.
     fn file(&mut self, path: &Path, number: u64, bytes: &[u8]) -> Result<()> {
+        let mut fragments = Fragments::new(bytes, number);
+        let (mark, tries_all) = (self.mark, self.lacks_synced && !fragments.has_remains());
+        let search = |origin| match origin {
+            Origin::Unknown | Origin::Unmarked { .. } if tries_all => Search::Anything,
+            Origin::Unknown | Origin::Marked => Search::Marked(mark),
+            Origin::Unmarked { .. } => Search::Nothing,
+        };
+        let (mut origin, mut after_damage, mut end) = (Origin::Unknown, false, 0);
         let mut batch: Option<WalBatch> = None;
-        for fragment in Fragments::new(bytes, number) {
+        while let Some(fragment) = fragments.next(search(origin)) {
             let Fragment::Intact { first, last, payload } = fragment else {
-                batch = None;
+                (batch, after_damage) = (None, true);
                 continue;
             };
             if first {
@@ -123,9 +155,20 @@ impl Survey {
             if let Some(batch) = &mut batch {
                 batch.take(&bytes[payload.clone()]);
             }
-            if let Some(batch) = batch.take_if(|_| last) {
-                self.batch(path, &batch, payload.end as u64)?;
-            }
+            let Some(batch) = batch.take_if(|_| last) else { continue };
+            origin = match origin {
+                _ if mark.is_on(&batch.header) => Origin::Marked,
+                Origin::Marked => continue,
+                Origin::Unknown if after_damage && !self.lacks_synced => continue,
+                Origin::Unknown if batch.changes() == 0 => Origin::Unknown,
+                Origin::Unmarked { next } if !after_damage && batch.first_change() != next => break,
+                _ => Origin::Unmarked { next: batch.first_change().saturating_add(batch.changes()) },
+            };
+            end = payload.end;
+            self.batch(path, &batch, end as u64)?;
+        }
+        if fragments.misleads_rocksdb(end, mark) {
+            self.imitations.0.insert(path.to_owned(), end as u64);
         }
         Ok(())
     }
@@ -160,13 +203,13 @@ impl Survey {
 /// A batch that is assembled from its fragments; only its header is kept.
 #[derive(Default)]
 struct WalBatch {
-    /// The first twelve bytes.
+    /// The first [`HEAD`] bytes.
     header: Vec<u8>,
 }
 
 impl WalBatch {
     fn take(&mut self, payload: &[u8]) {
-        let missing = 12 - self.header.len();
+        let missing = HEAD - self.header.len();
         self.header.extend_from_slice(&payload[..missing.min(payload.len())]);
     }
 
@@ -178,104 +221,5 @@ impl WalBatch {
         self.header
             .get(8..12)
             .map_or(0, |bytes| u32::from_le_bytes(bytes.try_into().expect("four bytes")).into())
-    }
-}
-
-enum Fragment {
-    Intact {
-        first: bool,
-        last: bool,
-        payload: Range<usize>,
-    },
-    /// Bytes that are no valid fragment: the data has ended, or is damaged.
-    Damaged,
-}
-
-/// The fragments of a file.
-struct Fragments<'a> {
-    bytes: &'a [u8],
-    /// The lower half of the file's number, as in the fragment headers.
-    number: [u8; 4],
-    position: usize,
-}
-
-impl<'a> Fragments<'a> {
-    fn new(bytes: &'a [u8], number: u64) -> Self {
-        let low = number.to_le_bytes();
-        Self { bytes, number: [low[0], low[1], low[2], low[3]], position: 0 }
-    }
-
-    /// The range of the payload according to the header at the current position; `None` if it does not fit
-    /// into the block.
-    fn payload(&self) -> Option<Range<usize>> {
-        let header = self.bytes.get(self.position..self.position + HEADER)?;
-        let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
-        let payload = self.position + HEADER..self.position + HEADER + length;
-        let within_block = self.position % BLOCK + HEADER + length <= BLOCK;
-        (within_block && payload.end <= self.bytes.len()).then_some(payload)
-    }
-
-    /// Reads the fragment at the current position; `None` if it is damaged.
-    fn read(&self) -> Option<(u8, Range<usize>)> {
-        let payload = self.payload()?;
-        let header = &self.bytes[self.position..payload.start];
-        let kind = header[6];
-        if header[7..11] != self.number {
-            return None;
-        }
-        let stored = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
-        let sum = crc32c::crc32c(&self.bytes[self.position + 6..payload.end]);
-        (mask(sum) == stored).then_some((kind, payload))
-    }
-
-    /// Moves to the next valid fragment in this block, or to the next block. The length in a damaged header
-    /// cannot be trusted, so every offset is tried.
-    fn skip_damage(&mut self) {
-        static ZEROS: [u8; BLOCK] = [0; BLOCK];
-        let end = (self.position + 1).next_multiple_of(BLOCK).min(self.bytes.len());
-        if ZEROS.starts_with(&self.bytes[self.position..end]) {
-            self.position = end;
-        }
-        while self.position < end {
-            self.position += 1;
-            let at = self.position + 7;
-            if at < end && self.bytes[at] == self.number[0] && self.read().is_some() {
-                return;
-            }
-        }
-    }
-}
-
-/// RocksDB masks checksums so that checksums of data that contains checksums work.
-fn mask(sum: u32) -> u32 {
-    sum.rotate_right(15).wrapping_add(0xa282_ead8)
-}
-
-impl Iterator for Fragments<'_> {
-    type Item = Fragment;
-
-    fn next(&mut self) -> Option<Fragment> {
-        loop {
-            let left = BLOCK - self.position % BLOCK;
-            if left < HEADER {
-                self.position += left;
-            }
-            if self.position >= self.bytes.len() {
-                return None;
-            }
-            let Some((kind, payload)) = self.read() else {
-                self.skip_damage();
-                return Some(Fragment::Damaged);
-            };
-            self.position = payload.end;
-            match kind {
-                5 => return Some(Fragment::Intact { first: true, last: true, payload }),
-                6 => return Some(Fragment::Intact { first: true, last: false, payload }),
-                7 => return Some(Fragment::Intact { first: false, last: false, payload }),
-                8 => return Some(Fragment::Intact { first: false, last: true, payload }),
-                // Other types describe the file and do not belong to a batch.
-                _ => {}
-            }
-        }
     }
 }

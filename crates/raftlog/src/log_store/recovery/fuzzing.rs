@@ -1,11 +1,14 @@
 //! Fuzz target for the detection of damage: arbitrary files, files with valid fragments of arbitrary content,
 //! and valid files with one changed byte.
 
-use super::{BLOCK, HEADER, Path, Result, Survey, mask};
+use super::fragments::{BLOCK, HEADER, mask};
+use super::{Path, Result, Survey};
+use crate::log_store::mark::{LOG_DATA, Mark};
 use crate::log_store::synced;
 
 /// The number of the file.
 const NUMBER: u64 = 12;
+const MARK: Mark = Mark(0x6b1d_39f4_c207_85ae);
 /// Longer files take longer and find nothing more.
 const FILE_BYTES_MAX: usize = 4 * BLOCK;
 
@@ -15,7 +18,7 @@ pub fn wal(bytes: &[u8]) {
     match how % 3 {
         0 => drop(survey(bytes)),
         1 => drop(survey(&fragments(bytes))),
-        _ => one_byte_changed(bytes),
+        _ => [None, Some(MARK)].into_iter().for_each(|mark| one_byte_changed(bytes, mark)),
     }
 }
 
@@ -29,7 +32,7 @@ pub fn synced(bytes: &[u8]) {
 /// The number of the last change in a file that follows the change `flushed`.
 fn survey_after(flushed: u64, file: &[u8]) -> Result<u64> {
     let path = Path::new("000012.log");
-    let mut survey = Survey::new(path, flushed);
+    let mut survey = Survey::new(path, flushed, 0, MARK);
     survey.file(path, NUMBER, file).map(|()| survey.last_change())
 }
 
@@ -53,7 +56,7 @@ fn fragments(mut bytes: &[u8]) -> Vec<u8> {
 
 /// Checks a file with batches of the given lengths. All of them must be found. After changing one byte,
 /// damage must be reported, unless only the last batch is missing.
-fn one_byte_changed(bytes: &[u8]) {
+fn one_byte_changed(bytes: &[u8], mark: Option<Mark>) {
     let Some((place, lengths)) = bytes.split_first_chunk::<4>() else { return };
     let (mut file, mut ends, mut change) = (Vec::new(), Vec::new(), 1_u64);
     for length in lengths.as_chunks::<2>().0 {
@@ -62,7 +65,10 @@ fn one_byte_changed(bytes: &[u8]) {
         }
         let changes = u32::from(length[1] % 7) + 1;
         let mut payload = [&change.to_le_bytes()[..], &changes.to_le_bytes()[..]].concat();
-        payload.resize(12 + usize::from(u16::from_be_bytes(*length)), length[0]);
+        if let Some(mark) = mark {
+            payload.extend(LOG_DATA.into_iter().chain(mark.for_change(change)));
+        }
+        payload.resize(payload.len() + usize::from(u16::from_be_bytes(*length)), length[0]);
         batch(&mut file, &payload);
         change += u64::from(changes);
         ends.push((file.len(), change - 1));

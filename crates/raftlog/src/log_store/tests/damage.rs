@@ -1,5 +1,6 @@
 //! An incomplete last batch is removed; any other damage is refused.
 
+mod imitations;
 mod sweep;
 
 use super::*;

@@ -41,7 +41,7 @@ impl Raw {
         HEAD + self.body.len() as u64
     }
 
-    /// Whether one of the body's sectors is all zeros, which means that it was never written to the disk.
+    /// Whether one of the body's sectors is all zeros, like a sector that was never written to the disk.
     pub(crate) fn has_unwritten_sector(&self) -> bool {
         let mut rest = self.body.as_ref();
         let mut at = self.begin;

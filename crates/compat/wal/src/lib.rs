@@ -25,7 +25,8 @@
 //!
 //! If a member is killed during a write, the log's last record may be incomplete. Like etcd, this crate
 //! ignores the last record of the last segment if the file ends within it, or if one of its sectors is still
-//! all zeros. Any other damage is an [`Error`], and nothing after it is read.
+//! all zeros. Unlike etcd, it does not do so if later records show that the record was synced.
+//! Any other damage is an [`Error`], and nothing after it is read.
 //!
 //! # Limits
 //!

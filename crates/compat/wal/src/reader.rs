@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::frame::{self, Next};
+use crate::frame::{self, Next, Raw};
 use crate::record::{self, Record};
 use crate::segment::{Segment, segments};
 use crate::{Error, Place, Result};
@@ -34,6 +34,28 @@ struct Open {
 impl Open {
     fn place(&self) -> Place {
         Place { file: self.path.clone(), offset: self.offset }
+    }
+
+    /// Whether a crash explains the invalid record at `place`, which was just read. Reads the rest of the segment.
+    ///
+    /// A sector of zeros does not prove that, because it may be part of a value. etcd syncs entries together with the
+    /// hard state that follows them, and only then writes more. So a record after these shows that all were complete.
+    fn is_torn(&mut self, place: &Place, raw: &Raw, kind: Option<i64>) -> Result<bool> {
+        if !raw.has_unwritten_sector() {
+            return Ok(false);
+        }
+        let mut offset = place.offset + raw.frame_len();
+        let (mut has_entry, mut is_synced) = (kind == Some(record::ENTRY), false);
+        let failed = |source| Error::Io { path: place.file.clone(), source };
+        while let Next::Record(framed, raw) = frame::next(&mut self.file, offset, self.len).map_err(failed)? {
+            if is_synced {
+                return Ok(false);
+            }
+            has_entry |= framed.kind == record::ENTRY;
+            is_synced = has_entry && framed.kind == record::HARD_STATE;
+            offset += raw.frame_len();
+        }
+        Ok(true)
     }
 }
 
@@ -111,10 +133,10 @@ impl Reader {
                 }
                 Next::Short if is_last => return Ok(self.tear(place)),
                 Next::Short => return Err(Error::corrupt(place, "unexpected EOF")),
-                Next::Undecodable(_, raw) if is_last && raw.has_unwritten_sector() => {
-                    return Ok(self.tear(place));
-                }
-                Next::Undecodable(error, _) => {
+                Next::Undecodable(error, raw) => {
+                    if is_last && open.is_torn(&place, &raw, None)? {
+                        return Ok(self.tear(place));
+                    }
                     return Err(Error::corrupt(place, format!("a record does not decode: {error}")));
                 }
             };
@@ -130,7 +152,7 @@ impl Reader {
             }
             self.crc = crc32c::crc32c_append(self.crc, &framed.data);
             if framed.crc != self.crc {
-                if is_last && raw.has_unwritten_sector() {
+                if is_last && open.is_torn(&place, &raw, Some(framed.kind))? {
                     return Ok(self.tear(place));
                 }
                 return Err(mismatch(place, framed.crc, self.crc));

@@ -204,6 +204,21 @@ fn a_last_record_with_an_unwritten_sector_is_incomplete() {
     }
 }
 
+/// Regression: zeros in a value made its damaged record look incomplete, and all later entries were left out.
+#[test]
+fn zeros_in_a_value_do_not_hide_damage_to_a_synced_record() {
+    let entry = |index| Record::Entry(Entry { kind: 0, term: 1, index, data: vec![0; 2000].into() });
+    let mut writer = Writer::default();
+    writer.cut();
+    let state = Record::HardState(HardState { term: 1, ..HardState::default() });
+    for (record, is_refused) in [(entry(1), false), (entry(2), false), (state, false), (entry(3), true)] {
+        writer.add(&record);
+        let mut segments = writer.segments.clone();
+        segments[0][100] ^= 1;
+        assert_eq!(records(reader(&segments)).is_err(), is_refused);
+    }
+}
+
 #[test]
 fn errors_name_the_position_and_the_damage() {
     let (segment, begin) = with_large_entry();

@@ -52,7 +52,7 @@ pub fn write(
             value(list, wire_type, &mut wire, style, text)?;
             continue;
         }
-        let Some(field) = message.get_field(number) else {
+        let Some(field) = message.get_field(number).filter(|field| !is_from_later_etcd(field)) else {
             skip_field(wire_type, number, &mut wire, DecodeContext::default())?;
             continue;
         };
@@ -73,6 +73,11 @@ pub fn write(
     end(last.as_ref(), style, text);
     text.push(b'}');
     Ok(())
+}
+
+/// Parsers of JSON refuse unknown fields, so JSON has only those of the version of etcd that a member reports.
+fn is_from_later_etcd(field: &FieldDescriptor) -> bool {
+    field.full_name() == "etcdserverpb.ResponseHeader.leader_id"
 }
 
 fn end(field: Option<&FieldDescriptor>, style: Style, text: &mut Vec<u8>) {

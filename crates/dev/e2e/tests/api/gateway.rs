@@ -35,7 +35,6 @@ fn masked(mut value: Value) -> Value {
                     *field = field.is_string().into();
                 }
             }
-            fields.remove("leader_id");
             if fields.contains_key("code") {
                 fields.remove("error");
             }
@@ -158,9 +157,9 @@ fn responses_match_a_real_etcd() {
     });
 }
 
-/// As in etcd 3.8, every header that names the member names the leader, too.
+/// Regression: headers had the field `leader_id` of etcd 3.8, which strict parsers for 3.7 refuse.
 #[test]
-fn headers_name_the_leader() {
+fn headers_lack_the_leader() {
     run_alone(async {
         let member =
             Member::start_with(Target::Binary, Settings { default_peer_url: true, ..Settings::default() })
@@ -169,8 +168,8 @@ fn headers_name_the_leader() {
         for (path, body) in REQUESTS {
             let text = Http::send(&member, "POST", &format!("/v3/{path}"), &[], body).await.body().await;
             let count = |field: &str| text.matches(&format!(r#""{field}":"10276657743932975437""#)).count();
-            assert_eq!(count("leader_id"), count("member_id"), "{path}: {text}");
-            headers += count("leader_id");
+            assert!(!text.contains("leader_id"), "{path}: {text}");
+            headers += count("member_id");
         }
         assert!(headers > REQUESTS.len() / 2, "{headers}");
     });

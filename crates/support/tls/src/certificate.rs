@@ -23,7 +23,7 @@ pub(crate) struct Names {
     pub(crate) serial: Vec<u8>,
 }
 
-fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Rustls> {
+pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Rustls> {
     let (_, certificate) = X509Certificate::from_der(der)
         .map_err(|_| Rustls::InvalidCertificate(CertificateError::BadEncoding))?;
     Ok(certificate)

@@ -48,7 +48,7 @@ fn matches(pattern: &str, host: &str) -> bool {
         }
 }
 
-fn is_label(label: &str) -> bool {
+pub(crate) fn is_label(label: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
 }

@@ -44,6 +44,7 @@ mod self_signed;
 mod settings;
 mod suites;
 mod trusted;
+mod uri_constraints;
 mod verify;
 mod words;
 

@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, GeneralSubtree,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -13,6 +13,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier as _;
 
 use super::{Authority, EC_PKCS8, Files, RSA_PKCS8, meet};
+use crate::compatible::Compatible;
 use crate::verify::ClientVerifier;
 use crate::{Settings, Version, words};
 
@@ -190,4 +191,103 @@ fn a_chain_longer_than_the_ca_allows_is_refused() {
     let friend = issued(&client, "friend", |_| {});
     assert_eq!(verify(&root.pem(), client.der(), &[]), Ok(()));
     assert_eq!(verify(&root.pem(), friend.der(), &[client.der()]), Err(UNKNOWN.to_owned()));
+}
+
+/// Verifies a chain of root (0), intermediate (1) and leaf (2), each of which `edit` may change.
+fn verify_chain(edit: impl Fn(usize, &mut CertificateParams)) -> Result<(), String> {
+    let mut all = [params("root", ca), params("issuer", ca), params("client", |_| {})];
+    all.iter_mut().enumerate().for_each(|(level, params)| edit(level, params));
+    let ([root, issuer, client], key) = (all, || KeyPair::generate().unwrap());
+    let root = Party::self_signed(root, key()).unwrap();
+    let issuer = Party::signed_by(issuer, key(), &root).unwrap();
+    let client = Party::signed_by(client, key(), &issuer).unwrap();
+    let verdict = verify(&root.pem(), client.der(), &[issuer.der()]);
+    // A client must gain nothing if it presents the rewritten certificate beside the signed one.
+    let rewritten = Compatible::of(client.der()).der.into_owned();
+    assert!(verdict.is_ok() || verify(&root.pem(), &rewritten, &[issuer.der(), client.der()]).is_err());
+    verdict
+}
+
+fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    [&[tag, u8::try_from(content.len()).unwrap()], content].concat()
+}
+
+/// The critical extension 2.5.29.`number`, whose value is a sequence.
+fn critical(number: u64, content: &[u8]) -> CustomExtension {
+    let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, number], der(0x30, content));
+    extension.set_criticality(true);
+    extension
+}
+
+/// Regression: certificates of company authorities were refused, which etcd accepts.
+#[test]
+fn the_usage_any_and_critical_policies_are_accepted_and_a_refusal_names_its_cause() {
+    let edits: [(Edit, Option<&str>); 4] = [
+        (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any], None),
+        (|params| params.custom_extensions = vec![critical(32, &[0x30, 6, 6, 4, 0x55, 0x1d, 0x20, 0])], None),
+        (
+            |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning],
+            Some("incompatible key usage"),
+        ),
+        (
+            |params| params.custom_extensions = vec![critical(36, &[0x80, 1, 0])],
+            Some("extension 2.5.29.36 in the certificate of"),
+        ),
+    ];
+    for (edit, cause) in edits {
+        for edited in [1, 2] {
+            let verdict = verify_chain(|level, params| {
+                if level == edited {
+                    edit(params);
+                }
+            });
+            match cause {
+                None => assert_eq!(verdict, Ok(())),
+                Some(cause) => {
+                    assert!(verdict.as_ref().is_err_and(|error| error.contains(cause)), "{verdict:?}")
+                }
+            }
+        }
+    }
+}
+
+/// Regression: every URI below a constraint on URIs was refused.
+#[test]
+fn each_issuer_constrains_the_uris_below_it() {
+    let (permitted, excluded) = (0xa0, 0xa1);
+    let long = [150, 300].map(|length| format!("s://a.test/{}", "x".repeat(length)));
+    let no_hosts = [
+        "urn:a.test",
+        "s:///a.test",
+        "s://10.0.0.1",
+        "s://a.test:1@b.test",
+        "s://a%2etest",
+        "s://a.test.",
+        "",
+    ];
+    for (list, domain, accepted, refused) in [
+        (
+            permitted,
+            &b"a.test"[..],
+            &["s://a.test", "s://A.test:1/x", &long[0], &long[1]][..],
+            &["s://b.test/a.test", "s://x.a.test"][..],
+        ),
+        (permitted, b".a.test", &["s://x.a.test"], &["s://a.test", "s://xa.test"]),
+        (excluded, b"a.test", &["s://xa.test"], &["s://a.test/x", "s://x.A.test"]),
+        (excluded, b"s://a.test", &[], &["s://a.test"]),
+        (permitted, b"\xff", &[], &["s://a.test"]),
+    ] {
+        let constraint = critical(30, &der(list, &der(0x30, &der(0x86, domain))));
+        for uri in accepted.iter().chain(refused).chain(&no_hosts) {
+            for (constraining, named) in [(0, 1), (0, 2), (1, 2)] {
+                let verdict = verify_chain(|level, params| {
+                    params.custom_extensions.extend((level == constraining).then(|| constraint.clone()));
+                    params
+                        .subject_alt_names
+                        .extend((level == named).then(|| SanType::URI((*uri).try_into().unwrap())));
+                });
+                assert_eq!(verdict.is_ok(), accepted.contains(uri), "{uri} below {domain:?}: {verdict:?}");
+            }
+        }
+    }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tls::{Connector, Settings};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::go;
@@ -37,8 +36,7 @@ async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
         Some(("https", address)) => (true, address),
         Some(_) => return None,
     };
-    let dialed = go::dialed(address);
-    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(&*dialed)).await {
+    let stream = match timeout(CONNECT_TIMEOUT, tcp::connect(address)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Some(format!("dial tcp {address}: {}", go::os_error(&error))),
         Err(_) => return Some(format!("dial tcp {address}: i/o timeout")),
@@ -47,8 +45,7 @@ async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
         return None;
     }
     let connector = Connector::new(Settings { insecure_skip_verify: true, ..Settings::default() }).ok()?;
-    let host = dialed.rsplit_once(':').map_or(&*dialed, |(host, _)| host);
-    let answer = timeout(CONNECT_TIMEOUT, connector.connect(host, stream)).await;
+    let answer = timeout(CONNECT_TIMEOUT, connector.connect(tcp::host(address), stream)).await;
     matches!(answer, Ok(Ok(_))).then(|| format!("the endpoint uses TLS; write https://{address}"))
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use dns::{Resolver, Service};
 use tls::{Connector, Settings};
-use tokio::net::TcpStream;
 
 use crate::error::{Error, Result};
 use crate::flags::ClusterOptions;
@@ -86,7 +85,7 @@ async fn verify(connector: &Connector, member: &Found) -> std::result::Result<()
     }
     let address = member.address();
     let host = member.service.target.trim_end_matches('.');
-    let connect = async { connector.connect(host, TcpStream::connect(&address).await?).await };
+    let connect = async { connector.connect(host, tcp::connect(&address).await?).await };
     match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
         Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err("no answer".to_owned()),

@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::accept::{accept, tune};
-use crate::address::listened;
+use crate::accept::accept;
 use crate::discovery;
 use crate::error::{Error, Result};
 use crate::flags::GatewayOptions;
@@ -34,14 +33,13 @@ impl Gateway {
     /// # Errors
     /// An endpoint or the address to listen on is invalid, or a member is the gateway itself.
     pub async fn start(options: GatewayOptions) -> Result<Self> {
-        let addresses = listened(&options.listen_addr).await.map_err(|_| {
+        let addresses = tcp::listened(&options.listen_addr).await.map_err(|_| {
             Error::option(format!("failed to validate listen address: {}", options.listen_addr))
         })?;
         let members = Endpoints::find(&options).await?;
         members.check_against(&addresses, &options.listen_addr).await?;
         let failed = |source| Error::Listen { address: options.listen_addr.clone(), source };
-        let listener = TcpListener::bind(&*addresses).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+        let (listener, address) = tcp::listen(&options.listen_addr).await.map_err(failed)?;
         tracing::info!(endpoints = %members, "ready to proxy client requests");
         let members = Arc::new(members);
         let delay = if options.retry_delay.is_zero() { RETRY_DELAY } else { options.retry_delay };
@@ -76,7 +74,6 @@ async fn serve(listener: TcpListener, members: Arc<Endpoints>) {
 /// Forwards a connection until both sides have closed it, or one is broken.
 async fn forward(mut client: TcpStream, members: Arc<Endpoints>) {
     let Some(mut member) = members.connect().await else { return };
-    tune(&member);
     if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut member).await {
         tracing::debug!(%error, "connection broke");
     }
@@ -141,8 +138,8 @@ impl Endpoints {
         };
         for member in &self.members {
             // A name that is unknown now may be known later.
-            let Ok(mut addresses) = lookup_host(&member.address).await else { continue };
-            if let Some(own) = addresses.find(|address| is_own(*address)) {
+            let Ok(addresses) = tcp::resolve(&member.address).await else { continue };
+            if let Some(own) = addresses.into_iter().find(|address| is_own(*address)) {
                 return Err(Error::option(format!(
                     "SRV or endpoint ({}->{own}) should not resolve to the gateway listen addr ({listen_addr})",
                     member.address
@@ -211,7 +208,7 @@ impl Member {
 
     /// Connects, and records whether the member is reachable.
     async fn connect(&self) -> io::Result<TcpStream> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address));
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(&self.address));
         let connected =
             connecting.await.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")));
         if !self.is_active.swap(connected.is_ok(), Ordering::Relaxed) && connected.is_ok() {

@@ -13,7 +13,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::address::listened;
 use crate::calls::Calls;
 use crate::discovery;
 use crate::error::{Error, Result};
@@ -125,11 +124,7 @@ fn port(options: &ClientOptions, members: usize) -> Port {
 }
 
 async fn listen(address: &str) -> Result<(TcpListener, SocketAddr)> {
-    let failed = |source| Error::Listen { address: address.to_owned(), source };
-    let addresses = listened(address).await.map_err(failed)?;
-    let listener = TcpListener::bind(&*addresses).await.map_err(failed)?;
-    let bound = listener.local_addr().map_err(failed)?;
-    Ok((listener, bound))
+    tcp::listen(address).await.map_err(|source| Error::Listen { address: address.to_owned(), source })
 }
 
 /// The listener for metrics, and whether it uses TLS.

@@ -18,7 +18,6 @@
 //! ```
 
 mod accept;
-mod address;
 mod calls;
 mod discovery;
 mod error;

@@ -1,7 +1,7 @@
 //! Opens connections: TCP or a Unix socket, with or without TLS.
 //!
-//! Plain connections are opened by tonic. For TLS, tonic calls a service that connects and performs the
-//! handshake. The service applies the connect timeout itself. If tonic did, a timeout would look like a
+//! tonic calls a service that connects and performs the handshake; it opens only plain Unix sockets itself.
+//! The service applies the connect timeout itself. If tonic did, a timeout would look like a
 //! broken connection, on which a request may have been sent.
 
 use std::borrow::Cow;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, service_fn};
 
@@ -153,6 +153,14 @@ impl Dialer {
             .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
         let limit = options.connect_timeout;
         let Some(connector) = connector else {
+            if let Place::Tcp(address) = &target.place {
+                let address = with_port(address, 80);
+                let dial = move |_| {
+                    let address = address.clone();
+                    async move { within(limit, tcp::connect(&address)).await.map(TokioIo::new) }
+                };
+                return Ok(transport.connect_with_connector_lazy(service_fn(dial)));
+            }
             if !limit.is_zero() {
                 transport = transport.connect_timeout(limit);
             }
@@ -161,13 +169,13 @@ impl Dialer {
         let (host, last) = (target.host(), last.clone());
         Ok(match target.place {
             Place::Tcp(address) => {
-                let address = with_port(&address);
+                let address = with_port(&address, 443);
                 let dial = move |_| {
                     let (connector, host, address) = (connector.clone(), host.clone(), address.clone());
                     let last = last.clone();
                     async move {
                         let stream =
-                            async { handshake(&connector, &host, connect_tcp(&address, limit).await?).await };
+                            async { handshake(&connector, &host, tcp::connect(&address).await?).await };
                         accepted(within(limit, stream).await, last)
                     }
                 };
@@ -199,28 +207,12 @@ async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -
     tokio::time::timeout(limit, step).await.unwrap_or_else(|_| Err(late()))
 }
 
-/// Connects to the first address of a host that accepts. Each address gets an equal share of the timeout, so
-/// that an unresponsive one leaves time for the next.
-async fn connect_tcp(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    let addresses: Vec<_> = tokio::net::lookup_host(address).await?.collect();
-    let share = limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in addresses {
-        match within(share, TcpStream::connect(address)).await {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
-/// Adds the port of HTTPS to an address without a port.
-fn with_port(address: &str) -> String {
+/// Returns `HOST:PORT` of a URL without its scheme, which may have a user and a path, and may lack the port.
+fn with_port(address: &str, default: u16) -> String {
+    let address =
+        address.split(['/', '?', '#']).next().and_then(|rest| rest.rsplit('@').next()).unwrap_or(address);
     let after_host = address.rsplit(']').next().unwrap_or(address);
-    if after_host.contains(':') { address.to_owned() } else { format!("{address}:443") }
+    if after_host.contains(':') { address.to_owned() } else { format!("{address}:{default}") }
 }
 
 async fn handshake<S>(connector: &Connector, host: &str, stream: S) -> io::Result<tls::ClientStream<S>>
@@ -247,7 +239,6 @@ fn accepted<S: AsyncRead + Unpin>(
 fn transport(uri: &str, options: &ConnectOptions) -> std::result::Result<Endpoint, String> {
     let mut transport = Endpoint::from_shared(uri.to_owned())
         .map_err(|error| error.to_string())?
-        .tcp_nodelay(true)
         .keep_alive_timeout(options.keepalive_timeout)
         .keep_alive_while_idle(options.keepalive_while_idle)
         .initial_stream_window_size(1 << 20)
@@ -298,8 +289,9 @@ mod tests {
         assert_eq!(host("https://a.example:2379"), "a.example");
         assert_eq!(host("https://[::1]:2379"), "[::1]");
         assert_eq!(host("unixs:///run/localhost:1"), "localhost");
-        assert_eq!(with_port("[::1]"), "[::1]:443");
-        assert_eq!(with_port("a:1"), "a:1");
+        assert_eq!(with_port("[::1]", 443), "[::1]:443");
+        assert_eq!(with_port("a:1", 443), "a:1");
+        assert_eq!(with_port("u:p@a/v3", 80), "a:80");
     }
 
     #[test]

@@ -112,6 +112,11 @@ impl Url {
         self.port
     }
 
+    /// The text after the scheme: `HOST:PORT`, or the path of a Unix socket.
+    pub(crate) fn authority(&self) -> &str {
+        self.text.split_once("://").unwrap_or_default().1
+    }
+
     pub(crate) fn as_str(&self) -> &str {
         &self.text
     }

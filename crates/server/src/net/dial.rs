@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftlog::{Dial, Io};
 use tls::{Connector, Settings};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use crate::config::url::{Address, Scheme, Url};
 use crate::error::Result;
@@ -59,9 +59,7 @@ impl Dialler {
         let url = Url::parse(&url).map_err(invalid)?;
         match url.scheme() {
             Scheme::Http | Scheme::Https => {
-                let socket = TcpStream::connect((url.host(), url.port())).await?;
-                socket.set_nodelay(true)?;
-                self.secure(&url, socket).await
+                self.secure(&url, tcp::connect_to_peer(url.authority()).await?).await
             }
             Scheme::Unix | Scheme::Unixs => match url.address().map_err(invalid)? {
                 Address::Unix(path) => self.secure(&url, UnixStream::connect(path).await?).await,

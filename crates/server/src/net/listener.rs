@@ -1,21 +1,18 @@
 //! Listening sockets.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raftlog::{Dial, Io};
 use serve::{Accepted, Listen, Wire};
 use tls::Acceptor;
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::config::url::{Address, Url};
 use crate::error::{Error, Result};
-
-/// The length of the queue of connections to be accepted.
-const BACKLOG: u32 = 1024;
 
 /// A network that takes the place of TCP, for tests and simulations.
 pub trait Network: Dial {
@@ -45,7 +42,8 @@ pub(crate) struct Listener {
 
 #[derive(Debug)]
 enum Socket {
-    Tcp(TcpListener),
+    /// With the address as it was given: the socket for `0.0.0.0` has the address `::`.
+    Tcp(TcpListener, IpAddr),
     /// In a [`Network`].
     Virtual(SocketAddr, Mutex<mpsc::UnboundedReceiver<Box<dyn Io + Sync>>>),
     Unix {
@@ -82,7 +80,7 @@ impl Listener {
         for url in urls {
             match (listeners.iter_mut().find(|listener| listener.differs_in_tls(url)), acceptor) {
                 (Some(listener), Some(acceptor)) => listener.wire = Wire::Either(Arc::clone(acceptor)),
-                _ => listeners.push(Self::bind(url, acceptor, binding)?),
+                _ => listeners.push(Self::bind(url, urls, acceptor, binding)?),
             }
         }
         Ok(listeners)
@@ -104,12 +102,17 @@ impl Listener {
             && url.scheme().is_tls() != self.url.scheme().is_tls()
     }
 
-    /// Binds a URL. Port 0 selects a free port, and an existing socket file is replaced. The acceptor is used
+    /// Binds one of `all` URLs. Port 0 selects a free port, and an existing socket file is replaced. The acceptor is used
     /// if the URL requires TLS.
     ///
     /// # Errors
     /// The URL has no valid address, binding fails, or there is no acceptor for a URL with TLS.
-    fn bind(url: &str, acceptor: Option<&Arc<Acceptor>>, binding: Binding<'_>) -> Result<Self> {
+    fn bind(
+        url: &str,
+        all: &[String],
+        acceptor: Option<&Arc<Acceptor>>,
+        binding: Binding<'_>,
+    ) -> Result<Self> {
         let url = Url::parse(url).map_err(Error::Config)?;
         let wire = match (url.scheme().is_tls(), acceptor) {
             (false, _) => Wire::Plain,
@@ -120,7 +123,7 @@ impl Listener {
         };
         let socket = match url.address().map_err(Error::Config)? {
             Address::Tcp(address) => match binding.network {
-                None => Socket::Tcp(bind_tcp(address, binding.reuse_port)?),
+                None => bind_tcp(address, all, binding.reuse_port)?,
                 Some(network) => {
                     let accepted =
                         network.listen(address).map_err(Error::io(format!("listen on {address}")))?;
@@ -140,7 +143,7 @@ impl Listener {
         let socket = TcpListener::from_std(std::os::fd::OwnedFd::from(socket).into()).unwrap();
         Self {
             url: Url::parse("http://127.0.0.1:0").unwrap(),
-            socket: Socket::Tcp(socket),
+            socket: Socket::Tcp(socket, Ipv4Addr::LOCALHOST.into()),
             wire: Wire::Plain,
         }
     }
@@ -148,9 +151,10 @@ impl Listener {
     /// The bound address, or `None` for a Unix socket.
     pub(crate) fn address(&self) -> Result<Option<SocketAddr>> {
         match &self.socket {
-            Socket::Tcp(listener) => {
-                listener.local_addr().map(Some).map_err(Error::io("read the address of a listener"))
-            }
+            Socket::Tcp(listener, ip) => listener
+                .local_addr()
+                .map(|bound| Some((*ip, bound.port()).into()))
+                .map_err(Error::io("read the address of a listener")),
             Socket::Virtual(address, _) => Ok(Some(*address)),
             Socket::Unix { .. } => Ok(None),
         }
@@ -166,7 +170,7 @@ impl Listen for Listener {
 
     async fn accept(&self) -> io::Result<Accepted<Self::Other>> {
         match &self.socket {
-            Socket::Tcp(listener) => listener.accept().await.map(|(stream, _)| Accepted::Tcp(stream)),
+            Socket::Tcp(listener, _) => listener.accept().await.map(|(stream, _)| Accepted::Tcp(stream)),
             Socket::Unix { listener, .. } => {
                 listener.accept().await.map(|(stream, _)| Accepted::Other(Box::new(stream) as Self::Other))
             }
@@ -190,15 +194,22 @@ impl std::fmt::Display for Listener {
     }
 }
 
-fn bind_tcp(address: SocketAddr, reuse_port: bool) -> Result<TcpListener> {
-    let bind = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.set_reuseport(reuse_port)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    bind().map_err(|error| in_gos_words(error, format!("listen tcp {address}: bind")))
+fn bind_tcp(address: SocketAddr, all: &[String], reuse_port: bool) -> Result<Socket> {
+    let mut options = tcp::BindOptions::default();
+    (options.reuse_port, options.one_family) = (reuse_port, lists_both_families(all, address.port()));
+    match tcp::bind(address, options) {
+        Ok((listener, bound)) => Ok(Socket::Tcp(listener, bound.ip())),
+        Err(error) => Err(in_gos_words(error, format!("listen tcp {address}: bind"))),
+    }
+}
+
+/// Whether the URLs have both `0.0.0.0` and an IPv6 address for this port.
+fn lists_both_families(urls: &[String], port: u16) -> bool {
+    let mut ips = urls.iter().filter_map(|url| match Url::parse(url).ok()?.address() {
+        Ok(Address::Tcp(address)) if port != 0 && address.port() == port => Some(address.ip()),
+        _ => None,
+    });
+    ips.clone().any(|ip| ip == Ipv4Addr::UNSPECIFIED) && ips.any(|ip| ip.is_ipv6())
 }
 
 fn bind_unix(path: &Path) -> Result<Socket> {
@@ -220,4 +231,16 @@ fn in_gos_words(error: io::Error, what: String) -> Error {
         _ => error,
     };
     Error::io(what)(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_leaves_ipv6_to_another_url_with_its_port() {
+        let beside = |other: &str| lists_both_families(&["http://0.0.0.0:1".to_owned(), other.to_owned()], 1);
+        assert!(beside("https://[::1]:1") && beside("http://[::]:1"));
+        assert!(!beside("http://[::1]:2") && !beside("https://0.0.0.0:1"));
+    }
 }

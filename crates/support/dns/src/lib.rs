@@ -3,6 +3,7 @@
 //! etcd uses Go's resolver, which reads `/etc/hosts` and `/etc/resolv.conf` itself. This one reads the same
 //! files, with the same defaults: without a `nameserver` it asks the one on this host. The system's own
 //! resolver would give one name for an address, where etcd considers all of them, and knows no services.
+//! [`system`] has the lookups for connections, which continue to work while the name servers fail.
 //!
 //! ```no_run
 //! # async fn run() -> etcd_rs_dns::Result<()> {
@@ -14,10 +15,13 @@
 //! # }
 //! ```
 
+mod cache;
 mod error;
 mod resolver;
+pub mod system;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+pub use cache::Staleness;
 pub use error::{Error, Result};
 pub use resolver::{Resolver, Service};

@@ -73,7 +73,5 @@ impl Listen for TcpSource {
 
 /// Sends small packets at once, and detects a client that has disappeared.
 pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE).with_interval(TCP_KEEPALIVE);
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
+    tcp::tune(stream, TCP_KEEPALIVE)
 }

@@ -142,7 +142,10 @@ impl Rejected {
     }
 
     fn log(&self, side: Side, remote: Option<SocketAddr>) {
-        let remote_addr = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
+        let remote_addr = remote.map_or_else(
+            || "@".to_owned(),
+            |remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()).to_string(),
+        );
         let endpoint = match side {
             Side::Client => "client",
             Side::Peer { .. } => "peer",

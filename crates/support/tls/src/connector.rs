@@ -92,6 +92,8 @@ impl Connector {
     {
         let host = self.server_name.as_deref().unwrap_or(host);
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        // A certificate has a link-local address without its interface.
+        let host = host.split_once('%').filter(|(ip, _)| ip.contains(':')).map_or(host, |(ip, _)| ip);
         // rustls cannot send a name such as `etcd.1` to the server. For an address it sends no name.
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
         let connector = TlsConnector::from(Arc::new(self.config.current().for_host(host)));

@@ -5,7 +5,11 @@
 
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+
+use dns::Staleness;
+use futures_util::future::Either;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::certificate::Names;
 
@@ -23,13 +27,15 @@ pub(crate) struct System;
 
 impl Lookup for System {
     async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
-        // The files may have changed since the last connection.
-        let resolver = dns::Resolver::system().map_err(io::Error::other)?;
-        resolver.names(address).await.map_err(io::Error::other)
+        dns::system::names(address, Staleness::CERTIFICATE).await
     }
 
     async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        Ok(tokio::net::lookup_host((name, 0)).await?.map(|address| address.ip()).collect())
+        Ok(dns::system::addresses(name, 0, Staleness::CERTIFICATE)
+            .await?
+            .iter()
+            .map(SocketAddr::ip)
+            .collect())
     }
 }
 
@@ -57,32 +63,38 @@ pub(crate) async fn check(names: &Names, remote: IpAddr, lookup: &impl Lookup) -
     ))
 }
 
+/// All lookups run at once, so that a name that no server answers for does not delay a known one.
 async fn has_name(remote: IpAddr, dns: &[String], lookup: &impl Lookup) -> io::Result<bool> {
-    let (patterns, plain): (Vec<_>, Vec<_>) = dns.iter().partition(|name| name.starts_with("*."));
-    let mut last = None;
-    match lookup.names(remote).await {
-        Ok(called) => {
-            for name in &called {
-                let name = name.trim_end_matches('.').to_ascii_lowercase();
-                if patterns.iter().any(|pattern| name.ends_with(&pattern[1..].to_ascii_lowercase()))
-                    || plain.iter().any(|plain| plain.eq_ignore_ascii_case(&name))
-                {
-                    return Ok(true);
-                }
-            }
-        }
-        Err(error) => last = Some(error),
-    }
-    for name in plain {
-        match lookup.addresses(name).await {
-            Ok(addresses) if addresses.iter().any(|address| address.to_canonical() == remote) => {
-                return Ok(true);
-            }
-            Ok(_) => {}
-            Err(error) => last = Some(error),
+    let mut lookups = FuturesUnordered::new();
+    lookups
+        .push(Either::Left(async { (0, lookup.names(remote).await.map(|called| is_listed(&called, dns))) }));
+    for (number, name) in (1..).zip(dns) {
+        if !name.starts_with("*.") {
+            let has_remote = move |found: Vec<IpAddr>| found.iter().any(|ip| ip.to_canonical() == remote);
+            lookups
+                .push(Either::Right(async move { (number, lookup.addresses(name).await.map(has_remote)) }));
         }
     }
-    last.map_or(Ok(false), Err)
+    let mut failures = Vec::new();
+    while let Some((number, matched)) = lookups.next().await {
+        match matched {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(error) => failures.push((number, error)),
+        }
+    }
+    // etcd reports the failure of the last name.
+    failures.into_iter().max_by_key(|(number, _)| *number).map_or(Ok(false), |(_, error)| Err(error))
+}
+
+/// Whether one of the names of an address is among the names and wildcards of a certificate.
+fn is_listed(called: &[String], dns: &[String]) -> bool {
+    called.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase()).any(|name| {
+        dns.iter().map(|listed| listed.to_ascii_lowercase()).any(|listed| match listed.starts_with("*.") {
+            true => name.ends_with(&listed[1..]),
+            false => name == listed,
+        })
+    })
 }
 
 #[cfg(test)]
@@ -103,6 +115,7 @@ mod tests {
         async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
             match name == self.forward.0 {
                 true => Ok(vec![self.forward.1]),
+                false if name == "silent" => std::future::pending().await,
                 false => Err(io::Error::other("no such host")),
             }
         }
@@ -139,7 +152,7 @@ mod tests {
     async fn names_match_by_reverse_or_forward_lookup() {
         assert_eq!(verdict(&["a.example.org"], &[[1, 1, 1, 1]], [10, 0, 0, 1]).await, Ok(()));
         assert_eq!(verdict(&["*.example.org"], &[], [10, 0, 0, 1]).await, Ok(()));
-        assert_eq!(verdict(&["b.example.org"], &[], [10, 0, 0, 2]).await, Ok(()));
+        assert_eq!(verdict(&["silent", "b.example.org"], &[], [10, 0, 0, 2]).await, Ok(()));
         assert_eq!(
             verdict(&["*.example.com"], &[], [10, 0, 0, 1]).await,
             Err("tls: \"10.0.0.1\" does not match any of DNSNames [\"*.example.com\"]".to_owned())

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{Backup, Level, Monitor, RunOptions, Store, times};
-use tokio::net::TcpListener;
 
 use super::{flags, metrics};
 use crate::command::{Command, Invocation};
@@ -42,10 +41,10 @@ async fn run(invocation: Invocation) -> Outcome {
     if let Some(given) = parsed.get("listen-metrics").filter(|address| !address.is_empty()) {
         let address = given.trim_start_matches("http://").trim_end_matches("/metrics").trim_end_matches('/');
         let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-        let listener = TcpListener::bind(format!("{host}{address}")).await.map_err(|error| {
+        let (listener, bound) = tcp::listen(&format!("{host}{address}")).await.map_err(|error| {
             Failure::error(format!("--listen-metrics: cannot listen on {given}: {}", go::os_error(&error)))
         })?;
-        log(Level::Info, &format!("serving http://{}/metrics", listener.local_addr()?));
+        log(Level::Info, &format!("serving http://{bound}/metrics"));
         tokio::spawn(metrics::serve(listener, monitor.clone()));
     }
     let client = session.connect().await?;

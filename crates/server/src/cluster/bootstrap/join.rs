@@ -69,7 +69,9 @@ async fn assigned(
         let urls = Url::parse_list(member.peer_urls.iter().map(String::as_str))?;
         let mut why = String::new();
         let mut found = None;
-        for (name, named) in cluster.by_name() {
+        // Equal URLs come first, because they need no name server.
+        let equal = cluster.by_name().find(|(_, named)| *named == urls);
+        for (name, named) in equal.into_iter().chain(cluster.by_name()) {
             match resolve::same(&urls, named, patience).await {
                 Ok(()) => {
                     found = Some(name);

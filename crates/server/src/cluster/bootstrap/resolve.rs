@@ -86,7 +86,7 @@ async fn lookup(resolver: dns::Result<Resolver>, host: &str) -> dns::Result<Vec<
         Err(error) => error,
         found => return found,
     };
-    let known = tokio::net::lookup_host((host, 0)).await;
+    let known = dns::system::addresses(host, 0, dns::Staleness::CLIENT).await;
     let known: Vec<IpAddr> = known.into_iter().flatten().map(|address| address.ip()).collect();
     if known.is_empty() { Err(error) } else { Ok(known) }
 }

@@ -1,0 +1,20 @@
+//! Dials and listens on TCP addresses as Go does, for members, proxies and clients.
+//!
+//! An address is `HOST:PORT`. An IPv6 host is in brackets, and may name its interface: `[fe80::1%eth0]`, or as in a URL
+//! `[fe80::1%25eth0]`. Without a host, a dialer uses `localhost` and a listener all addresses.
+//!
+//! ```no_run
+//! # async fn run() -> std::io::Result<()> {
+//! let (listener, address) = etcd_rs_tcp::listen("127.0.0.1:0").await?;
+//! let stream = etcd_rs_tcp::connect(&address.to_string()).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+mod address;
+mod dial;
+mod listen;
+
+pub use address::{host, listened, resolve};
+pub use dial::{KEEPALIVE, connect, connect_to_peer, tune};
+pub use listen::{BindOptions, bind, listen};

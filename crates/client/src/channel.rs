@@ -3,9 +3,12 @@
 //! Connections open on first use and reopen automatically. An endpoint is down if it is unreachable, its
 //! connection broke, it did not respond, it returned Unavailable or it is a learner. Calls skip it for a
 //! while if another endpoint is up. Then a single call tries it again, while the others keep skipping it. The
-//! time doubles with each failure, from a second to half a minute. [`dial`] opens the connections.
+//! time doubles with each failure, from a second to half a minute.
+//! An endpoint that did not respond gets that call only after it has responded to a [`probe`].
+//! [`dial`] opens the connections.
 
 mod dial;
+mod probe;
 mod refusal;
 
 pub use self::dial::dialed;
@@ -22,6 +25,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
@@ -46,6 +50,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Pool {
     connections: Vec<Arc<Connection>>,
     next: AtomicUsize,
+    /// Set by [`wait_for_endpoint`](Self::wait_for_endpoint).
+    probed: OnceCell<()>,
 }
 
 /// The connection to one endpoint.
@@ -70,11 +76,13 @@ struct Down {
     skip_time: Duration,
     /// Whether the endpoint was reached, but the TLS handshake failed because one side rejected the other.
     is_refused: bool,
+    /// The time of the next probe; `None` if the endpoint responds.
+    probe_at: Option<Instant>,
 }
 
 impl Down {
     fn lasting(skip_time: Duration) -> Self {
-        Self { until: Instant::now() + skip_time, skip_time, is_refused: false }
+        Self { until: Instant::now() + skip_time, skip_time, is_refused: false, probe_at: None }
     }
 
     fn is_over(self) -> bool {
@@ -98,7 +106,7 @@ impl Pool {
 
     /// Uses connections that may also belong to another pool.
     pub(crate) fn of(connections: Vec<Arc<Connection>>) -> Self {
-        Self { connections, next: AtomicUsize::new(0) }
+        Self { connections, next: AtomicUsize::new(0), probed: OnceCell::new() }
     }
 
     /// Other connections to the same endpoints. An endpoint that is down in one pool is down in both.
@@ -110,6 +118,7 @@ impl Pool {
         Ok(Self {
             connections: self.connections.iter().map(reopen).collect::<Result<_>>()?,
             next: AtomicUsize::new(self.next.fetch_add(1, Ordering::Relaxed)),
+            probed: OnceCell::new(),
         })
     }
 
@@ -117,13 +126,15 @@ impl Pool {
         self.connections.is_empty()
     }
 
-    /// The next endpoint that is up, or the next one if all are down. The pool must not be empty.
+    /// The next endpoint that is up, or else that responds, or else any. The pool must not be empty.
     pub(crate) fn pick(&self) -> &Connection {
         let count = self.connections.len();
         let first = self.next.fetch_add(1, Ordering::Relaxed) % count;
-        (0..count)
-            .map(|offset| &*self.connections[(first + offset) % count])
-            .find(|connection| connection.takes_calls())
+        let in_turn = || (0..count).map(|offset| &*self.connections[(first + offset) % count]);
+        // A single endpoint gets all calls, and needs no probes.
+        in_turn()
+            .find(|connection| count == 1 || connection.takes_calls())
+            .or_else(|| in_turn().find(|connection| connection.responds()))
             .unwrap_or(&self.connections[first])
     }
 
@@ -183,6 +194,9 @@ impl Connection {
         if down.is_none_or(Down::is_over) {
             *down = Some(Down::lasting(down.map_or(SKIP_TIME_MIN, |down| down.skip_time)));
         }
+        if let Some(down) = &mut *down {
+            down.probe_at.get_or_insert_with(|| Instant::now() + probe::INTERVAL);
+        }
     }
 
     pub(crate) fn mark_up(&self) {
@@ -203,6 +217,8 @@ impl Connection {
             self.mark_down();
             if let Some(down) = &mut *self.down() {
                 down.is_refused = was_refused(&status);
+                // A status without a source is a response.
+                down.probe_at.take_if(|_| status.source().is_none());
             }
         } else {
             self.mark_up();
@@ -221,6 +237,13 @@ impl Connection {
         let mut down = self.down();
         match *down {
             None => true,
+            Some(last @ Down { probe_at: Some(due), .. }) => {
+                if due <= Instant::now() {
+                    *down = Some(last.probing());
+                    tokio::spawn(self.probe());
+                }
+                false
+            }
             Some(last) if last.is_over() => {
                 let next = Down::lasting((last.skip_time * 2).min(SKIP_TIME_MAX));
                 *down = Some(Down { is_refused: last.is_refused, ..next });
@@ -289,7 +312,7 @@ mod tests {
     use super::*;
 
     fn pool() -> Pool {
-        Pool::new(&ConnectOptions::new(["a:1", "b:1", "c:1"])).unwrap()
+        Pool::new(&ConnectOptions::new(["127.0.0.1:0"; 3])).unwrap()
     }
 
     /// The index of the endpoint that the next call uses.
@@ -322,20 +345,20 @@ mod tests {
         let pool = pool();
         let start = Instant::now();
         let mut tries = Vec::new();
-        pool.connections[0].mark_down();
+        pool.connections[0].failed(Status::unavailable("etcdserver: no leader"));
         while tries.len() < 7 {
             tokio::time::advance(SKIP_TIME_MIN).await;
             // Three calls use each of the three endpoints once.
             if [turn(&pool), turn(&pool), turn(&pool)].contains(&0) {
                 tries.push(start.elapsed().as_secs());
-                pool.connections[0].mark_down();
+                pool.connections[0].failed(Status::unavailable("etcdserver: no leader"));
             }
         }
         assert_eq!(tries, [1, 3, 7, 15, 31, 61, 91]);
         assert!(!pool.all_down());
 
         pool.connections[0].mark_up();
-        pool.connections[0].mark_down();
+        pool.connections[0].failed(Status::unavailable("etcdserver: no leader"));
         tokio::time::advance(SKIP_TIME_MIN).await;
         assert!([turn(&pool), turn(&pool), turn(&pool)].contains(&0), "a success resets the backoff");
     }

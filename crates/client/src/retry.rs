@@ -251,7 +251,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_refused_by_a_learner_goes_to_another_endpoint() {
-        let both = core(&["a:1", "b:1"]);
+        let both = core(&["127.0.0.1:0"; 2]);
         call(&both, Repeat::Unsafe, vec![(0, Err(learner())), (0, Ok(()))]).await.unwrap();
         assert!(one_is_left(&both));
         let refusal = call(&core(&["a:1"]), Repeat::Unsafe, vec![(0, Err(learner()))]).await.unwrap_err();
@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_endpoint_is_skipped_after_its_connection_broke() {
-        let core = core(&["a:1", "b:1"]);
+        let core = core(&["127.0.0.1:0"; 2]);
         assert!(!one_is_left(&core));
         call(&core, Repeat::Unsafe, vec![(0, Err(cut_off()))]).await.unwrap_err();
         assert!(one_is_left(&core));
@@ -268,7 +268,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_endpoint_is_skipped_after_a_call_to_it_was_dropped_unanswered() {
-        let core = core(&["a:1", "b:1"]);
+        let core = core(&["127.0.0.1:0"; 2]);
         let silent = call(&core, Repeat::Harmless, vec![(60, Ok(()))]);
         tokio::time::timeout(Duration::from_secs(5), silent).await.unwrap_err();
         assert!(one_is_left(&core));
@@ -278,7 +278,7 @@ mod tests {
     /// fail.
     #[tokio::test(start_paused = true)]
     async fn an_endpoint_is_skipped_after_a_short_request_timeout() {
-        let options = ConnectOptions::new(["a:1", "b:1"]).request_timeout(Duration::from_millis(500));
+        let options = ConnectOptions::new(["127.0.0.1:0"; 2]).request_timeout(Duration::from_millis(500));
         let core = Core::new(options).unwrap();
         let failure = call(&core, Repeat::Harmless, vec![(60, Ok(()))]).await.unwrap_err();
         assert!(matches!(failure, Error::DeadlineExceeded), "{failure}");
@@ -292,10 +292,10 @@ mod tests {
         call(&core(&["a:1"]), Repeat::Harmless, attempts).await.unwrap();
 
         let slow_to_refuse = vec![(6, Err(refused())), (0, Ok(()))];
-        call(&core(&["a:1", "b:1"]), Repeat::Unsafe, slow_to_refuse).await.unwrap();
+        call(&core(&["127.0.0.1:0"; 2]), Repeat::Unsafe, slow_to_refuse).await.unwrap();
 
         let never = vec![(3, Err(refused())), (3, Err(refused()))];
-        let failure = call(&core(&["a:1", "b:1"]), Repeat::Unsafe, never).await.unwrap_err();
+        let failure = call(&core(&["127.0.0.1:0"; 2]), Repeat::Unsafe, never).await.unwrap_err();
         assert!(matches!(failure, Error::Unreachable { .. }), "{failure}");
     }
 

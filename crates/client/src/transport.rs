@@ -47,6 +47,12 @@ impl Transport {
         Ok(Self { core: self.core.clone(), own: Some(Arc::new(pool)) })
     }
 
+    /// Waits until one of the endpoints has responded to a health check, or all have failed. Calls of the client then
+    /// skip each endpoint until it has responded. Only the first use waits, for at most five seconds.
+    pub async fn wait_for_endpoint(&self) {
+        self.core.pool.wait_for_endpoint().await;
+    }
+
     async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let connection = self.own.as_deref().unwrap_or(&self.core.pool).pick();
         let waiting = connection.waiting();

@@ -1,7 +1,7 @@
 //! Calls to the members of the cluster, with the identity of the client that asks.
 
 use std::error::Error as _;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ const KEYS: [&str; 4] = ["token", "authorization", "hasleader", "client-api-vers
 const OF_CONNECTION: [&str; 5] =
     ["grpc-encoding", "grpc-accept-encoding", "content-length", "user-agent", "host"];
 
-/// How long to look for a member that can be reached.
+/// How long to look for a member that can be reached, from the first failure on.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
@@ -151,17 +151,29 @@ pub(crate) async fn call(
     path: &str,
     messages: Bytes,
 ) -> Result<Response<Body>, Status> {
-    let begun = Instant::now();
+    let is_learner = |status: &Status| status.message() == api::status::NOT_SUPPORTED_FOR_LEARNER.text();
+    let attempt = || send(lane, caller, path, Body::new(Full::new(messages.clone())));
+    repeat(attempt, |status| is_unsent(status) || is_learner(status)).await
+}
+
+/// Repeats a call while it fails without an effect.
+async fn repeat<T, F: Future<Output = Result<T, Status>>>(
+    attempt: impl Fn() -> F,
+    had_no_effect: impl Fn(&Status) -> bool,
+) -> Result<T, Status> {
+    let mut first_failure = None;
     loop {
-        match send(lane, caller, path, Body::new(Full::new(messages.clone()))).await {
-            Err(status) if may_try_again(&status) && begun.elapsed() < REACH_TIMEOUT => {}
+        match attempt().await {
+            Err(status)
+                if had_no_effect(&status)
+                    && first_failure.get_or_insert_with(Instant::now).elapsed() < REACH_TIMEOUT => {}
             answered => return answered,
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Sends messages with their prefixes to the next member as they come, and returns its response.
+/// Like [`call`], but sends the messages as they come.
 pub(crate) async fn open(
     lane: &Arc<Lane>,
     caller: &Caller,
@@ -169,7 +181,16 @@ pub(crate) async fn open(
     messages: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<Response<Body>, Status> {
     let frames = messages.map(|data| Ok::<_, Status>(Frame::data(data)));
-    send(lane, caller, path, Body::new(StreamBody::new(frames))).await
+    // An attempt that finds no connection takes no message.
+    let frames = Arc::new(Mutex::new(frames.boxed()));
+    let attempt = || {
+        let frames = Arc::clone(&frames);
+        let frames = stream::poll_fn(move |cx| {
+            frames.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx)
+        });
+        send(lane, caller, path, Body::new(StreamBody::new(frames)))
+    };
+    repeat(attempt, is_unsent).await
 }
 
 async fn send(lane: &Arc<Lane>, caller: &Caller, path: &str, body: Body) -> Result<Response<Body>, Status> {
@@ -184,6 +205,7 @@ async fn send(lane: &Arc<Lane>, caller: &Caller, path: &str, body: Body) -> Resu
     }
     headers.insert(CONTENT_TYPE, GRPC);
     headers.insert(TE, HeaderValue::from_static("trailers"));
+    lane.transport.wait_for_endpoint().await;
     let response = lane.transport.clone().oneshot(request).await?;
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() == Code::Ok => Ok(respond::<Bytes>(stream::empty())),
@@ -195,9 +217,8 @@ async fn send(lane: &Arc<Lane>, caller: &Caller, path: &str, body: Body) -> Resu
     }
 }
 
-/// Whether the call has had no effect, and another member may answer it.
-fn may_try_again(status: &Status) -> bool {
+/// Whether no member has seen the call.
+fn is_unsent(status: &Status) -> bool {
     let error = status.source().and_then(|error| error.downcast_ref::<client::Error>());
     matches!(error, Some(client::Error::Unreachable { .. }))
-        || status.message() == api::status::NOT_SUPPORTED_FOR_LEARNER.text()
 }

@@ -1,6 +1,7 @@
 //! Bootstrap, membership, calls between members, the cluster version, and the detection of diverged members.
 
 pub(crate) mod bootstrap;
+pub(crate) mod clock_drift;
 pub(crate) mod divergence;
 pub(crate) mod downgrade;
 pub(crate) mod features;

@@ -21,6 +21,7 @@ use super::{Environment, Server, Tasks, Threads, check_files};
 use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
+use crate::cluster::clock_drift;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
@@ -151,7 +152,10 @@ pub(super) async fn start(
     let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
     announce(&config, &data_dir, &parts.member);
-    let (mut server, starting) = open_log(config, given_log, dial, ports, data_dir, origin, parts).await?;
+    let member = Arc::clone(&parts.member);
+    let (mut server, starting) =
+        open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
+    server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
     if let Err(error) = starting.finish(&mut server, source_dialer).await {
         drop(server.shutdown().await);
         return Err(error);

@@ -14,12 +14,10 @@ use hyper::body::Incoming;
 use raftlog::PeerService;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::{PeerSource, PortState, ServedMember};
-use crate::cluster::join_call;
 use crate::cluster::membership::joining::JoinError;
+use crate::cluster::{clock_drift, join_call};
 use crate::net::serve::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
@@ -87,7 +85,7 @@ async fn route(source: &PeerSource, request: Request<Incoming>) -> Response<Peer
         "/members" => members(source).await,
         "/members/hashkv" => hash_kv(source, request).await,
         "/version" => json(crate::cluster::versions::json(&source.member)),
-        "/raft/probing" => text(StatusCode::OK, probing()),
+        "/raft/probing" => text(StatusCode::OK, clock_drift::probing(source.member.host.unix_time())),
         _ => downgrade_enabled(source).await,
     }
 }
@@ -179,12 +177,6 @@ async fn downgrade_enabled(source: &PeerSource) -> Response<PeerBody> {
             text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed linearized read: {}\n", status.text()))
         }
     }
-}
-
-fn probing() -> String {
-    let mut now = String::new();
-    SystemTime.format_time(&mut Writer::new(&mut now)).expect("a string grows as needed");
-    format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n")
 }
 
 /// Encodes a value as one line of JSON, with the fields in etcd's order.

@@ -4,17 +4,16 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use prost::encoding::{decode_varint, int64};
+use serve::grpc::{PREFIX_BYTES, prefix};
 use tonic::Status;
 use tonic::body::Body;
-
-use crate::messages::PREFIX_BYTES;
 
 /// The content type of calls and their responses.
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -52,19 +51,13 @@ pub(crate) fn split_at_id(response: &[u8]) -> (&[u8], i64, &[u8]) {
     (&response[..response.len() - rest.len()], id, after_id)
 }
 
-fn put_prefix(buffer: &mut BytesMut, length: usize) {
-    buffer.put_u8(0);
-    // No member sends a message of 4 GiB, and no client accepts one.
-    buffer.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-}
-
 /// The messages, each with its prefix.
 pub(crate) fn join(messages: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Bytes {
     let mut buffer = BytesMut::new();
     for message in messages {
         let message = message.as_ref();
         buffer.reserve(PREFIX_BYTES + message.len());
-        put_prefix(&mut buffer, message.len());
+        buffer.extend_from_slice(&prefix(message.len()));
         buffer.extend_from_slice(message);
     }
     buffer.freeze()
@@ -119,7 +112,7 @@ impl Frames {
             // As in a member's response, the default value is left out.
             let watch_id = watch_id.filter(|id| *id != 0);
             let id_bytes = watch_id.map_or(0, |id| int64::encoded_len(2, &id));
-            put_prefix(&mut buffer, header.len() + id_bytes + rest.len());
+            buffer.extend_from_slice(&prefix(header.len() + id_bytes + rest.len()));
             buffer.extend_from_slice(header);
             if let Some(id) = watch_id {
                 int64::encode(2, &id, &mut buffer);

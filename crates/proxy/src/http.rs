@@ -1,6 +1,5 @@
 //! What the proxy serves over plain HTTP: health and metrics, its own and those of the members.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,12 +10,10 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use profile::http::Answer;
+use serve::prometheus::Page;
 use tls::Connector;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::body::Body;
 use tower::service_fn;
@@ -75,7 +72,11 @@ impl Http {
     /// Reads from the cluster. The refusal of an unknown user shows that it works, too.
     async fn read(&self) -> Result<(), String> {
         let client = self.calls.upstream.client();
-        match tokio::time::timeout(READ_TIMEOUT, client.get("a").keys_only()).await {
+        let read = async {
+            client.transport().wait_for_endpoint().await;
+            client.get("a").keys_only().await
+        };
+        match tokio::time::timeout(READ_TIMEOUT, read).await {
             Ok(Err(error)) if !refused(&error) => Err(format!("GET ERROR:{error}")),
             Ok(_) => Ok(()),
             Err(_) => Err("GET ERROR:context deadline exceeded".to_owned()),
@@ -116,25 +117,19 @@ impl Http {
         for endpoint in self.calls.upstream.client().endpoints() {
             match tokio::time::timeout(METRICS_TIMEOUT, self.fetch(endpoint)).await {
                 Ok(Ok(metrics)) => return Some(metrics),
-                Ok(Err(error)) => tracing::warn!(endpoint, error, "cannot read the metrics of a member"),
+                Ok(Err(error)) => tracing::warn!(endpoint, %error, "cannot read the metrics of a member"),
                 Err(_) => tracing::warn!(endpoint, "a member does not send its metrics"),
             }
         }
         None
     }
 
-    async fn fetch(&self, endpoint: &str) -> Result<String, tonic::codegen::StdError> {
+    async fn fetch(&self, endpoint: &str) -> std::io::Result<String> {
         let (is_secure, address) = match endpoint.split_once("://") {
             Some((scheme, address)) => (scheme == "https", address.trim_end_matches('/')),
             None => (self.is_secure, endpoint),
         };
-        let address = &*client::dialed(address);
-        let stream = TcpStream::connect(address).await?;
-        if !is_secure {
-            return get(stream, address).await;
-        }
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        get(self.connector.connect(host, stream).await?, address).await
+        Box::pin(serve::http1::metrics(&client::dialed(address), is_secure.then_some(&self.connector))).await
     }
 
     /// The metrics of this proxy.
@@ -142,7 +137,7 @@ impl Http {
         let calls = &self.calls;
         let count = |value: usize| u64::try_from(value).unwrap_or(u64::MAX);
         let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        let mut text = String::new();
+        let mut page = Page::default();
         for (name, kind, help, value) in [
             ("cache_hits_total", "gauge", "Total number of cache hits", load(&calls.cache_hits)),
             ("cache_keys_total", "gauge", "Total number of keys/ranges cached", count(calls.ranges.len())),
@@ -161,37 +156,10 @@ impl Http {
             ),
         ] {
             let name = format!("etcd_grpc_proxy_{name}");
-            writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}").unwrap_or(());
+            page.about(&name, kind, help);
+            page.line(format_args!("{name} {value}"));
         }
-        text
-    }
-}
-
-async fn get<S>(stream: S, host: &str) -> Result<String, tonic::codegen::StdError>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request =
-        Request::get("/metrics").header(http::header::HOST, host).body(Full::<bytes::Bytes>::default())?;
-    let answer = async {
-        let response = sender.send_request(request).await?;
-        let status = response.status();
-        let body = response.into_body().collect().await?.to_bytes();
-        if !status.is_success() {
-            return Err(format!("status {status}").into());
-        }
-        Ok(String::from_utf8_lossy(&body).into_owned())
-    };
-    // The connection makes progress only while it is polled.
-    let mut connection = std::pin::pin!(connection);
-    let mut answer = std::pin::pin!(answer);
-    tokio::select! {
-        answer = &mut answer => answer,
-        closed = &mut connection => {
-            closed?;
-            answer.await
-        }
+        page.text
     }
 }
 

@@ -1,7 +1,6 @@
 //! Reads the gRPC messages of a client or a member. A message counts as memory of the client's connection from
 //! its first byte until it is dropped.
 
-use std::io::Read as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,14 +10,13 @@ use bytes::{Buf as _, Bytes};
 use futures_util::{Stream, StreamExt as _, stream};
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
+use serve::grpc::{Encoding, FrameError, PREFIX_BYTES, declared_length, is_compressed};
 use serve::{ClientMemory, Reservation};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// The size of the prefix of a message: whether the message is compressed, and its length.
-pub(crate) const PREFIX_BYTES: usize = 5;
 /// A larger message counts with this size, so that a connection can hold one message of any size.
 pub(crate) const COUNTED_MAX: usize = 128 * 1024 * 1024;
 /// The estimated memory of a message besides its bytes.
@@ -35,13 +33,14 @@ pub(crate) struct Messages {
     /// Received data that was not returned yet.
     data: Bytes,
     sender: Sender,
+    encoding: Encoding,
     limit: usize,
     memory: ClientMemory,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sender {
-    Client { uses_gzip: bool },
+    Client,
     Member,
 }
 
@@ -53,21 +52,13 @@ impl Messages {
         limit: usize,
         memory: ClientMemory,
     ) -> Result<Self, Status> {
-        let uses_gzip = match headers.get("grpc-encoding").map(http::HeaderValue::as_bytes) {
-            None | Some(b"" | b"identity") => false,
-            Some(b"gzip") => true,
-            Some(other) => {
-                let name = String::from_utf8_lossy(other);
-                let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
-                return Err(Status::unimplemented(text));
-            }
-        };
-        Ok(Self { body, data: Bytes::new(), sender: Sender::Client { uses_gzip }, limit, memory })
+        let encoding = Encoding::of(headers).map_err(refusal)?;
+        Ok(Self { body, data: Bytes::new(), sender: Sender::Client, encoding, limit, memory })
     }
 
     /// The responses of a member, each of at most `limit` bytes.
     pub(crate) fn of_member(body: Body, limit: usize, memory: ClientMemory) -> Self {
-        Self { body, data: Bytes::new(), sender: Sender::Member, limit, memory }
+        Self { body, data: Bytes::new(), sender: Sender::Member, encoding: Encoding::Identity, limit, memory }
     }
 
     /// The next message, or `None` at the end. Dropping the future loses a part of the message.
@@ -82,7 +73,7 @@ impl Messages {
         }
         let message = match self.sender {
             Sender::Member => self.message().await,
-            Sender::Client { .. } => tokio::time::timeout(REQUEST_TIMEOUT, self.message())
+            Sender::Client => tokio::time::timeout(REQUEST_TIMEOUT, self.message())
                 .await
                 .unwrap_or_else(|_| Err(Status::unavailable(TIMEOUT.text()))),
         };
@@ -148,18 +139,9 @@ impl Messages {
             }
             message.extend_from_slice(&part);
         }
-        match (prefix[0], self.sender) {
-            (0, _) => {}
-            (1, Sender::Client { uses_gzip: true }) => {
-                message = self.inflate(&message)?;
-                self.count(&mut reservation, message.len())?;
-            }
-            (1, _) => {
-                return Err(Status::internal("grpc: compressed flag set with identity or empty encoding"));
-            }
-            (other, _) => {
-                return Err(Status::internal(format!("grpc: received unexpected payload format {other}")));
-            }
+        if is_compressed(prefix).map_err(refusal)? {
+            message = self.encoding.inflate(&message, self.limit).map_err(refusal)?;
+            self.count(&mut reservation, message.len())?;
         }
         Ok((message.into(), reservation))
     }
@@ -171,23 +153,10 @@ impl Messages {
     fn count(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), Status> {
         match (reservation.try_grow(bytes), self.sender) {
             (true, _) => Ok(()),
-            (false, Sender::Client { .. }) => Err(Status::unknown(REQUEST_TOO_MANY_REQUESTS.text())),
+            (false, Sender::Client) => Err(Status::unknown(REQUEST_TOO_MANY_REQUESTS.text())),
             // "Too many requests" would tell the client that its call has had no effect.
             (false, Sender::Member) => Err(Status::resource_exhausted(NO_MEMORY)),
         }
-    }
-
-    fn inflate(&self, message: &[u8]) -> Result<Vec<u8>, Status> {
-        let (mut inflated, limit) = (Vec::new(), self.limit);
-        flate2::read::MultiGzDecoder::new(message)
-            .take((limit as u64).saturating_add(1))
-            .read_to_end(&mut inflated)
-            .map_err(|error| Status::internal(format!("grpc: failed to decompress the message: {error}")))?;
-        if inflated.len() > limit {
-            let text = format!("grpc: received message after decompression larger than max {limit}");
-            return Err(Status::resource_exhausted(text));
-        }
-        Ok(inflated)
     }
 }
 
@@ -205,14 +174,17 @@ impl Stream for Requests {
     }
 }
 
-/// The length of the message that follows a prefix.
-pub(crate) fn declared_length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
-    u32::from_be_bytes(length) as usize
+fn refusal(error: FrameError) -> Status {
+    match error {
+        FrameError::ResourceExhausted(text) => Status::resource_exhausted(text),
+        FrameError::Unimplemented(text) => Status::unimplemented(text),
+        other => Status::internal(other.to_string()),
+    }
 }
 
 /// The refusal of a message, in the words of gRPC for Go.
 pub(crate) fn too_large(length: usize, limit: usize) -> Status {
-    Status::resource_exhausted(format!("grpc: received message larger than max ({length} vs. {limit})"))
+    refusal(FrameError::too_large(length, limit))
 }
 
 /// Whether the proxy has dropped a response for lack of memory.

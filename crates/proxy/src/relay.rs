@@ -7,13 +7,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::Frame;
+use serve::grpc::{PREFIX_BYTES, declared_length};
 use serve::{ClientMemory, Reservation};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::frames::trailers;
 use crate::lanes::Lane;
-use crate::messages::{PREFIX_BYTES, declared_length};
 
 /// The receive window of a stream to a member, as the crate `etcd-rs-client` sets it.
 const STREAM_WINDOW: usize = 1024 * 1024;

@@ -147,7 +147,7 @@ impl GrpcServer {
         if let Some(refused) = refusal(&head) {
             return refused;
         }
-        let encoding = match Encoding::of(&head.headers) {
+        let encoding = match Encoding::of(&head.headers).map_err(Failure::from) {
             Ok(encoding) => encoding,
             Err(failure) => {
                 let mut refused = failed(&failure);

@@ -1,7 +1,9 @@
 //! The log and the metrics of `run`.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serve::prometheus::Page;
 
 use crate::times;
 
@@ -61,32 +63,23 @@ impl Monitor {
         let status = self.lock();
         let age = |time: i64| {
             let millis = (times::now() - if time > 0 { time } else { self.started }).abs();
-            format!(" {}.{:03}", millis / 1000, millis % 1000)
+            format!("{}.{:03}", millis / 1000, millis % 1000)
         };
-        let [(source, _), (store, _)] = status.failures;
-        let mut text = String::new();
-        let mut add = |name: &str, help: &str, samples: &[String]| {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-            let name = format!("etcd_rs_backup_{name}");
-            write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n").unwrap_or(());
-            text.extend(samples.iter().map(|sample| format!("{name}{sample}\n")));
-        };
-        add(
-            "age_seconds",
-            "The age of the newest state that is known to be saved.",
-            &[age(status.saved_time)],
-        );
-        add("revision", "The newest saved revision.", &[format!(" {}", status.saved_revision)]);
-        add("snapshot_age_seconds", "The age of the newest saved snapshot.", &[age(status.snapshot_time)]);
-        add(
-            "spool_bytes",
-            "The size of the changes that wait for the store.",
-            &[format!(" {}", status.spooled_bytes)],
-        );
-        add("chains_total", "The chains that this process has begun.", &[format!(" {}", status.chains)]);
-        let failures = [format!("{{side=\"source\"}} {source}"), format!("{{side=\"store\"}} {store}")];
-        add("failures_total", "The calls that have failed.", &failures);
-        text
+        let (mut page, name) = (Page::default(), |name| format!("etcd_rs_backup_{name}"));
+        let help = "The age of the newest state that is known to be saved.";
+        page.gauge(&name("age_seconds"), help, age(status.saved_time));
+        page.gauge(&name("revision"), "The newest saved revision.", status.saved_revision);
+        let help = "The age of the newest saved snapshot.";
+        page.gauge(&name("snapshot_age_seconds"), help, age(status.snapshot_time));
+        let help = "The size of the changes that wait for the store.";
+        page.gauge(&name("spool_bytes"), help, status.spooled_bytes);
+        page.counter(&name("chains_total"), "The chains that this process has begun.", status.chains);
+        let failures = name("failures_total");
+        page.about(&failures, "counter", "The calls that have failed.");
+        for (side, (count, _)) in ["source", "store"].into_iter().zip(status.failures) {
+            page.line(format_args!("{failures}{{side=\"{side}\"}} {count}"));
+        }
+        page.text
     }
 
     fn lock(&self) -> MutexGuard<'_, Status> {

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{Request, Version};
 use tls::{Connector, Settings};
-use tokio::io::{
-    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
-};
-use tokio::net::TcpStream;
 
 use super::response::{Refusal, Response};
 use super::{Output, V2Globals};
@@ -174,24 +172,21 @@ impl Endpoints {
     /// Sends a request to one endpoint.
     async fn send_to(&self, url: &str, method: &str, path: &str, body: &str) -> io::Result<HttpResponse> {
         let (scheme, host) = url.split_once("://").unwrap_or(("http", url));
-        let host = &*go::dialed(host);
-        let mut head = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\n");
+        // In HTTP/1.0 a wait ends with an empty response, not with an error, if its member closes the connection.
+        let mut request = Request::builder().method(method).uri(path).version(Version::HTTP_10);
         if let Some(credentials) = &self.credentials {
-            head.push_str(&format!("Authorization: {credentials}\r\n"));
+            request = request.header(AUTHORIZATION, credentials);
         }
         if !body.is_empty() {
-            let length = body.len();
-            head.push_str("Content-Type: application/x-www-form-urlencoded\r\n");
-            head.push_str(&format!("Content-Length: {length}\r\n"));
+            request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
-        let request = format!("{head}\r\n{body}");
-        let socket = TcpStream::connect(host).await?;
-        if scheme != "https" {
-            return exchange(socket, &request).await;
-        }
-        let connector = Connector::http1(self.tls.clone()).map_err(io::Error::other)?;
-        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        exchange(connector.connect(name, socket).await?, &request).await
+        let request = request.body(body.to_owned().into()).map_err(io::Error::other)?;
+        let connector = (scheme == "https").then(|| Connector::http1(self.tls.clone()));
+        let connector = connector.transpose().map_err(io::Error::other)?;
+        let (head, body) =
+            serve::http1::fetch(&go::dialed(host), connector.as_ref(), request).await?.into_parts();
+        let index = head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok());
+        Ok(HttpResponse { status: head.status.as_u16(), index: index.unwrap_or(0), body: body.into() })
     }
 }
 
@@ -204,33 +199,10 @@ pub(super) fn failure(code: u8, message: &str) -> Failure {
     Failure { code, ..Failure::error(format!(" {message}")) }
 }
 
-/// Sends a request in HTTP/1.0, whose response is not chunked and ends with the connection.
-async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: &str,
-) -> io::Result<HttpResponse> {
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let (mut stream, mut line) = (BufReader::new(stream), String::new());
-    stream.read_line(&mut line).await?;
-    let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let status = status.ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
-    let mut answer = HttpResponse { status, index: 0, body: Vec::new() };
-    while !line.trim_end().is_empty() {
-        line.clear();
-        stream.read_line(&mut line).await?;
-        if let Some((name, value)) = line.split_once(':')
-            && name.eq_ignore_ascii_case("x-etcd-index")
-        {
-            answer.index = value.trim().parse().unwrap_or_default();
-        }
-    }
-    stream.read_to_end(&mut answer.body).await?;
-    Ok(answer)
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
     use super::*;
 
     #[test]

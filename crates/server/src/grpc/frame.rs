@@ -1,9 +1,5 @@
-//! Reads and writes gRPC's message frames.
-//!
-//! A frame consists of a byte that tells whether the message is compressed, the length in four bytes, and the
-//! encoded message.
+//! Reads and writes gRPC's message frames, and counts their memory. [`serve::grpc`] has the format.
 
-mod encoding;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 
@@ -11,18 +7,17 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use api::status;
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use prost::Message;
+pub(crate) use serve::grpc::{Encoding, PREFIX_BYTES, prefix};
+use serve::grpc::{declared_length, is_compressed};
 
-pub(crate) use self::encoding::Encoding;
 use super::metrics::Received;
 use super::{Failure, Frames};
 use crate::admission::{Admission, ConnectionId, Partial};
 
-/// The size of the prefix of each message.
-pub(crate) const PREFIX_BYTES: usize = 5;
 /// A complete request up to this size is not counted, so that it takes no lock.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
 
@@ -50,12 +45,6 @@ pub(crate) fn message(message: &impl Message) -> Bytes {
     framed(message.encoded_len(), |frame| {
         message.encode(frame).expect("the buffer grows as needed");
     })
-}
-
-/// The prefix of an uncompressed message of this length.
-pub(crate) fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
-    let [a, b, c, d] = u32::try_from(length).expect("responses are limited to less than 4 GiB").to_be_bytes();
-    [0, a, b, c, d]
 }
 
 /// Reads framed messages of at most `limit` bytes from the body of a request.
@@ -269,24 +258,18 @@ impl<'a> Messages<'a> {
     }
 
     fn buffered(&mut self) -> Result<Option<Bytes>, Failure> {
-        let mut prefix = self.buffer.as_slice();
-        if prefix.len() < PREFIX_BYTES {
-            return Ok(None);
-        }
-        let format = prefix.get_u8();
-        let length = prefix.get_u32() as usize;
+        let Some((&prefix, rest)) = self.buffer.as_slice().split_first_chunk() else { return Ok(None) };
+        let length = declared_length(prefix);
         if length > self.limit {
             return Err(Failure::too_large(length, self.limit));
         }
-        if prefix.len() < length {
+        if rest.len() < length {
             return Ok(None);
         }
         self.buffer.take(PREFIX_BYTES);
         let mut message = self.buffer.take(length);
-        match format {
-            0 => {}
-            1 => message = self.inflate(&message)?,
-            _ => return Err(Failure::internal(format!("grpc: received unexpected payload format {format}"))),
+        if is_compressed(prefix)? {
+            message = self.inflate(&message)?;
         }
         self.taken += message.len();
         if let Some(counter) = &self.counter {

@@ -3,7 +3,6 @@
 use http::HeaderName;
 
 pub(crate) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
-pub(crate) static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 pub(crate) static GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 pub(crate) static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 pub(crate) static STATUS: HeaderName = HeaderName::from_static("grpc-status");

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use api::status::{self, Code, Status};
 use http::{HeaderMap, HeaderValue};
+use serve::grpc::FrameError;
 
 use crate::Error;
 
@@ -60,10 +61,7 @@ impl Failure {
 
     /// The message exceeds the receive limit. The text is that of gRPC for Go.
     pub(crate) fn too_large(length: usize, limit: usize) -> Self {
-        Self::new(
-            Code::ResourceExhausted,
-            format!("grpc: received message larger than max ({length} vs. {limit})"),
-        )
+        FrameError::too_large(length, limit).into()
     }
 
     /// The response exceeds the send limit. The text is that of gRPC for Go.
@@ -93,6 +91,16 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         Self::new(status.code(), status.text())
+    }
+}
+
+impl From<FrameError> for Failure {
+    fn from(error: FrameError) -> Self {
+        match error {
+            FrameError::ResourceExhausted(text) => Self::exhausted(text),
+            FrameError::Unimplemented(text) => Self::unimplemented(text),
+            other => Self::internal(other.to_string()),
+        }
     }
 }
 

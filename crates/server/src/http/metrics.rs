@@ -15,7 +15,7 @@ use http::{Response, StatusCode};
 use mvcc::RangeOptions;
 use raftlog::{PeerMetrics, SnapshotMetrics};
 
-use self::page::Page;
+use self::page::{Histograms as _, Page};
 use super::{checks, respond};
 use crate::config::flags::{ETCD_VERSION, Feature, commit};
 use crate::grpc::Body;

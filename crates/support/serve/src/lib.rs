@@ -8,6 +8,8 @@
 //! socket ──► TLS ──► Guarded ──► hyper ──► Calls ──► hyper ──► JoinedWrites ──► socket
 //! ```
 //!
+//! The programs also share the frames of [`grpc`], the text format of [`prometheus`], and a client for [`http1`].
+//!
 //! The simulator runs this crate, so it starts no threads and uses only tokio's clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
@@ -16,9 +18,12 @@ mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod grpc;
 mod guard;
+pub mod http1;
 mod listener;
 mod port;
+pub mod prometheus;
 mod request;
 
 pub use files::{file_limit, raise_file_limit};

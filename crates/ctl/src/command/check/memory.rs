@@ -1,35 +1,18 @@
 //! The resident memory of a server, read from its metrics.
 
 use tls::{Connector, Settings};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 pub(super) const METRIC: &str = "process_resident_memory_bytes";
 
 /// Reads the metric from a host, over TLS if `tls` is given. The error is a line to print. Unlike etcdctl,
 /// this honours `--cacert`, and needs a client certificate only if the server requires one.
 pub(super) async fn resident_bytes(host: &str, tls: Option<Settings>) -> Result<f64, String> {
-    let failed = |error: std::io::Error| format!("fetch error: {error}");
-    let socket = TcpStream::connect(host).await.map_err(failed)?;
-    let text = match tls {
-        None => fetch(host, socket).await,
-        Some(settings) => {
-            let connector =
-                Connector::http1(settings).map_err(|error| format!("client certificate error: {error}"))?;
-            let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-            fetch(host, connector.connect(name, socket).await.map_err(failed)?).await
-        }
-    };
-    parse(&text.map_err(failed)?)
-}
-
-async fn fetch(host: &str, mut socket: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<String> {
-    // In HTTP/1.0 the response ends with the connection and is not chunked.
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
-    socket.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    socket.read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let connector = tls
+        .map(Connector::http1)
+        .transpose()
+        .map_err(|error| format!("client certificate error: {error}"))?;
+    let text = Box::pin(serve::http1::metrics(host, connector.as_ref())).await;
+    parse(&text.map_err(|error| format!("fetch error: {error}"))?)
 }
 
 fn parse(text: &str) -> Result<f64, String> {
@@ -40,6 +23,8 @@ fn parse(text: &str) -> Result<f64, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     /// A TLS server with a self-signed certificate. The client reads the metric only if it skips

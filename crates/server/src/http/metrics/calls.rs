@@ -1,6 +1,6 @@
 //! gRPC metrics, with the names and labels of Go's gRPC middleware.
 
-use super::Page;
+use super::page::{Histograms as _, Page};
 use crate::counter::Counter;
 use crate::grpc::metrics::{CODES, GrpcMetrics, MethodMetrics};
 

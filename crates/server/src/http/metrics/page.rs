@@ -1,113 +1,30 @@
-//! Writes Prometheus' text format.
-
-use std::fmt::{self, Arguments, Display, Formatter, Write as _};
+//! Writes the histograms of raftlog to a page of metrics.
 
 use raftlog::Histogram;
+pub(super) use serve::prometheus::{Page, escaped};
 
-/// The body of `/metrics`.
-#[derive(Default)]
-pub(super) struct Page {
-    pub(super) text: String,
-}
+pub(super) trait Histograms {
+    /// Writes one series of a histogram. The labels, if any, must end with a comma.
+    fn series(&mut self, name: &str, labels: &str, histogram: &Histogram);
 
-impl Page {
-    /// Writes the help and the type of a metric, which its values must follow.
-    pub(super) fn about(&mut self, name: &str, kind: &str, help: &str) {
-        self.line(format_args!("# HELP {name} {help}"));
-        self.line(format_args!("# TYPE {name} {kind}"));
-    }
-
-    pub(super) fn line(&mut self, line: Arguments<'_>) {
-        writeln!(self.text, "{line}").expect("a string grows as needed");
-    }
-
-    pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.about(name, "gauge", help);
-        self.line(format_args!("{name} {value}"));
-    }
-
-    pub(super) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.about(name, "counter", help);
-        self.line(format_args!("{name} {value}"));
-    }
-
-    /// Writes a gauge that is always 1, and has the value in a label.
-    pub(super) fn labelled(&mut self, name: &str, help: &str, label: &str, value: &str) {
-        self.about(name, "gauge", help);
-        self.line(format_args!("{name}{{{label}=\"{value}\"}} 1"));
-    }
-
-    pub(super) fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
-        self.about(name, "histogram", help);
-        self.series(name, "", histogram);
-    }
+    fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram);
 
     /// Writes a histogram of seconds as milliseconds.
-    pub(super) fn milliseconds(&mut self, name: &str, help: &str, histogram: &Histogram) {
+    fn milliseconds(&mut self, name: &str, help: &str, histogram: &Histogram) {
         // The bounds are rounded, because a slightly different bound would be a different bucket.
         let bounds = histogram.bounds.iter().map(|bound| (bound * 1000.0).round()).collect();
         let histogram = Histogram { bounds, sum: histogram.sum * 1000.0, ..histogram.clone() };
         self.histogram(name, help, &histogram);
     }
-
-    /// Writes one series of a histogram. The labels, if any, must end with a comma.
-    pub(super) fn series(&mut self, name: &str, labels: &str, histogram: &Histogram) {
-        let mut below = 0;
-        for (bound, count) in histogram.bounds.iter().zip(&histogram.counts) {
-            below += count;
-            let bound = Bound(*bound);
-            self.line(format_args!("{name}_bucket{{{labels}le=\"{bound}\"}} {below}"));
-        }
-        let count = histogram.count();
-        self.line(format_args!("{name}_bucket{{{labels}le=\"+Inf\"}} {count}"));
-        let labels = match labels.strip_suffix(',') {
-            Some(labels) => format!("{{{labels}}}"),
-            None => String::new(),
-        };
-        self.line(format_args!("{name}_sum{labels} {}", histogram.sum));
-        self.line(format_args!("{name}_count{labels} {count}"));
-    }
 }
 
-/// Escapes the value of a label.
-pub(super) fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-}
-
-/// The upper bound of a bucket, formatted as in Go, because Prometheus aggregates buckets by this text.
-struct Bound(f64);
-
-impl Display for Bound {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self(bound) = self;
-        match format!("{bound:e}").split_once('e') {
-            Some((digits, power)) if *bound >= 1e6 => write!(f, "{digits}e+{power:0>2}"),
-            _ => write!(f, "{bound}"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn buckets_are_cumulative_and_end_at_infinity() {
-        let mut page = Page::default();
-        let histogram = Histogram { bounds: vec![0.5, 1.0], counts: vec![1, 2, 3], sum: 9.5 };
-        page.histogram("h", "help", &histogram);
-        page.series("h", "a=\"b\",", &histogram);
-        let expected = "# HELP h help\n# TYPE h histogram\nh_bucket{le=\"0.5\"} 1\nh_bucket{le=\"1\"} 3\n\
-                        h_bucket{le=\"+Inf\"} 6\nh_sum 9.5\nh_count 6\n\
-                        h_bucket{a=\"b\",le=\"0.5\"} 1\nh_bucket{a=\"b\",le=\"1\"} 3\n\
-                        h_bucket{a=\"b\",le=\"+Inf\"} 6\nh_sum{a=\"b\"} 9.5\nh_count{a=\"b\"} 6\n";
-        assert_eq!(page.text, expected);
+impl Histograms for Page {
+    fn series(&mut self, name: &str, labels: &str, histogram: &Histogram) {
+        self.buckets(name, labels, &histogram.bounds, &histogram.counts, histogram.sum);
     }
 
-    #[test]
-    fn bucket_bounds_are_formatted_as_in_etcd() {
-        let bounds = [0.0001, 0.5, 1.0, 102.4, 524_288.0, 1_048_576.0, 8_388_608.0].map(Bound);
-        let names = ["0.0001", "0.5", "1", "102.4", "524288", "1.048576e+06", "8.388608e+06"];
-        assert_eq!(bounds.map(|bound| bound.to_string()), names);
+    fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
+        self.about(name, "histogram", help);
+        self.series(name, "", histogram);
     }
 }

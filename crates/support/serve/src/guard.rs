@@ -15,10 +15,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-use self::filter::Filter;
+use self::filter::{Filter, PREFACE};
 
 /// The timeout for the preface of an HTTP/2 connection, and for the head of a plain HTTP request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The shortest preface: its fixed text, and the header of the frame with the settings.
+const PREFACE_BYTES: usize = PREFACE.len() + 9;
 
 /// A connection that ends if a head is late, and whose requests are filtered.
 pub(crate) struct Guarded<I> {
@@ -27,6 +29,10 @@ pub(crate) struct Guarded<I> {
     filter: Option<Filter>,
     /// Whether this is HTTP/2. Its heads are single frames, and hyper limits the time of a silent client.
     is_http2: bool,
+    /// The number of bytes that have arrived.
+    arrived: usize,
+    /// Whether a head was late. hyper reads again after an end within the preface, to try plain HTTP.
+    has_ended: bool,
     /// The timer for the current head; `None` if nothing was received since the last response.
     late: Option<Pin<Box<Sleep>>>,
     /// Whether there is no open call. Data that arrives during a call is not a head.
@@ -40,6 +46,8 @@ impl<I> Guarded<I> {
             io,
             filter: Some(Filter::new(is_grpc)),
             is_http2: false,
+            arrived: 0,
+            has_ended: false,
             late: Some(Box::pin(tokio::time::sleep(HEAD_TIMEOUT))),
             is_idle: Box::new(is_idle),
         }
@@ -55,7 +63,8 @@ impl<I> Guarded<I> {
             }
             None => bytes.len(),
         };
-        if self.is_http2 {
+        self.arrived = self.arrived.saturating_add(bytes.len());
+        if self.is_http2 && self.arrived >= PREFACE_BYTES {
             self.late = None;
         } else if self.late.is_none() {
             self.late = Some(Box::pin(tokio::time::sleep(HEAD_TIMEOUT)));
@@ -80,6 +89,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for Guarded<I> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        if this.has_ended {
+            return Poll::Ready(Ok(()));
+        }
         loop {
             if let Some(filter) = &mut this.filter {
                 if filter.take(buf) {
@@ -92,6 +104,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Guarded<I> {
             let before = buf.filled().len();
             if Pin::new(&mut this.io).poll_read(cx, buf)?.is_pending() {
                 ready!(this.poll_late(cx));
+                this.has_ended = true;
                 tracing::debug!("closing connection: the client sent no complete request in time");
                 return Poll::Ready(Ok(()));
             }
@@ -118,8 +131,10 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // A response begins, so the head was complete.
-        self.late = None;
+        // A response begins, so the head was complete. HTTP/2 sends its settings without waiting.
+        if !self.is_http2 {
+            self.late = None;
+        }
         Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
     }
 
@@ -140,12 +155,12 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Guarded<I> {
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use super::filter::PREFACE;
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn connections_that_do_not_begin_in_time_are_closed() {
-        for (said, ends) in [(&b""[..], true), (&PREFACE[..20], true), (PREFACE, false)] {
+        let whole = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
+        for (said, ends) in [(&b""[..], true), (&PREFACE[..20], true), (&whole, false)] {
             let (mut client, server) = tokio::io::duplex(1000);
             client.write_all(said).await.unwrap();
             let mut read = Vec::new();

@@ -586,6 +586,18 @@ mod tests {
         ended.expect("the head is late").expect_err("the server sends nothing");
     }
 
+    /// Regression: hyper tried plain HTTP after an unfinished preface, and then waited for an hour.
+    #[tokio::test(start_paused = true)]
+    async fn connections_with_any_part_of_a_preface_are_closed() {
+        let preface = [crate::guard::filter::PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
+        for length in 0..=preface.len() {
+            let mut client = plain_client(Duration::ZERO);
+            client.write_all(&preface[..length]).await.unwrap();
+            let ended = tokio::time::timeout(HEAD_TIMEOUT + GRACE, client.read_to_end(&mut Vec::new())).await;
+            assert_eq!(ended.is_ok(), length < preface.len(), "after {length} bytes");
+        }
+    }
+
     /// The client answers pings but makes no calls. A connection with an open call may be silent for any
     /// time.
     #[tokio::test(start_paused = true)]

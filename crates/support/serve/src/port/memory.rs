@@ -36,6 +36,9 @@ const FIELD_BYTES: usize = 100;
 /// The estimated overhead of a piece of a response in HTTP/2: its frame, and those of the headers and
 /// trailers.
 const FRAMES_BYTES: usize = 1024;
+/// A larger piece counts with this size. The size of one response says nothing about whether the client reads, and
+/// hyper takes the next piece of a stream before the previous one is sent.
+const COUNTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The memory held by all connections of a server, and its limit. Clones share the count.
 #[derive(Clone, Debug)]
@@ -239,7 +242,8 @@ impl<B: Body<Data = Bytes> + Unpin> Body for CountedBody<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Piece>, Self::Error>>> {
         let Self { body, call } = &mut *self;
-        let claim = |bytes: &Bytes| Reservation::new(&call.held, FRAMES_BYTES + bytes.len());
+        let claim =
+            |bytes: &Bytes| Reservation::new(&call.held, FRAMES_BYTES + bytes.len().min(COUNTED_BYTES_MAX));
         let frame = Pin::new(body).poll_frame(cx);
         frame.map_ok(|frame| frame.map_data(|bytes| Piece { _claim: claim(&bytes), bytes }))
     }
@@ -282,6 +286,8 @@ impl Buf for Piece {
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::{BodyExt as _, Full};
+
     use super::*;
 
     #[test]
@@ -316,5 +322,19 @@ mod tests {
         drop((half, fifth, more, few));
         assert!(one.is_idle() && other.is_idle() && small.is_idle());
         assert_eq!(total.steps.load(Ordering::Relaxed), 0);
+    }
+
+    /// Regression: one watch response above 256 MiB closed the connection of a client that read at full speed.
+    #[tokio::test]
+    async fn only_many_unread_responses_close_a_connection_whatever_their_size() {
+        for mib in [64, 200, 300, 1024] {
+            let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
+            let (response, mut unread) = (Bytes::from(vec![0; mib << 20]), Vec::new());
+            while !memory.has_ended() {
+                let mut body = CountedBody::new(Full::new(response.clone()), Reservation::new(&memory, 0));
+                unread.push(body.frame().await);
+            }
+            assert_eq!(unread.len(), 5, "{mib} MiB");
+        }
     }
 }

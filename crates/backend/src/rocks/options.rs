@@ -71,6 +71,8 @@ impl Options {
         options.set_max_background_jobs(2);
         options.set_bytes_per_sync(MIB as u64);
         options.set_ratelimiter(BACKGROUND_BYTES_PER_SECOND, 100_000, 10);
+        // The list of files grows with each flush. RocksDB rewrites it at this size, or at six times its content.
+        options.set_max_manifest_file_size(256 * KIB);
         options.set_keep_log_file_num(4);
         options.set_max_log_file_size(4 * MIB);
         options.set_stats_dump_period_sec(0);

@@ -422,3 +422,21 @@ fn table_files_beyond_the_limit_are_closed() {
     let open = open.count();
     assert!(open <= LIMIT as usize, "{open} of {files} files are open");
 }
+
+/// Regression: the list of files grew with each flush, up to a gigabyte.
+#[test]
+fn the_manifest_does_not_grow_with_the_number_of_flushes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backend, key) = (open(dir.path()), [7; 8000]);
+    // The list has the first and the last key of each file, so these rounds write more than a megabyte to it.
+    for round in 0..40 {
+        put(&backend, &key, &[round]);
+        backend.compact(Table::Rev).unwrap();
+    }
+    drop(backend);
+    let files = fs::read_dir(dir.path()).unwrap().flatten();
+    let manifests = files.filter(|file| file.file_name().to_string_lossy().starts_with("MANIFEST"));
+    assert!(manifests.map(|file| file.metadata().unwrap().len()).sum::<u64>() < 600_000);
+    let found = DiskBackend::open_read_only(dir.path(), Options::default()).unwrap().unwrap();
+    assert_eq!(found.get(Table::Rev, &key).unwrap().unwrap(), [39][..]);
+}

@@ -390,6 +390,8 @@ fn db_options() -> Options {
     // `inspect` notice a missing write-ahead log, and the few keys of `meta` keep no old write-ahead log.
     options.set_atomic_flush(true);
     options.set_manifest_preallocation_size(256 << 10);
+    // The list of files grows with each flush and each purge, until RocksDB rewrites it.
+    options.set_max_manifest_file_size(256 << 10);
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_background_jobs(2);
     // Large entries fill hundreds of files, which are read again only for a member that lags.

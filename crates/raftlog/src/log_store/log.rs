@@ -4,8 +4,14 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use crate::application::LogId;
 use crate::types::{LogEntry, Vote};
+
+/// The data of a smaller entry is copied. Data from another member is a slice of a receive buffer of at least this
+/// size, and would keep that whole buffer in memory without counting it.
+const COPIED_BYTES: usize = 8 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
@@ -50,13 +56,16 @@ impl Log {
     }
 
     /// Appends an entry. On error, returns the expected index.
-    pub(crate) fn push(&mut self, entry: LogEntry) -> Result<(), u64> {
+    pub(crate) fn push(&mut self, mut entry: LogEntry) -> Result<(), u64> {
         if self.last.is_none() {
             self.start = entry.index;
         } else if entry.index != self.end() {
             return Err(self.end());
         }
         self.last = Some(entry.position());
+        if entry.payload.data.0.len() < COPIED_BYTES {
+            entry.payload.data.0 = Bytes::copy_from_slice(&entry.payload.data.0);
+        }
         self.recent_bytes += entry.size();
         self.recent.push_back(entry);
         Ok(())
@@ -115,5 +124,21 @@ impl Log {
         if let Some(entry) = self.recent.pop_front() {
             self.recent_bytes -= entry.size();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{CommittedLeaderId, Data, Payload};
+
+    /// Regression: each forwarded write of a hundred bytes kept 8 KiB in the memory of the leader.
+    #[test]
+    fn a_small_entry_does_not_keep_its_receive_buffer() {
+        let (mut log, buffer) = (Log::default(), Bytes::from(vec![7; COPIED_BYTES]));
+        let payload = Payload { data: Data(buffer.slice(..100)), membership: None };
+        log.push(LogEntry { leader: CommittedLeaderId::new(1), index: 0, payload }).unwrap();
+        assert!(buffer.is_unique());
+        assert_eq!(log.recent(0, 1, 0)[0].payload.data.0, buffer[..100]);
     }
 }

@@ -44,6 +44,12 @@ pub(crate) struct Flags {
     /// The updates per second in that time [default: half the highest rate of the slower server]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
+    /// How long the load `soak` runs, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 1800, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) soak_seconds: u64,
+    /// The clients that come and go each second in that time.
+    #[arg(long, value_name = "RATE", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) soak_rate: u32,
     /// How often short loads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
@@ -110,6 +116,8 @@ pub(crate) enum LoadName {
     Backup,
     /// A standby of a source with 100,000 keys and 10,000 leases: first copy, lag, puts through it, promotion.
     Standby,
+    /// Connections, logins, watches and leases that come and go on three members: memory, files and disk over time.
+    Soak,
 }
 
 impl Flags {
@@ -129,6 +137,7 @@ impl Flags {
         if self.quick {
             self.seconds = self.seconds.min(2);
             self.steady_seconds = self.steady_seconds.min(20);
+            self.soak_seconds = self.soak_seconds.min(12);
             self.rounds = 1;
             self.keys.get_or_insert(50_000);
         }

@@ -41,7 +41,7 @@ use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
     Auth, Backup, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, Kubernetes, List,
-    Memory, Proxy, Put, Serial, Snapshot, Standby, Txn,
+    Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
@@ -108,7 +108,7 @@ fn real_etcd() -> Result<PathBuf> {
 
 /// Runs the selected groups in this order. A group has the name of its first load.
 async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>) -> Result<()> {
-    let groups: [(&[LoadName], usize); 16] = [
+    let groups: [(&[LoadName], usize); 17] = [
         (&[Cluster], flags.rounds),
         (&[Cloud], flags.rounds),
         (&[Kubernetes], 1),
@@ -125,6 +125,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[Backup], 1),
         (&[Standby], 1),
         (&[Memory], 1),
+        (&[Soak], 1),
     ];
     for (loads, rounds) in groups.into_iter().filter(|(loads, _)| flags.wants_any(loads)) {
         for round in 0..rounds {
@@ -153,9 +154,10 @@ async fn measure(
     let (baton, pace) = (Baton::take(turns).await, machine::pace());
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
-    let members = if matches!(group, Cluster | Cloud | Kubernetes | Failover) { 3 } else { 1 };
+    let members = if matches!(group, Cluster | Cloud | Kubernetes | Failover | Soak) { 3 } else { 1 };
     let conditions = (group == Cloud).then(Conditions::default);
-    let mut server = Server::start(product, members, &flags.data, Vec::new(), conditions).await?;
+    let further = if group == Soak { load::soak::FLAGS.map(str::to_owned).into() } else { Vec::new() };
+    let mut server = Server::start(product, members, &flags.data, further, conditions).await?;
     let bench = &mut Bench { flags, server: &mut server, product: index, results, baton };
     match group {
         Cluster => load::cluster::all(bench).await,
@@ -173,6 +175,7 @@ async fn measure(
         Fairness => load::fairness::all(bench).await,
         Backup => load::backup::all(bench).await,
         Standby => load::standby::all(bench).await,
+        Soak => load::soak::all(bench).await,
         Memory => load::memory::all(bench).await,
     }
 }

@@ -46,6 +46,13 @@ pub(crate) fn peak(pid: u32) -> Result<u64> {
     Ok(number_after(&status, "VmHWM:").context("no VmHWM in /proc/PID/status")? << 10)
 }
 
+/// The resident memory of a process without its code and its mapped files.
+pub(crate) fn anonymous(pid: u32) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
+    let status = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
+    Ok(number_after(&status, "RssAnon:").context("no RssAnon in /proc/PID/status")? << 10)
+}
+
 /// Resets [`peak`] to the current memory use.
 pub(crate) fn forget_peak(pid: u32) -> Result<()> {
     let path = format!("/proc/{pid}/clear_refs");

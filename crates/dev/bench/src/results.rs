@@ -23,7 +23,7 @@ pub(crate) enum Unit {
     Share,
     /// How many times one amount contains another; lower is better.
     Factor,
-    /// A number of failures; lower is better.
+    /// A number of failures or files; lower is better.
     Count,
 }
 

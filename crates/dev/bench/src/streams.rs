@@ -21,6 +21,11 @@ impl Streams {
         Ok(Self { connection: Connection::open(address).await.context("connect")?, partial: HashMap::new() })
     }
 
+    /// Sets the token to send with each new stream.
+    pub(crate) fn show(&mut self, token: String) {
+        self.connection.show(Some(token));
+    }
+
     /// Opens a stream with its first message, which must be framed.
     pub(crate) fn open(&mut self, path: &'static str, message: &[u8]) -> Result<u32> {
         self.connection

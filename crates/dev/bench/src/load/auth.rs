@@ -26,7 +26,7 @@ const TURNS: u32 = 5;
 const OTHER_PERMISSIONS: usize = 99;
 
 const ADMIN: &str = "root";
-const USER: &str = "bench";
+pub(super) const USER: &str = "bench";
 const PASSWORD: &str = "open sesame";
 
 /// Runs all loads.
@@ -72,12 +72,12 @@ impl What {
 }
 
 /// A connection that manages users and enables authentication.
-struct Admin {
-    connection: Connection,
+pub(super) struct Admin {
+    pub(super) connection: Connection,
 }
 
 impl Admin {
-    async fn ask<A: Message + Default>(
+    pub(super) async fn ask<A: Message + Default>(
         &mut self,
         method: &'static str,
         question: &impl Message,
@@ -86,7 +86,7 @@ impl Admin {
     }
 
     /// Creates the two users, and a role with the permissions that the loads need.
-    async fn set_up(&mut self) -> Result<()> {
+    pub(super) async fn set_up(&mut self) -> Result<()> {
         for name in [ADMIN, USER] {
             self.add(name).await?;
         }
@@ -127,7 +127,7 @@ impl Admin {
     }
 
     /// Enables authentication, and lets the loads run as the user.
-    async fn enable(&mut self, bench: &mut Bench<'_>) -> Result<()> {
+    pub(super) async fn enable(&mut self, bench: &mut Bench<'_>) -> Result<()> {
         let _: pb::AuthEnableResponse =
             self.ask("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await?;
         let token = self.log_in(ADMIN).await?;
@@ -146,7 +146,7 @@ impl Admin {
         bench.server.settle().await
     }
 
-    async fn log_in(&mut self, name: &str) -> Result<String> {
+    pub(super) async fn log_in(&mut self, name: &str) -> Result<String> {
         let request = pb::AuthenticateRequest { name: name.to_owned(), password: PASSWORD.to_owned() };
         let answer: pb::AuthenticateResponse = self
             .ask("/etcdserverpb.Auth/Authenticate", &request)

@@ -107,7 +107,7 @@ impl Shared {
         Ok(keys)
     }
 
-    fn for_each_at(
+    pub(crate) fn for_each_at(
         &self,
         span: Span<'_>,
         revision: i64,

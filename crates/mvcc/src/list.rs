@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use crate::range::{self, Entry, Messages};
 use crate::read::asked_revision;
-use crate::{Error, RangeOptions, ReadTxn, Result, Revision, history, key_value, options};
+use crate::view::{Shared, View};
+use crate::{Error, RangeOptions, ReadTxn, Reader, Result, Revision, history, key_value, options};
 
 /// The keys of a range, whose values are not loaded yet. Until it is dropped, the backend keeps compacted
 /// records on disk.
@@ -32,15 +33,35 @@ impl ReadTxn {
     /// As [`Reader::range`](crate::Reader::range); [`Error::Compacted`] also if this view's revision is
     /// requested and has been compacted since.
     pub fn list(&self, options: &RangeOptions) -> Result<List<'_>> {
-        let revision = asked_revision(options.revision, self.revision(), &self.shared)?;
-        let snapshot = self.shared.backend.read()?;
+        self.shared.list(&self.view, options)
+    }
+}
+
+impl Reader {
+    /// Passes a [list](ReadTxn::list) and the current revision to `read`, which may take any time: the list keeps no
+    /// old index in memory.
+    ///
+    /// # Errors
+    /// As [`ReadTxn::list`].
+    pub fn with_list<T>(&self, options: &RangeOptions, read: impl FnOnce(&List<'_>, i64) -> T) -> Result<T> {
+        let ReadTxn { shared, view } = self.read();
+        let (list, revision) = (shared.list(&view, options)?, view.revision);
+        drop(view);
+        Ok(read(&list, revision))
+    }
+}
+
+impl Shared {
+    fn list(&self, view: &View, options: &RangeOptions) -> Result<List<'_>> {
+        let revision = asked_revision(options.revision, view.revision, self)?;
+        let snapshot = self.backend.read()?;
         // A compaction is published before it deletes anything, so the snapshot has all records.
-        self.shared.check_compacted(revision)?;
-        let list = match self.tree_at(revision) {
+        self.check_compacted(revision)?;
+        let list = match self.tree_at(view, revision) {
             Some(tree) => List::new(range::select(&tree, options), options, snapshot),
-            None => List::new(self.shared.range_at(options, revision)?, options, snapshot),
+            None => List::new(self.range_at(options, revision)?, options, snapshot),
         };
-        self.shared.keep_for_next_page(&self.view, revision, list.more);
+        self.keep_for_next_page(view, revision, list.more);
         Ok(list)
     }
 }

@@ -136,6 +136,22 @@ impl Reader {
         if by_value { all } else { all.min(largest.saturating_mul(options.limit() as u64)) }
     }
 
+    /// Like [`weigh`](Self::weigh) for a range without a limit that [`walks`](Self::walks), but finds the keys of its
+    /// revision on disk. The result is `None` if there are more than `keys_max`.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if the revision is compacted; otherwise the backend failed or is corrupt.
+    pub fn weigh_past(&self, options: &RangeOptions, keys_max: i64) -> Result<Option<u64>> {
+        let has_values = !options.keys_only || options.target == Target::Value;
+        let (mut keys, mut bytes) = (0, 0);
+        self.current.load().for_each_at(options.span(), options.revision, |key, meta| {
+            bytes += (KEY_OVERHEAD + key.len() + if has_values { meta.value_size } else { 0 }) as u64;
+            keys += 1;
+            keys <= keys_max
+        })?;
+        Ok((keys <= keys_max).then_some(bytes))
+    }
+
     /// Reads a range in chunks, all at one revision. The encoded keys of a chunk take between about half of
     /// `chunk_bytes` and twice that. Sort order and filters are ignored.
     ///
@@ -268,7 +284,7 @@ impl Shared {
     }
 
     /// The index of a revision, if it is in memory. Zero or less stands for the view's revision.
-    fn tree_at<'a>(&self, view: &'a View, revision: i64) -> Option<Cow<'a, Tree>> {
+    pub(crate) fn tree_at<'a>(&self, view: &'a View, revision: i64) -> Option<Cow<'a, Tree>> {
         if revision <= 0 || revision == view.revision {
             return Some(Cow::Borrowed(&view.tree));
         }

@@ -20,8 +20,8 @@
 //! estimate ──► reserve memory ──► wait for a thread ──► read ──► shrink the share ──► send in pieces ──► release
 //! ```
 //!
-//! There is no deadlock, because a request waits for memory only while it holds nothing, and a thread waits for
-//! neither memory nor a client.
+//! There is no deadlock, because a request waits for memory only while it holds nothing, and a turn for a thread is
+//! held while waiting for neither memory nor a client.
 //!
 //! The crate `serve` limits the heads of calls and the bytes that a connection has accepted for sending.
 
@@ -40,7 +40,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::fair_queue::FairQueue;
 pub(crate) use self::partial::Partial;
-pub(crate) use self::pool::Pool;
+pub(crate) use self::pool::{Pool, PoolPermit};
 pub(crate) use self::read_pace::ReadPace;
 pub(crate) use self::share::{Prepaid, Share};
 pub(crate) use ::serve::ConnectionId;
@@ -110,6 +110,12 @@ impl Admission {
         }
     }
 
+    /// Like [`reserve`](Self::reserve), for the buffers of a large response that is sent while it is read. Each such
+    /// response parks a thread, so a smallest share limits their number to 96.
+    pub(crate) async fn reserve_buffers(&self, connection: ConnectionId, bytes: usize) -> Share {
+        Share::new(self.large.memory.acquire(connection, bytes.max(self.response_bytes / 128)).await)
+    }
+
     /// Counts a response that was converted from reserved ones, until the returned bytes are dropped. This does not
     /// wait and may exceed the limit; later responses then wait longer.
     pub(crate) fn charge(&self, connection: ConnectionId, response: Bytes) -> Bytes {
@@ -155,13 +161,9 @@ impl Admission {
         self.run(connection, usize::MAX, work).await
     }
 
-    /// Like [`compute`](Self::compute), but returns when the work has begun.
-    pub(crate) async fn start(&self, connection: ConnectionId, work: impl FnOnce() + Send + 'static) {
-        let thread = self.large.threads.acquire(connection, 1).await;
-        self.host.blocking(move || {
-            let _thread = thread;
-            work();
-        });
+    /// Waits until the connection may work on a large response, for a caller that has its own thread.
+    pub(crate) async fn turn(&self, connection: ConnectionId) -> PoolPermit {
+        self.large.threads.acquire(connection, 1).await
     }
 }
 
@@ -231,16 +233,23 @@ mod tests {
     #[tokio::test]
     async fn a_connection_leaves_threads_for_the_others() {
         let admission = Admission::new(Host::REAL, MIB);
-        let mut running = Vec::new();
-        loop {
-            let (finish, finished) = std::sync::mpsc::channel::<()>();
-            let work = move || assert!(finished.recv().is_err());
-            if admission.start(ONE, work).now_or_never().is_none() {
-                break;
-            }
-            running.push(finish);
-        }
+        let running: Vec<_> = std::iter::from_fn(|| admission.turn(ONE).now_or_never()).collect();
         assert_eq!(running.len(), Host::REAL.cores().max(2));
         assert_eq!(admission.compute(OTHER, || 7).await, Ok(7));
+    }
+
+    /// Regression: one slow export stalled all pages until it was read.
+    #[tokio::test]
+    async fn one_response_of_any_size_leaves_room_for_pages() {
+        let admission = Admission::new(Host::REAL, 16 * MIB);
+        for bytes in [6 * MIB, 11 * MIB, 12 * MIB, 100 * MIB] {
+            let page = || admission.reserve(OTHER, 3 * MIB).now_or_never();
+            let export = admission.reserve(ONE, 2 * bytes).await.hold(vec![0; bytes].into());
+            assert!(page().is_some(), "{bytes}");
+            assert!(admission.reserve(OTHER, 2 * bytes).now_or_never().is_none(), "a second export waits");
+            drop(export);
+            let _json = admission.charge(ONE, vec![0; bytes].into());
+            assert!(page().is_some(), "{bytes}");
+        }
     }
 }

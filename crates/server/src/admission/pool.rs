@@ -173,8 +173,10 @@ impl PoolPermit {
         self.amount >= self.pool.capacity
     }
 
-    /// Releases all but `amount`.
+    /// Releases all but `amount`, and keeps at most three quarters of the pool. So one response that exceeds the pool
+    /// keeps out a second one, but not the smaller ones.
     pub(super) fn shrink(&mut self, amount: usize) {
+        let amount = amount.min(self.pool.capacity - self.pool.capacity / 4);
         if amount < self.amount {
             self.pool.release(self.connection, self.amount - amount);
             self.amount = amount;

@@ -37,18 +37,9 @@ impl Share {
     /// Returns the same bytes, which now hold the share until the last of them is dropped. The surplus is
     /// released at once. A small response holds nothing: it is sent whole, so its client is never cut off.
     pub(crate) fn hold(mut self, frame: Bytes) -> Bytes {
-        if self.0.is_none() || frame.len() < SMALL_BYTES {
-            return frame;
-        }
-        self.shrink(frame.len());
+        let Some(permit) = self.0.as_mut().filter(|_| frame.len() >= SMALL_BYTES) else { return frame };
+        permit.shrink(frame.len());
         Bytes::from_owner(HeldFrame { frame, _share: self })
-    }
-
-    /// Releases what a response of this size does not need.
-    pub(crate) fn shrink(&mut self, bytes: usize) {
-        if let Some(permit) = &mut self.0 {
-            permit.shrink(bytes);
-        }
     }
 }
 

@@ -89,10 +89,8 @@ pub(super) async fn answer_range(
     if in_parts && bytes > LIST_BYTES && list::is_possible(&options) {
         let (server, connection) = (Arc::clone(server), caller.connection);
         let request = list::ListRequest { server, connection, options, right, bytes: raw.len() };
-        // A list is in memory only once, apart from the values that are being read.
-        let estimate = if walks { bytes } else { bytes / 2 + LIST_BYTES / 2 };
         // The box keeps the future of small reads small.
-        return Box::pin(request.begin(estimate)).await.map(GrpcResponse::Many);
+        return Box::pin(request.begin()).await.map(GrpcResponse::Many);
     }
     loop {
         let share = server.reserve(caller, bytes).await;
@@ -146,10 +144,22 @@ fn walks_far_back(reader: &mvcc::Reader, options: &RangeOptions) -> bool {
 }
 
 /// Estimates the memory for a response while it is created: the data that was read, and the encoded copy. It is
-/// at least `guess` if the keys of an old revision can only be found on disk, as there may have been more.
+/// at least `guess` for many keys of an old revision that can only be found on disk.
 fn weigh(reader: &mvcc::Reader, options: &RangeOptions, guess: usize) -> usize {
     let bytes = usize::try_from(2 * reader.weigh(options)).unwrap_or(usize::MAX);
-    if is_unlimited(options) && walks_far_back(reader, options) { bytes.max(guess) } else { bytes }
+    if !is_weighed_on_disk(reader, options) {
+        return bytes;
+    }
+    match reader.weigh_past(options, LARGE_KEYS) {
+        Ok(Some(exact)) => usize::try_from(2 * exact).unwrap_or(usize::MAX),
+        // The read will fail.
+        Err(mvcc::Error::Compacted) => 0,
+        Ok(None) | Err(_) => bytes.max(guess),
+    }
+}
+
+fn is_weighed_on_disk(reader: &mvcc::Reader, options: &RangeOptions) -> bool {
+    is_unlimited(options) && walks_far_back(reader, options)
 }
 
 /// Reserves memory for what a transaction may compare, read or return as previous pairs. The largest part
@@ -174,7 +184,10 @@ async fn reserve(
 /// of nested transactions.
 fn walks_far(reader: &mvcc::Reader, request: &TxnRequest, nested: &mut usize) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
-        Some(Op::RequestRange(range)) => has_many_keys(reader, &range_options(range)),
+        Some(Op::RequestRange(range)) => {
+            let options = range_options(range);
+            has_many_keys(reader, &options) || is_weighed_on_disk(reader, &options)
+        }
         Some(Op::RequestDeleteRange(delete)) => delete.prev_kv && has_many_keys(reader, &deleted(delete)),
         // A nested transaction may contain a hundred thousand operations.
         Some(Op::RequestTxn(txn)) => {

@@ -1,11 +1,16 @@
 //! Sends a large response of Range while its values are being read.
 //!
 //! Creating the whole response first takes several times as long, mostly for the kernel to provide the memory.
-//! Here the memory of a piece that was sent is used again for a later one. The reading thread does not wait for
-//! the client, so a slow client holds its share of the memory budget, but no thread and no old records.
+//! Here the memory of a piece that was sent is used again for a later one. The reading thread waits for the
+//! client, so a response of any size holds a few megabytes, and the positions of its records.
+//!
+//! The values come from a snapshot of the backend, which keeps compacted records on disk. So a member that is short
+//! of disk space does not wait for a slow client.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::status;
 use futures_util::stream;
 use mvcc::{List, RangeOptions, Target};
 use prost::Message as _;
@@ -14,13 +19,23 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::caller::ReadRight;
 use super::{GrpcServer, encode, kv};
-use crate::admission::{ConnectionId, Share};
+use crate::admission::{ConnectionId, PoolPermit, Share};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::pieces::{self, PIECE_BYTES};
 use crate::grpc::{Failure, Framed, Frames, SEND_BYTES, frame};
 
 /// The size of the values that are read at a time. They fit into the cache of a core.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// How many pieces are read ahead of the client.
+const PIECES_AHEAD: usize = 16;
+/// The memory of those pieces and of a chunk, which may end with a large value.
+const BUFFER_BYTES: usize = 3 * 1024 * 1024;
+/// The memory of the position of a record.
+const KEY_BYTES: usize = 24;
+/// How long a response waits for its client in total before it gives way to a disk that is short of space.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// How often a waiting response checks that.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of the field `kvs` in `RangeResponse`.
 const KVS: u32 = 2;
 
@@ -46,104 +61,129 @@ enum Attempt {
     Again(usize),
 }
 
+/// Takes the result of an attempt.
+type Reply = oneshot::Sender<Result<Attempt, Failure>>;
+
 impl ListRequest {
-    /// Returns when the keys are found. `estimate` is the expected size of the response.
-    pub(super) async fn begin(self, mut estimate: usize) -> Result<Box<dyn Frames>, Failure> {
-        let this = Arc::new(self);
+    /// Returns when the keys are found.
+    pub(super) async fn begin(self) -> Result<Box<dyn Frames>, Failure> {
+        let RangeOptions { key, range_end, limit, .. } = &self.options;
+        let keys = self.server.member.reader.count(key, range_end);
+        let keys = usize::try_from(if *limit > 0 { keys.min(*limit) } else { keys }).unwrap_or(0);
+        let (mut estimate, this) = (BUFFER_BYTES + keys * KEY_BYTES, Arc::new(self));
         loop {
-            let share = this.server.admission.reserve(this.connection, estimate).await;
+            let share = this.server.admission.reserve_buffers(this.connection, estimate).await;
+            let turn = this.server.admission.turn(this.connection).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
-            let read = move || reading.read(share, |attempt| drop(reply.send(attempt)));
-            this.server.admission.start(this.connection, read).await;
-            match attempt.await.map_err(|_| api::status::STOPPED)?? {
+            this.server.member.host.blocking(move || reading.read(share, turn, reply));
+            match attempt.await.map_err(|_| status::STOPPED)?? {
                 Attempt::Begun(frames) => return Ok(frames),
                 Attempt::Again(bytes) => estimate = bytes,
             }
         }
     }
 
-    /// Finds the keys, calls `reply`, and then reads the values.
-    fn read(&self, mut share: Share, reply: impl FnOnce(Result<Attempt, Failure>)) {
-        let Self { server, options, right, .. } = self;
-        let (began, view) = (server.member.clock.now(), server.member.reader.read());
-        let list = match view.list(options) {
-            Ok(list) => list,
-            // The current revision is a newer one by now.
-            Err(mvcc::Error::Compacted) if options.revision <= 0 => {
-                return reply(Ok(Attempt::Again(share.bytes())));
+    /// Finds the keys, replies, and then reads the values.
+    fn read(&self, share: Share, turn: PoolPermit, reply: Reply) {
+        let (member, mut reply) = (&self.server.member, Some(reply));
+        let mut reply = |attempt| drop(reply.take().map(|reply| reply.send(attempt)));
+        let (began, reserved) = (member.clock.now(), share.bytes());
+        let listed = member.reader.with_list(&self.options, |list, revision| {
+            let needed = memory(list);
+            if !share.allows(needed) {
+                // The keys may grow further until the next attempt.
+                return reply(Ok(Attempt::Again(needed + needed / 4)));
             }
-            Err(error) => return reply(Err(error.into())),
-        };
-        if let Err(refusal) = right.recheck(&server.member.users.rules()) {
-            return reply(Err(refusal));
+            let (head, tail, length) = match self.envelope(list, revision) {
+                Ok(envelope) => envelope,
+                Err(failure) => return reply(Err(failure)),
+            };
+            drop(turn);
+            let (sender, queued) = mpsc::channel(PIECES_AHEAD);
+            // A failure must not wait for the client.
+            let last = sender.try_reserve().expect("the queue is empty");
+            reply(Ok(Attempt::Begun(self.frames(share, queued))));
+            let mut pieces =
+                ResponsePieces { request: self, sender: &sender, piece: head, waited: Duration::ZERO };
+            if let Err(failure) = host::block_on(pieces.send_all(list, &tail)) {
+                member.damage.report(&failure);
+                return last.send(Err(failure));
+            }
+            let took = member.clock.now().saturating_sub(began + pieces.waited);
+            self.server.log_if_slow(kv::RANGE, took, self.bytes, Ok(length));
+        });
+        match listed {
+            Ok(()) => {}
+            // The current revision is a newer one by now.
+            Err(mvcc::Error::Compacted) if self.options.revision <= 0 => reply(Ok(Attempt::Again(reserved))),
+            Err(error) => reply(Err(error.into())),
         }
-        let head =
-            encode::Range { header: Some(server.member.header(view.revision())), ..Default::default() };
-        let head = match encode::response(&server.member, &head) {
-            Ok(frame) => frame.slice(frame::PREFIX_BYTES..),
-            Err(failure) => return reply(Err(failure)),
-        };
-        let tail = encode::Range { more: list.more, count: list.count, ..Default::default() };
-        let length = head.len() + list.lengths().map(field_len).sum::<usize>() + tail.encoded_len();
-        if length > SEND_BYTES {
-            return reply(Err(Failure::too_large_to_send(length, SEND_BYTES)));
-        }
-        if !share.allows(length) {
-            // The keys may grow further until the next attempt.
-            return reply(Ok(Attempt::Again(2 * length)));
-        }
-        share.shrink(length);
-        server.member.access_sampler.read(&options.key, &options.range_end, length);
+    }
 
-        let (admission, connection) = (Arc::clone(&server.admission), self.connection);
-        let (sender, mut queued) = mpsc::unbounded_channel();
-        reply(Ok(Attempt::Begun(Box::new(FutureFrames::new(|client| async move {
+    /// Checks that the list may be sent. Returns the bytes before and after its pairs, and the length of the message.
+    fn envelope(&self, list: &List<'_>, revision: i64) -> Result<(Vec<u8>, Vec<u8>, usize), Failure> {
+        let member = &self.server.member;
+        self.right.recheck(&member.users.rules())?;
+        let head = encode::Range { header: Some(member.header(revision)), ..Default::default() };
+        let head = encode::response(member, &head)?.slice(frame::PREFIX_BYTES..);
+        let tail = encode::Range { more: list.more, count: list.count, ..Default::default() }.encode_to_vec();
+        let length = head.len() + list.lengths().map(field_len).sum::<usize>() + tail.len();
+        if length > SEND_BYTES {
+            return Err(Failure::too_large_to_send(length, SEND_BYTES));
+        }
+        member.access_sampler.read(&self.options.key, &self.options.range_end, length);
+        Ok(([&frame::prefix(length)[..], &head].concat(), tail, length))
+    }
+
+    /// The response, which passes the queued pieces to the client.
+    fn frames(&self, share: Share, mut queued: mpsc::Receiver<Framed>) -> Box<dyn Frames> {
+        let (admission, connection) = (Arc::clone(&self.server.admission), self.connection);
+        Box::new(FutureFrames::new(|client| async move {
             let _share = share;
             pieces::forward(&admission, connection, stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
-        })))));
-        let mut pieces = ResponsePieces { sender, piece: Vec::new() };
-        pieces.push(&frame::prefix(length));
-        pieces.push(&head);
-        if let Err(failure) = pieces.push_pairs(&list) {
-            server.member.damage.report(&failure);
-            return drop(pieces.sender.send(Err(failure)));
-        }
-        pieces.push(&tail.encode_to_vec());
-        pieces.send();
-        let took = server.member.clock.now().saturating_sub(began);
-        server.log_if_slow(kv::RANGE, took, self.bytes, Ok(length));
+        }))
     }
 }
 
-/// Cuts a response into pieces, and queues them for the client.
-struct ResponsePieces {
-    sender: mpsc::UnboundedSender<Framed>,
-    piece: Vec<u8>,
+/// The memory that a list takes while it is sent.
+fn memory(list: &List<'_>) -> usize {
+    let largest = list.lengths().max().unwrap_or(0);
+    list.lengths().count() * KEY_BYTES + PIECES_AHEAD * PIECE_BYTES + CHUNK_BYTES + largest
 }
 
-impl ResponsePieces {
-    /// Loads the key-value pairs, and appends them as fields of the response.
-    fn push_pairs(&mut self, list: &List<'_>) -> Result<(), Failure> {
-        let mut head = Vec::new();
-        for kvs in list.chunks(CHUNK_BYTES) {
-            if self.sender.is_closed() {
-                return Err(Failure::canceled());
-            }
+/// Cuts a response into pieces, and queues them for the client.
+struct ResponsePieces<'a> {
+    request: &'a ListRequest,
+    sender: &'a mpsc::Sender<Framed>,
+    piece: Vec<u8>,
+    /// How long the queue has been full.
+    waited: Duration,
+}
+
+impl ResponsePieces<'_> {
+    /// Loads the key-value pairs, and sends them as fields of the response, followed by `tail`.
+    async fn send_all(&mut self, list: &List<'_>, tail: &[u8]) -> Result<(), Failure> {
+        let (mut chunks, mut head) = (list.chunks(CHUNK_BYTES), Vec::new());
+        loop {
+            let turn = self.request.server.admission.turn(self.request.connection).await;
+            let Some(kvs) = chunks.next() else { break };
+            drop(turn);
             for kv in kvs? {
                 head.clear();
                 encoding::encode_key(KVS, encoding::WireType::LengthDelimited, &mut head);
                 encoding::encode_varint(kv.len() as u64, &mut head);
-                self.push(&head);
-                self.push(&kv);
+                self.push(&head).await?;
+                self.push(&kv).await?;
             }
         }
-        Ok(())
+        self.push(tail).await?;
+        self.send().await
     }
 
-    fn push(&mut self, mut bytes: &[u8]) {
+    async fn push(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
         while !bytes.is_empty() {
             if self.piece.len() == PIECE_BYTES {
-                self.send();
+                self.send().await?;
             }
             let room = PIECE_BYTES - self.piece.len();
             let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
@@ -151,11 +191,22 @@ impl ResponsePieces {
             self.piece.extend_from_slice(fitting);
             bytes = rest;
         }
+        Ok(())
     }
 
-    fn send(&mut self) {
-        // This fails only if the client has gone.
-        drop(self.sender.send(Ok(std::mem::take(&mut self.piece).into())));
+    async fn send(&mut self) -> Result<(), Failure> {
+        let member = &self.request.server.member;
+        while self.sender.capacity() == 0 && !self.sender.is_closed() {
+            if self.waited > WAIT_MAX && member.disk.is_short() {
+                tracing::warn!("aborting a response: the client reads it slowly while disk space is short");
+                return Err(status::REQUEST_TOO_MANY_REQUESTS.into());
+            }
+            let began = member.clock.now();
+            // Waking this thread for each piece would cost more than reading the piece.
+            drop(member.host.timeout(CHECK_INTERVAL, self.sender.reserve_many(PIECES_AHEAD / 2)).await);
+            self.waited += member.clock.now().saturating_sub(began);
+        }
+        self.sender.try_send(Ok(std::mem::take(&mut self.piece).into())).map_err(|_| Failure::canceled())
     }
 }
 

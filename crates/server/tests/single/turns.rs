@@ -71,7 +71,9 @@ async fn others_are_served_without_cutting_off_a_paused_reader() {
     let server = Server::start(Config { answer_bytes_max: 12 * MIB, ..config(dir.path()) }).await.unwrap();
     let (paused, other) = (Client::connect(&server).await, Client::connect(&server).await);
     let list = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
-    // The list takes more than half of the memory for large responses, and then all of it.
+    // A list in this order is created whole. It takes more than half of the memory for large responses, and then
+    // exceeds it.
+    let list = pb::RangeRequest { sort_target: pb::range_request::SortTarget::Value.into(), ..list };
     for keys in [0..5, 5..10] {
         for key in keys.clone() {
             put(&other, key.to_string(), MIB).await;
@@ -118,6 +120,45 @@ async fn watchers_that_share_large_events_get_them_whole_and_in_order() {
             values.extend(response.events.into_iter().map(|event| event.kv.unwrap().value));
         }
         assert!(values == SIZES.map(|bytes| vec![7; bytes]));
+    }
+    server.shutdown().await.unwrap();
+}
+
+/// Regression: an export reserved its whole size, and any range at an old revision an eighth of all memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
+    let dir = tempfile::tempdir().unwrap();
+    // Large responses get 10.5 MiB, which three lists nearly fill.
+    let server = Server::start(Config { answer_bytes_max: 14 * MIB, ..config(dir.path()) }).await.unwrap();
+    let other = Client::connect(&server).await;
+    put(&other, "small".into(), 1).await;
+    for key in 0..12 {
+        put(&other, format!("k{key}"), MIB).await;
+    }
+    let export = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let (page, mut paused) = (pb::RangeRequest { limit: 3, ..export.clone() }, Vec::new());
+    for _ in 0..3 {
+        assert_eq!(other.call::<pb::RangeResponse>(RANGE, &page).await.unwrap().kvs.len(), 3);
+        let client = Client::connect(&server).await;
+        let (response, mut send) = client.open(common::post(RANGE)).await;
+        send.send_data(common::frame(&export.encode_to_vec()), true).unwrap();
+        paused.push((response.await.unwrap(), client));
+    }
+    let old = pb::RangeRequest { key: "s".into(), range_end: "t".into(), revision: 2, ..Default::default() };
+    assert_eq!(other.call::<pb::RangeResponse>(RANGE, &old).await.unwrap().count, 1);
+    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(old)) }];
+    let txn = pb::TxnRequest { success, ..Default::default() };
+    other.call::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &txn).await.unwrap();
+
+    let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let deleted: pb::DeleteRangeResponse = other.call("/etcdserverpb.KV/DeleteRange", &delete).await.unwrap();
+    let compaction = pb::CompactionRequest { revision: deleted.header.unwrap().revision, physical: true };
+    other.call::<pb::CompactionResponse>("/etcdserverpb.KV/Compact", &compaction).await.unwrap();
+    for (response, _client) in paused {
+        let (status, body) = common::finish(response).await;
+        assert_eq!(status.code, Some(0), "no export was cut off");
+        let kvs = pb::RangeResponse::decode(&body[5..]).unwrap().kvs;
+        assert!(kvs.len() == 12 && kvs.iter().all(|kv| kv.value == vec![7; MIB]));
     }
     server.shutdown().await.unwrap();
 }

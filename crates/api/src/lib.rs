@@ -6,7 +6,7 @@
 //!
 //! The crate also defines what all other crates must write identically: the ids ([`LeaseId`], [`MemberId`],
 //! [`ClusterId`]), Go's notation of durations ([`GoDuration`]) and, in [`status`], the codes and texts of
-//! etcd's errors. It contains no other behaviour.
+//! etcd's errors. [`Method`] lists the methods. The crate contains no other behaviour.
 //!
 //! ```
 //! use etcd_rs_api::{LeaseId, mvccpb::KeyValue};
@@ -23,12 +23,18 @@ mod duration;
 mod ids;
 #[cfg(feature = "json")]
 pub mod json;
+mod methods;
 pub mod status;
 
 #[cfg(any(feature = "client", feature = "server"))]
 pub use codec::Verbatim;
 pub use duration::GoDuration;
 pub use ids::{ClusterId, LeaseId, MemberId};
+pub use methods::Method;
+
+/// The metadata with which a client on tonic asks for current quotas. Without it, a fenced cluster takes such a client
+/// for its standby, and lists the quotas that it had at the fence.
+pub const CURRENT_QUOTAS: &str = "etcd-rs-current-quotas";
 
 /// The descriptors of all services offered to clients, as an encoded `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

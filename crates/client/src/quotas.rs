@@ -5,6 +5,8 @@ use api::etcdrs::v1::{
     RemoveQuotaResponse, SetLimitsRequest, SetQuotaRequest, SetQuotaResponse,
 };
 use bytes::Bytes;
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 use crate::retry::{Repeat, unary};
 use crate::{Client, Result};
@@ -33,6 +35,17 @@ impl Client {
     /// # Errors
     /// Any of [`Error`](crate::Error).
     pub async fn quotas(&self) -> Result<ListQuotasResponse> {
+        let call = self.core.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
+            stub.store().list_quotas(current(request)).await
+        });
+        call.await
+    }
+
+    /// As [`quotas`](Self::quotas), for a program that copies a cluster. A fenced cluster responds, too, with old data.
+    ///
+    /// # Errors
+    /// As [`quotas`](Self::quotas).
+    pub async fn stored_quotas(&self) -> Result<ListQuotasResponse> {
         unary!(self, Repeat::Harmless, store.list_quotas(ListQuotasRequest {})).await
     }
 
@@ -50,6 +63,22 @@ impl Client {
     /// # Errors
     /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
     pub async fn limits(&self) -> Result<ListLimitsResponse> {
+        let call = self.core.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
+            stub.store().list_limits(current(request)).await
+        });
+        call.await
+    }
+
+    /// As [`limits`](Self::limits), for a program that copies a cluster. A fenced cluster responds, too, with old data.
+    ///
+    /// # Errors
+    /// As [`limits`](Self::limits).
+    pub async fn stored_limits(&self) -> Result<ListLimitsResponse> {
         unary!(self, Repeat::Harmless, store.list_limits(ListQuotasRequest {})).await
     }
+}
+
+fn current(mut request: Request<ListQuotasRequest>) -> Request<ListQuotasRequest> {
+    request.metadata_mut().insert(api::CURRENT_QUOTAS, MetadataValue::from_static("true"));
+    request
 }

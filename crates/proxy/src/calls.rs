@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use api::Method;
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -22,21 +23,12 @@ use crate::lanes::Purpose;
 use crate::members::Members;
 use crate::messages::{COUNTED_MAX, Messages, decode, lacked_memory};
 use crate::namespace::Namespace;
-use crate::renewals::{KEEP_ALIVE, Renewals};
+use crate::renewals::Renewals;
 use crate::shared::{QUESTION_BYTES_MAX, Shared};
 use crate::upstream::{self, Caller, Identity, Upstream};
-use crate::watch::{self, Hub, WATCH};
+use crate::watch::{self, Hub};
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
-/// The methods that are passed on and last as long as the client wants.
-const STREAMS: [&str; 6] = [
-    "/etcdserverpb.KV/RangeStream",
-    "/etcdserverpb.Maintenance/Snapshot",
-    "/grpc.health.v1.Health/Watch",
-    "/v3electionpb.Election/Campaign",
-    "/v3electionpb.Election/Observe",
-    "/v3lockpb.Lock/Lock",
-];
+const RANGE: &str = Method::Range.path();
 /// The largest request, as in etcd's proxy, unless `--max-send-bytes` is larger.
 const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The largest response that a member sends.
@@ -80,11 +72,11 @@ impl Calls {
         let limit = self.upstream.send_bytes_max.max(REQUEST_BYTES_MAX);
         let mut requests = Messages::of_client(&head.headers, body, limit, memory.clone())?;
         let caller = Caller { connection, memory, headers: head.headers };
-        match path {
-            WATCH => Ok(watch::serve(&self.hub, &caller, requests.read_ahead())),
-            KEEP_ALIVE => Ok(self.renewals.clone().serve(&caller, requests.read_ahead())),
+        match Method::from_path(path) {
+            Some(Method::Watch) => Ok(watch::serve(&self.hub, &caller, requests.read_ahead())),
+            Some(Method::LeaseKeepAlive) => Ok(self.renewals.clone().serve(&caller, requests.read_ahead())),
             // The only other method that takes several requests.
-            _ if path.ends_with("/ServerReflectionInfo") => {
+            Some(Method::Reflection | Method::ReflectionAlpha) => {
                 let lane = self.upstream.lane(&caller, Purpose::Streams).await?;
                 let requests = requests.into_stream().filter_map(async |request| Some(join([request.ok()?])));
                 upstream::open(&lane, &caller, path, requests).await
@@ -107,7 +99,7 @@ impl Calls {
         if path == RANGE {
             return self.range(caller, request).await;
         }
-        if path == "/etcdserverpb.Cluster/MemberList"
+        if path == Method::MemberList.path()
             && let Some(members) = self.members.list()
         {
             return Ok(single(members.encode_to_vec().into()));
@@ -131,7 +123,8 @@ impl Calls {
         let message = join([translated]);
         drop(request);
         let message = caller.memory.reserve(message.len()).hold(message);
-        let purpose = if STREAMS.contains(&path) { Purpose::Streams } else { Purpose::Calls };
+        let is_long_lived = Method::from_path(path).is_some_and(Method::is_long_lived);
+        let purpose = if is_long_lived { Purpose::Streams } else { Purpose::Calls };
         let lane = self.upstream.lane(caller, purpose).await?;
         let response = upstream::call(&lane, caller, path, message).await?;
         if self.namespace.is_empty() && self.upstream.recv_bytes_max >= RESPONSE_BYTES_MAX {

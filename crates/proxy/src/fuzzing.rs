@@ -1,5 +1,6 @@
 //! The fuzz targets for messages of clients and members. They panic if an invariant is violated.
 
+use api::Method;
 use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -12,7 +13,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::messages::Messages;
-use crate::namespace::{METHODS, Namespace};
+use crate::namespace::Namespace;
 
 const PREFIX: &[u8] = b"app/";
 
@@ -20,10 +21,10 @@ const PREFIX: &[u8] = b"app/";
 pub fn namespace(bytes: &[u8]) {
     let namespace = Namespace::new(PREFIX);
     let bytes = Bytes::copy_from_slice(bytes);
-    for method in METHODS {
-        drop(namespace.response(method, bytes.clone()));
-        let Ok(request) = namespace.request(method, bytes.clone()) else { continue };
-        if *method == "/etcdserverpb.KV/Range" {
+    for method in Method::ALL.iter().filter(|method| method.has_keys()) {
+        drop(namespace.response(method.path(), bytes.clone()));
+        let Ok(request) = namespace.request(method.path(), bytes.clone()) else { continue };
+        if *method == Method::Range {
             let range = RangeRequest::decode(request).expect("a translated request is a request");
             assert!(range.key.is_empty() || is_inside(&range.key, &range.range_end), "{range:?}");
         }

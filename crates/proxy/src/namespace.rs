@@ -1,5 +1,6 @@
 //! `--namespace`: puts a prefix before all keys that clients name, and removes it from those they are sent.
 
+use api::Method;
 use api::etcdrs::v1::{
     ListLimitsResponse, ListQuotasResponse, LoadResponse, RemoveQuotaRequest, SetLimitsRequest,
     SetQuotaRequest, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
@@ -23,32 +24,6 @@ use tonic::Status;
 
 use crate::messages::decode;
 
-/// The methods whose requests or responses have keys of clients.
-#[cfg(any(test, feature = "fuzzing"))]
-pub(crate) const METHODS: &[&str] = &[
-    "/etcdserverpb.KV/Range",
-    "/etcdserverpb.KV/RangeStream",
-    "/etcdserverpb.KV/Put",
-    "/etcdserverpb.KV/DeleteRange",
-    "/etcdserverpb.KV/Txn",
-    "/etcdserverpb.Lease/LeaseTimeToLive",
-    "/v3lockpb.Lock/Lock",
-    "/v3lockpb.Lock/Unlock",
-    "/v3electionpb.Election/Campaign",
-    "/v3electionpb.Election/Leader",
-    "/v3electionpb.Election/Proclaim",
-    "/v3electionpb.Election/Resign",
-    "/etcdrs.v1.Store/Usage",
-    "/etcdrs.v1.Store/Top",
-    "/etcdrs.v1.Store/SetQuota",
-    "/etcdrs.v1.Store/RemoveQuota",
-    "/etcdrs.v1.Store/ListQuotas",
-    "/etcdrs.v1.Store/Space",
-    "/etcdrs.v1.Store/Load",
-    "/etcdrs.v1.Store/SetLimits",
-    "/etcdrs.v1.Store/ListLimits",
-];
-
 /// The prefix of all keys; empty for none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Namespace(Bytes);
@@ -63,98 +38,92 @@ impl Namespace {
     }
 
     /// Translates a request of a client for a member.
-    pub(crate) fn request(&self, method: &str, request: Bytes) -> Result<Bytes, Status> {
+    pub(crate) fn request(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         if self.is_empty() {
             return Ok(request);
         }
-        match method {
-            "/etcdserverpb.KV/Range" | "/etcdserverpb.KV/RangeStream" => self.map(request, Self::range),
-            "/etcdserverpb.KV/Put" => self.map(request, Self::put),
-            "/etcdserverpb.KV/DeleteRange" => self.map(request, Self::delete_range),
-            "/etcdserverpb.KV/Txn" => self.map(request, Self::txn),
-            "/v3lockpb.Lock/Lock" => {
-                self.map(request, |all, message: &mut LockRequest| all.add(&mut message.name))
-            }
-            "/v3lockpb.Lock/Unlock" => {
-                self.map(request, |all, message: &mut UnlockRequest| all.add(&mut message.key))
-            }
-            "/v3electionpb.Election/Campaign" => {
+        match Method::from_path(path).ok_or_else(|| no_rule(path))? {
+            Method::Range | Method::RangeStream => self.map(request, Self::range),
+            Method::Put => self.map(request, Self::put),
+            Method::DeleteRange => self.map(request, Self::delete_range),
+            Method::Txn => self.map(request, Self::txn),
+            Method::Lock => self.map(request, |all, message: &mut LockRequest| all.add(&mut message.name)),
+            Method::Unlock => self.map(request, |all, message: &mut UnlockRequest| all.add(&mut message.key)),
+            Method::Campaign => {
                 self.map(request, |all, message: &mut CampaignRequest| all.add(&mut message.name))
             }
-            "/v3electionpb.Election/Leader" | "/v3electionpb.Election/Observe" => {
+            Method::Leader | Method::Observe => {
                 self.map(request, |all, message: &mut LeaderRequest| all.add(&mut message.name))
             }
-            "/v3electionpb.Election/Proclaim" => {
+            Method::Proclaim => {
                 self.map(request, |all, message: &mut ProclaimRequest| all.leader(message.leader.as_mut()))
             }
-            "/v3electionpb.Election/Resign" => {
+            Method::Resign => {
                 self.map(request, |all, message: &mut ResignRequest| all.leader(message.leader.as_mut()))
             }
-            "/etcdrs.v1.Store/Usage" | "/etcdrs.v1.Store/Space" => {
-                self.map(request, |all, message: &mut UsageRequest| {
-                    all.put_before(&mut message.prefix);
-                    all.add(&mut message.from);
-                })
-            }
-            "/etcdrs.v1.Store/Top" | "/etcdrs.v1.Store/Load" => {
+            Method::Usage | Method::Space => self.map(request, |all, message: &mut UsageRequest| {
+                all.put_before(&mut message.prefix);
+                all.add(&mut message.from);
+            }),
+            Method::Top | Method::Load => {
                 self.map(request, |all, message: &mut TopRequest| all.put_before(&mut message.prefix))
             }
-            "/etcdrs.v1.Store/SetQuota" => self.map(request, |all, message: &mut SetQuotaRequest| {
+            Method::SetQuota => self.map(request, |all, message: &mut SetQuotaRequest| {
                 message.quota.iter_mut().for_each(|quota| all.put_before(&mut quota.prefix));
             }),
-            "/etcdrs.v1.Store/SetLimits" => self.map(request, |all, message: &mut SetLimitsRequest| {
+            Method::SetLimits => self.map(request, |all, message: &mut SetLimitsRequest| {
                 // A missing quota stands for all keys, which are those of the namespace.
                 all.put_before(
                     &mut message.limits.get_or_insert_default().quota.get_or_insert_default().prefix,
                 );
             }),
-            "/etcdrs.v1.Store/RemoveQuota" => {
+            Method::RemoveQuota => {
                 self.map(request, |all, message: &mut RemoveQuotaRequest| all.put_before(&mut message.prefix))
             }
+            Method::LeaseTimeToLive | Method::ListQuotas | Method::ListLimits => Ok(request),
+            other if other.has_keys() => Err(no_rule(path)),
             _ => Ok(request),
         }
     }
 
     /// Translates a response of a member for a client.
-    pub(crate) fn response(&self, method: &str, response: Bytes) -> Result<Bytes, Status> {
+    pub(crate) fn response(&self, path: &str, response: Bytes) -> Result<Bytes, Status> {
         if self.is_empty() {
             return Ok(response);
         }
-        match method {
-            "/etcdserverpb.KV/Range" => {
+        match Method::from_path(path).ok_or_else(|| no_rule(path))? {
+            Method::Range => {
                 self.map(response, |all, message: &mut RangeResponse| all.strip(&mut message.kvs))
             }
-            "/etcdserverpb.KV/RangeStream" => self.map(response, |all, message: &mut RangeStreamResponse| {
+            Method::RangeStream => self.map(response, |all, message: &mut RangeStreamResponse| {
                 all.strip(message.range_response.iter_mut().flat_map(|range| &mut range.kvs));
             }),
-            "/etcdserverpb.KV/Put" => {
+            Method::Put => {
                 self.map(response, |all, message: &mut PutResponse| all.strip(&mut message.prev_kv))
             }
-            "/etcdserverpb.KV/DeleteRange" => {
+            Method::DeleteRange => {
                 self.map(response, |all, message: &mut DeleteRangeResponse| all.strip(&mut message.prev_kvs))
             }
-            "/etcdserverpb.KV/Txn" => {
+            Method::Txn => {
                 self.map(response, |all, message: &mut TxnResponse| all.responses(&mut message.responses))
             }
-            "/etcdserverpb.Lease/LeaseTimeToLive" => {
-                self.map(response, |all, message: &mut LeaseTimeToLiveResponse| {
-                    message.keys.retain(|key| key.starts_with(&all.0));
-                    message.keys.iter_mut().for_each(|key| all.remove(key));
-                })
-            }
-            "/v3lockpb.Lock/Lock" => {
+            Method::LeaseTimeToLive => self.map(response, |all, message: &mut LeaseTimeToLiveResponse| {
+                message.keys.retain(|key| key.starts_with(&all.0));
+                message.keys.iter_mut().for_each(|key| all.remove(key));
+            }),
+            Method::Lock => {
                 self.map(response, |all, message: &mut LockResponse| all.remove(&mut message.key))
             }
-            "/v3electionpb.Election/Campaign" => self.map(response, |all, message: &mut CampaignResponse| {
+            Method::Campaign => self.map(response, |all, message: &mut CampaignResponse| {
                 if let Some(leader) = &mut message.leader {
                     all.remove(&mut leader.name);
                     all.remove(&mut leader.key);
                 }
             }),
-            "/v3electionpb.Election/Leader" | "/v3electionpb.Election/Observe" => {
+            Method::Leader | Method::Observe => {
                 self.map(response, |all, message: &mut LeaderResponse| all.strip(&mut message.kv))
             }
-            "/etcdrs.v1.Store/Usage" => self.map(response, |all, message: &mut UsageResponse| {
+            Method::Usage => self.map(response, |all, message: &mut UsageResponse| {
                 message
                     .total
                     .iter_mut()
@@ -162,29 +131,32 @@ impl Namespace {
                     .for_each(|usage| all.remove(&mut usage.prefix));
                 all.remove(&mut message.next);
             }),
-            "/etcdrs.v1.Store/Top" => self.map(response, |all, message: &mut TopResponse| {
+            Method::Top => self.map(response, |all, message: &mut TopResponse| {
                 message.entries.iter_mut().for_each(|heat| all.remove(&mut heat.prefix));
             }),
-            "/etcdrs.v1.Store/Space" => self.map(response, |all, message: &mut SpaceResponse| {
+            Method::Space => self.map(response, |all, message: &mut SpaceResponse| {
                 let spaces = message.total.iter_mut().chain(&mut message.children);
                 spaces.for_each(|space| all.remove(&mut space.prefix));
                 all.remove(&mut message.next);
             }),
-            "/etcdrs.v1.Store/Load" => self.map(response, |all, message: &mut LoadResponse| {
+            Method::Load => self.map(response, |all, message: &mut LoadResponse| {
                 let heats = message.entries.iter_mut().flat_map(|entry| &mut entry.heat);
                 heats.for_each(|heat| all.remove(&mut heat.prefix));
             }),
-            "/etcdrs.v1.Store/ListLimits" => self.map(response, |all, message: &mut ListLimitsResponse| {
+            Method::ListLimits => self.map(response, |all, message: &mut ListLimitsResponse| {
                 message
                     .limits
                     .retain(|limits| limits.quota.iter().any(|quota| quota.prefix.starts_with(&all.0)));
                 let quotas = message.limits.iter_mut().flat_map(|limits| &mut limits.quota);
                 quotas.for_each(|quota| all.remove(&mut quota.prefix));
             }),
-            "/etcdrs.v1.Store/ListQuotas" => self.map(response, |all, message: &mut ListQuotasResponse| {
+            Method::ListQuotas => self.map(response, |all, message: &mut ListQuotasResponse| {
                 message.quotas.retain(|quota| quota.prefix.starts_with(&all.0));
                 message.quotas.iter_mut().for_each(|quota| all.remove(&mut quota.prefix));
             }),
+            Method::Unlock | Method::Proclaim | Method::Resign => Ok(response),
+            Method::SetQuota | Method::SetLimits | Method::RemoveQuota => Ok(response),
+            other if other.has_keys() => Err(no_rule(path)),
             _ => Ok(response),
         }
     }
@@ -301,6 +273,11 @@ impl Namespace {
     }
 }
 
+/// A method of a newer member could reach keys outside the namespace.
+fn no_rule(path: &str) -> Status {
+    Status::unimplemented(format!("unknown method {path} for a proxy with --namespace"))
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdrs::v1::{Quota, Usage};
@@ -408,5 +385,16 @@ mod tests {
         let mut responses = [ResponseOp { response: Some(Response::ResponsePut(put)) }];
         namespace.responses(&mut responses);
         assert!(!format!("{responses:?}").contains("a/k"), "{responses:?}");
+    }
+
+    #[test]
+    fn every_method_has_a_rule_and_no_other_is_passed_on() {
+        let namespace = Namespace::new("a/");
+        // The hub translates watches.
+        for method in Method::ALL.iter().filter(|method| **method != Method::Watch) {
+            namespace.request(method.path(), Bytes::new()).unwrap();
+            namespace.response(method.path(), Bytes::new()).unwrap();
+        }
+        namespace.request("/etcdserverpb.KV/Newer", Bytes::new()).unwrap_err();
     }
 }

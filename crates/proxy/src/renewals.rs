@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::Method;
 use api::etcdserverpb::LeaseKeepAliveRequest;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -16,7 +17,7 @@ use crate::messages::{Requests, decode};
 use crate::shared::{QUESTION_BYTES_MAX, Shared};
 use crate::upstream::{self, Caller, Identity, Upstream};
 
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+const KEEP_ALIVE: &str = Method::LeaseKeepAlive.path();
 /// The maximum number of renewals in one call to a member.
 const BATCH_MAX: usize = 4096;
 

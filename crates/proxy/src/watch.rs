@@ -23,6 +23,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use api::Method;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::Bytes;
@@ -41,7 +42,7 @@ pub(crate) use hub::Hub;
 use source::Topic;
 use subscriber::{Resume, Subscriber};
 
-pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const WATCH: &str = Method::Watch.path();
 /// The watch id of responses that belong to no watch.
 const NO_WATCH: i64 = -1;
 

@@ -4,8 +4,8 @@
 //! response; a streaming handler returns [`Frames`]. There is no generic codec layer in between: it would
 //! take more CPU time, and a response built from stored bytes would have to be decoded first to pass it.
 //!
-//! Each handler checks the arguments in etcd's order ([`check`]), proposes or reads, and encodes the response
-//! ([`encode`]).
+//! Each handler checks the arguments in etcd's order ([`check`]), writes or reads by the [`route`], and encodes
+//! the response ([`encode`]).
 
 pub(crate) mod activity;
 mod auth;
@@ -31,6 +31,7 @@ pub(crate) mod peer_handler;
 mod prefix_quotas;
 mod range_stream;
 mod reflection;
+mod route;
 mod snapshot;
 mod space;
 pub(crate) mod standby;
@@ -44,6 +45,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::Method;
 use api::status as texts;
 use bytes::Bytes;
 use http::request::Parts;
@@ -55,9 +57,10 @@ use tokio::sync::mpsc;
 
 use activity::Activity;
 use caller::Caller;
-use methods::{Handler, Method};
+use methods::{Handler, ServedMethod};
 
 pub(crate) use self::methods::reserves_memory;
+pub(crate) use self::route::ReadScope;
 pub(crate) use self::v2::{V2Client, expire_directories};
 
 use crate::admission::{Admission, SMALL_BYTES};
@@ -68,7 +71,7 @@ use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
 use crate::net::Access;
-use crate::spans::{self, Tracer};
+use crate::spans::Tracer;
 use crate::standby::Standby;
 use crate::state::MemberState;
 use crate::watch_hub::SharedLines;
@@ -239,31 +242,32 @@ impl GrpcServer {
         messages: &mut Messages<'_>,
     ) -> Result<GrpcResponse, Failure> {
         let wants_leader = head.headers.get(&header::HAS_LEADER).is_some_and(|value| value == "true");
-        let method = methods::find(path).filter(|_| self.reflection || !reflection::is_path(path));
+        let method = methods::find(path).filter(|served| self.offers(served.method));
         self.admit(method, &head.headers)?;
         // The caller's deadline runs during the wait for a leader.
-        let caller = Caller::of(head, &self.member.clock);
+        let mut caller = Caller::of(head, &self.member.clock);
         if wants_leader && !self.leaderless.finds_leader().await {
             return Err(texts::NO_LEADER.into());
         }
         let Some(method) = method else { return Err(self.unknown(path)) };
+        caller.may_be_standby = route::may_be_standby(method.method, &head.headers);
         self.authorize_method(method.needs, &caller).await?;
         match method.handler {
             Handler::Unary(handler) => {
                 let request = messages.only().await?;
-                let operation = traced::operation(path, &request);
+                let operation = traced::operation(method.method, &request);
                 traced::within(operation, handler(self, &caller, request)).await.map(GrpcResponse::One)
             }
             Handler::Range => {
                 let (request, in_parts) = (messages.only().await?, messages.is_grpc());
-                let operation = traced::operation(path, &request);
+                let operation = traced::operation(method.method, &request);
                 let read = |raw| kv::answer_range(self, &caller, raw, in_parts);
                 traced::within(operation, Box::pin(self.retry_on_stale_auth(&caller, request, read))).await
             }
             Handler::Stream(handler) => {
                 let frames = handler(self, &caller, messages).await?;
                 let timeout = deadline::timeout(&head.headers).unwrap_or_default();
-                Ok(GrpcResponse::Many(self.until_stopped(frames, path, wants_leader, timeout)))
+                Ok(GrpcResponse::Many(self.until_stopped(frames, method.method, wants_leader, timeout)))
             }
         }
     }
@@ -273,11 +277,12 @@ impl GrpcServer {
     fn until_stopped(
         self: &Arc<Self>,
         frames: Box<dyn Frames>,
-        path: &str,
+        method: Method,
         wants_leader: bool,
         timeout: Option<Duration>,
     ) -> Box<dyn Frames> {
-        let last_words = if path == health::WATCH { texts::HEALTH_STREAM_ENDED } else { texts::STOPPED };
+        let last_words =
+            if method == Method::HealthWatch { texts::HEALTH_STREAM_ENDED } else { texts::STOPPED };
         let (mut stopping, leaderless) = (self.stopping.clone(), self.leaderless.clone());
         let stopped = async move {
             tokio::select! {
@@ -294,11 +299,9 @@ impl GrpcServer {
     }
 
     /// Checks that apply to all calls, before the request is read.
-    fn admit(&self, method: Option<&Method>, headers: &HeaderMap) -> Result<(), Failure> {
+    fn admit(&self, method: Option<&ServedMethod>, headers: &HeaderMap) -> Result<(), Failure> {
         // A range may be serializable, so its handler checks whether a learner can serve it.
-        if self.member.refuses_as_learner() && !method.is_some_and(|method| method.on_learner) {
-            return Err(texts::NOT_SUPPORTED_FOR_LEARNER.into());
-        }
+        self.admit_role(method.is_some_and(|method| method.on_learner))?;
         if let Some(version) = headers.get(&header::CLIENT_API_VERSION) {
             std::str::from_utf8(version.as_bytes()).map_err(|_| texts::INVALID_CLIENT_API_VERSION)?;
         }
@@ -316,36 +319,19 @@ impl GrpcServer {
         }
     }
 
+    fn offers(&self, method: Method) -> bool {
+        !matches!(method, Method::Reflection | Method::ReflectionAlpha) || self.reflection
+    }
+
     fn unknown(&self, path: &str) -> Failure {
         let Some((service, method)) = path.strip_prefix('/').unwrap_or(path).rsplit_once('/') else {
             return Failure::unimplemented(format!("malformed method name: {path:?}"));
         };
-        let known = methods::services().any(|known| known == service)
-            && (self.reflection || !reflection::SERVICES.contains(&service));
+        let known = Method::ALL.iter().any(|known| known.names().0 == service && self.offers(*known));
         Failure::unimplemented(if known {
             format!("unknown method {method} for service {service}")
         } else {
             format!("unknown service {service}")
-        })
-    }
-
-    /// Waits until this member has applied every write that was acknowledged before.
-    pub(crate) async fn barrier(&self) -> Result<(), Failure> {
-        let _span = spans::below_current("read_index");
-        let barrier = crate::propose::read::barrier(&self.node, self.limits.request_timeout).await;
-        barrier.map_err(|status| {
-            self.member.counters.read_indexes_failed.add(1);
-            status.into()
-        })
-    }
-
-    /// The barrier for a read that etcd implements as a proposal. Without a leader it fails with the status
-    /// of a proposal, which differs from that of a read.
-    async fn log_barrier(&self) -> Result<(), Failure> {
-        self.barrier().await.map_err(|failure| {
-            let is_leaderless = self.node.leadership().borrow().leader.is_none();
-            let is_late = failure == texts::TIMEOUT.into();
-            if is_late && is_leaderless { texts::CONTEXT_DEADLINE_EXCEEDED.into() } else { failure }
         })
     }
 }

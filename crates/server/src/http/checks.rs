@@ -11,7 +11,7 @@ use http::{Response, StatusCode};
 
 use super::{not_found, text};
 use crate::grpc::Body;
-use crate::services::GrpcServer;
+use crate::services::{GrpcServer, ReadScope};
 use crate::state::counters::{CHECKS_LEN, CheckResults, Outcomes};
 
 /// A check and its endpoint.
@@ -69,7 +69,7 @@ impl Check {
             // The index is in memory, so this cannot fail while the member runs.
             CheckKind::SerializableRead => None,
             CheckKind::LinearizableRead => {
-                server.key_barrier().await.err().map(|failure| failure.text.into_owned())
+                server.read(ReadScope::Keys).await.err().map(|failure| failure.text.into_owned())
             }
             CheckKind::NonLearner => {
                 member.refuses_as_learner().then(|| "not supported for learner".to_owned())

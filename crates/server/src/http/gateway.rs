@@ -35,86 +35,19 @@ use crate::net::CommonName;
 use crate::services::{GrpcResponse, GrpcServer, reserves_memory};
 use crate::watch_hub::SharedLines;
 
-/// The path of each method, and its gRPC name. Paths of etcd's API are below `/v3/`.
-const PATHS: &[(&str, &str)] = &[
-    ("kv/range", "etcdserverpb.KV/Range"),
-    ("kv/put", "etcdserverpb.KV/Put"),
-    ("kv/deleterange", "etcdserverpb.KV/DeleteRange"),
-    ("kv/txn", "etcdserverpb.KV/Txn"),
-    ("kv/compaction", "etcdserverpb.KV/Compact"),
-    ("kv/lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
-    ("kv/lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
-    ("kv/lease/leases", "etcdserverpb.Lease/LeaseLeases"),
-    ("watch", "etcdserverpb.Watch/Watch"),
-    ("lease/grant", "etcdserverpb.Lease/LeaseGrant"),
-    ("lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
-    ("lease/keepalive", "etcdserverpb.Lease/LeaseKeepAlive"),
-    ("lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
-    ("lease/leases", "etcdserverpb.Lease/LeaseLeases"),
-    ("cluster/member/add", "etcdserverpb.Cluster/MemberAdd"),
-    ("cluster/member/remove", "etcdserverpb.Cluster/MemberRemove"),
-    ("cluster/member/update", "etcdserverpb.Cluster/MemberUpdate"),
-    ("cluster/member/list", "etcdserverpb.Cluster/MemberList"),
-    ("cluster/member/promote", "etcdserverpb.Cluster/MemberPromote"),
-    ("maintenance/alarm", "etcdserverpb.Maintenance/Alarm"),
-    ("maintenance/status", "etcdserverpb.Maintenance/Status"),
-    ("maintenance/defragment", "etcdserverpb.Maintenance/Defragment"),
-    ("maintenance/hash", "etcdserverpb.Maintenance/Hash"),
-    ("maintenance/hashkv", "etcdserverpb.Maintenance/HashKV"),
-    ("maintenance/snapshot", "etcdserverpb.Maintenance/Snapshot"),
-    ("maintenance/transfer-leadership", "etcdserverpb.Maintenance/MoveLeader"),
-    ("maintenance/downgrade", "etcdserverpb.Maintenance/Downgrade"),
-    ("auth/enable", "etcdserverpb.Auth/AuthEnable"),
-    ("auth/disable", "etcdserverpb.Auth/AuthDisable"),
-    ("auth/status", "etcdserverpb.Auth/AuthStatus"),
-    ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
-    ("auth/user/add", "etcdserverpb.Auth/UserAdd"),
-    ("auth/user/get", "etcdserverpb.Auth/UserGet"),
-    ("auth/user/list", "etcdserverpb.Auth/UserList"),
-    ("auth/user/delete", "etcdserverpb.Auth/UserDelete"),
-    ("auth/user/changepw", "etcdserverpb.Auth/UserChangePassword"),
-    ("auth/user/grant", "etcdserverpb.Auth/UserGrantRole"),
-    ("auth/user/revoke", "etcdserverpb.Auth/UserRevokeRole"),
-    ("auth/role/add", "etcdserverpb.Auth/RoleAdd"),
-    ("auth/role/get", "etcdserverpb.Auth/RoleGet"),
-    ("auth/role/list", "etcdserverpb.Auth/RoleList"),
-    ("auth/role/delete", "etcdserverpb.Auth/RoleDelete"),
-    ("auth/role/grant", "etcdserverpb.Auth/RoleGrantPermission"),
-    ("auth/role/revoke", "etcdserverpb.Auth/RoleRevokePermission"),
-    ("lock/lock", "v3lockpb.Lock/Lock"),
-    ("lock/unlock", "v3lockpb.Lock/Unlock"),
-    ("election/campaign", "v3electionpb.Election/Campaign"),
-    ("election/proclaim", "v3electionpb.Election/Proclaim"),
-    ("election/leader", "v3electionpb.Election/Leader"),
-    ("election/observe", "v3electionpb.Election/Observe"),
-    ("election/resign", "v3electionpb.Election/Resign"),
-    ("/etcdrs/v1/quota/list", "etcdrs.v1.Store/ListQuotas"),
-    ("/etcdrs/v1/quota/remove", "etcdrs.v1.Store/RemoveQuota"),
-    ("/etcdrs/v1/quota/set", "etcdrs.v1.Store/SetQuota"),
-    ("/etcdrs/v1/usage", "etcdrs.v1.Store/Usage"),
-    ("/etcdrs/v1/top", "etcdrs.v1.Store/Top"),
-    ("/etcdrs/v1/activity", "etcdrs.v1.Store/Activity"),
-    ("/etcdrs/v1/space", "etcdrs.v1.Store/Space"),
-    ("/etcdrs/v1/load", "etcdrs.v1.Store/Load"),
-    ("/etcdrs/v1/limits/set", "etcdrs.v1.Store/SetLimits"),
-    ("/etcdrs/v1/limits/list", "etcdrs.v1.Store/ListLimits"),
-    ("/etcdrs/v1/builds", "etcdrs.v1.Store/Builds"),
-    ("/etcdrs/v1/standby/status", "etcdrs.v1.Store/StandbyStatus"),
-    ("/etcdrs/v1/standby/promote", "etcdrs.v1.Store/StandbyPromote"),
-    ("/etcdrs/v1/standby/fence", "etcdrs.v1.Store/StandbyFence"),
-    ("/etcdrs/v1/standby/follow", "etcdrs.v1.Store/StandbyFollow"),
-];
-
 /// The descriptor of each method, by path.
 static METHODS: LazyLock<BTreeMap<&str, MethodDescriptor>> = LazyLock::new(|| {
-    let method = |name: &str| {
-        let (service, method) = name.split_once('/')?;
-        api::json::POOL.get_service_by_name(service)?.methods().find(|known| known.name() == method)
+    let described = |method: &api::Method| {
+        let (service, name) = method.names();
+        api::json::POOL.get_service_by_name(service)?.methods().find(|known| known.name() == name)
     };
-    PATHS.iter().map(|(path, name)| (*path, method(name).expect("every path has a method"))).collect()
+    let paths = api::Method::ALL
+        .iter()
+        .flat_map(|method| method.json_paths().iter().map(move |path| (*path, method)));
+    paths.map(|(path, method)| (path, described(method).expect("every path has a method"))).collect()
 });
 
-/// Returns the path as in the table of [paths](PATHS) if the request is for the gateway. Old clients use
+/// Returns the path as in the table of [paths](api::Method::json_paths) if the request is for the gateway. Old clients use
 /// `/v3beta/`.
 pub(super) fn path(path: &str) -> Option<&str> {
     let etcds = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"));
@@ -306,7 +239,6 @@ fn status(code: Code) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb::LeaseKeepAliveResponse;
-    use api::json::POOL;
     use bytes::BytesMut;
     use http_body_util::BodyExt as _;
     use prost::Message as _;
@@ -316,14 +248,15 @@ mod tests {
 
     #[test]
     fn every_method_has_a_path() {
-        let mut missing = Vec::new();
-        for service in POOL.services().filter(|service| !service.full_name().starts_with("grpc.")) {
-            let names = service.methods().map(|method| format!("{}/{}", service.full_name(), method.name()));
-            missing.extend(names.filter(|name| PATHS.iter().all(|(_, known)| known != name)));
+        for method in api::Method::ALL {
+            // etcd's gateway does not have these methods either.
+            let is_grpc_only = *method == api::Method::RangeStream || method.path().starts_with("/grpc.");
+            assert_eq!(method.json_paths().is_empty(), is_grpc_only, "{method:?}");
+            assert!(
+                method.json_paths().iter().all(|path| METHODS[path].name() == method.names().1),
+                "{method:?}"
+            );
         }
-        // etcd's gateway does not have this method either.
-        assert_eq!(missing, ["etcdserverpb.KV/RangeStream"]);
-        assert_eq!(METHODS.len(), PATHS.len());
     }
 
     /// Returns several messages at once, then ends.

@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 
 use super::text;
 use crate::grpc::Body;
-use crate::services::GrpcServer;
+use crate::services::{GrpcServer, ReadScope};
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
     let reason = unhealthy(server, query).await;
@@ -47,7 +47,7 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
     }
-    match server.key_barrier().await {
+    match server.read(ReadScope::Keys).await {
         Ok(()) => String::new(),
         Err(failure) => format!("RANGE ERROR:{}", failure.text),
     }

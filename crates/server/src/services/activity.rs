@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use api::Method;
 use api::etcdrs::v1::{ActivityRequest, ActivityResponse, MemberVersion, Sample};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
@@ -22,10 +23,6 @@ const SAMPLES_MAX: usize = 360;
 /// How long another member may take to tell its version.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The methods that count as writes and as reads.
-const WRITES: &[&str] = &["Put", "Txn", "DeleteRange"];
-const READS: &[&str] = &["Range", "RangeStream"];
-
 /// The samples of the last hour, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Activity(Mutex<VecDeque<Sample>>);
@@ -37,10 +34,11 @@ impl Activity {
 
     /// Takes samples for as long as the member runs.
     pub(crate) async fn record(self: Arc<Self>, metrics: Arc<GrpcMetrics>, member: Arc<MemberState>) {
-        let mut before = [CallTotals::of(&metrics, WRITES), CallTotals::of(&metrics, READS)];
+        let totals = || [true, false].map(|is_write| CallTotals::of(&metrics, is_write));
+        let mut before = totals();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let now = [CallTotals::of(&metrics, WRITES), CallTotals::of(&metrics, READS)];
+            let now = totals();
             let [(writes, write_seconds), (reads, read_seconds)] = [0, 1].map(|at| now[at].since(before[at]));
             before = now;
             let mut samples = self.samples();
@@ -67,12 +65,13 @@ struct CallTotals {
 }
 
 impl CallTotals {
-    /// Adds up the calls of some methods of the KV service.
-    fn of(metrics: &GrpcMetrics, names: &[&str]) -> Self {
-        let methods = metrics.methods().iter().filter(|method| {
-            let (service, name) = method.name();
-            service == "etcdserverpb.KV" && names.contains(&name)
+    /// Adds up the calls of the KV service that write keys, or those that read them.
+    fn of(metrics: &GrpcMetrics, is_write: bool) -> Self {
+        let counted = Method::ALL.iter().filter(|method| {
+            method.names().0 == Method::Range.names().0 && method.has_keys() && method.is_write() == is_write
         });
+        let methods = counted
+            .filter_map(|method| metrics.methods().iter().find(|known| known.name() == method.names()));
         methods.fold(Self::default(), |sum, method| {
             let took = method.took.get();
             Self { count: sum.count + took.count(), seconds: sum.seconds + took.sum }

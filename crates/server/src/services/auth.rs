@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, encode, kv};
+use super::{GrpcServer, ReadScope, decode, encode, kv};
 use crate::grpc::{Failure, Framed};
 
 /// The role that has all permissions, whatever is granted to it.
@@ -50,7 +50,7 @@ async fn authorize_write(server: &GrpcServer, caller: &Caller, change: Change) -
 /// Makes a change. The responses to all changes consist only of the header.
 pub(super) async fn change(server: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
     let command = authorize_write(server, caller, change).await?;
-    match server.propose_unfenced(command).await? {
+    match server.write_rules(command).await? {
         Output::Revision(revision) => encode::response(
             &server.member,
             &pb::AuthEnableResponse { header: Some(server.member.header(revision)) },
@@ -89,11 +89,12 @@ async fn hashed(server: &GrpcServer, caller: &Caller, password: &str) -> Result<
 async fn seen(
     server: &GrpcServer,
     caller: &Caller,
+    scope: ReadScope,
     judge: impl Fn(&Rules, Option<&Identity>) -> ::auth::Result<()>,
 ) -> Result<(Arc<Rules>, Header), Failure> {
     // An invalid token is refused at once, even if there is no leader.
     server.identity(caller).await?;
-    server.log_barrier().await?;
+    server.read(scope).await?;
     let (identity, rules) = server.identity(caller).await?;
     judge(&rules, identity.as_ref())?;
     Ok((rules, Some(server.member.header_now())))
@@ -101,7 +102,7 @@ async fn seen(
 
 pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthStatusRequest>(raw)?;
-    let (rules, header) = seen(server, caller, |_, _| Ok(())).await?;
+    let (rules, header) = seen(server, caller, ReadScope::Rights, |_, _| Ok(())).await?;
     let (enabled, auth_revision) = (rules.enabled(), rules.revision());
     encode::response(&server.member, &pb::AuthStatusResponse { header, enabled, auth_revision })
 }
@@ -109,14 +110,14 @@ pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Byte
 pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthUserGetRequest = decode(raw)?;
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_user_get(identity, &request.name);
-    let (rules, header) = seen(server, caller, judge).await?;
+    let (rules, header) = seen(server, caller, ReadScope::Users, judge).await?;
     let user = rules.user(&request.name).ok_or(status::USER_NOT_FOUND)?;
     encode::response(&server.member, &pb::AuthUserGetResponse { header, roles: user.roles().to_vec() })
 }
 
 pub(super) async fn user_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthUserListRequest>(raw)?;
-    let (rules, header) = seen(server, caller, Rules::check_root).await?;
+    let (rules, header) = seen(server, caller, ReadScope::Users, Rules::check_root).await?;
     let users = rules.users().map(str::to_owned).collect();
     encode::response(&server.member, &pb::AuthUserListResponse { header, users })
 }
@@ -124,7 +125,7 @@ pub(super) async fn user_list(server: &GrpcServer, caller: &Caller, raw: &Bytes)
 pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     let request: pb::AuthRoleGetRequest = decode(raw)?;
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_role_get(identity, &request.role);
-    let (rules, header) = seen(server, caller, judge).await?;
+    let (rules, header) = seen(server, caller, ReadScope::Users, judge).await?;
     let role = rules.role(&request.role).ok_or(status::ROLE_NOT_FOUND)?;
     let perm = if request.role == ROOT { vec![everything()] } else { role.permissions().to_vec() };
     encode::response(&server.member, &pb::AuthRoleGetResponse { header, perm })
@@ -132,7 +133,7 @@ pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) 
 
 pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthRoleListRequest>(raw)?;
-    let (rules, header) = seen(server, caller, Rules::check_root).await?;
+    let (rules, header) = seen(server, caller, ReadScope::Users, Rules::check_root).await?;
     let roles = rules.roles().map(str::to_owned).collect();
     encode::response(&server.member, &pb::AuthRoleListResponse { header, roles })
 }
@@ -143,7 +144,7 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
     let request: pb::AuthenticateRequest = decode(raw)?;
     let users = &server.member.users;
     loop {
-        server.barrier().await?;
+        server.read(ReadScope::Cluster).await?;
         // The rules stay in memory while the password waits for verification.
         let rules = Arc::clone(&users.rules());
         if !rules.enabled() {

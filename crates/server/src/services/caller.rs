@@ -14,8 +14,8 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
 
-use super::GrpcServer;
 use super::methods::Needs;
+use super::{GrpcServer, ReadScope};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::clock::Clock;
 use crate::grpc::{Failure, deadline, header};
@@ -33,6 +33,8 @@ pub(crate) struct Caller {
     pub(super) connection: ConnectionId,
     /// Whether the memory for the response is [reserved already](Prepaid).
     pub(super) is_prepaid: bool,
+    /// Whether the call [may come from a standby](super::route::may_be_standby) of this cluster.
+    pub(super) may_be_standby: bool,
     /// The deadline by the member's clock, if the client has set one.
     pub(super) until: Option<Duration>,
 }
@@ -50,7 +52,15 @@ impl Caller {
         let ::serve::Origin { connection, address, .. } = ::serve::Origin::of(&head.extensions);
         let address = address.map(|address| address.ip().to_canonical());
         let is_prepaid = head.extensions.get::<Prepaid>().is_some();
-        Self { token: token(&head.headers), common_name, address, connection, is_prepaid, until }
+        Self {
+            token: token(&head.headers),
+            common_name,
+            address,
+            connection,
+            is_prepaid,
+            may_be_standby: false,
+            until,
+        }
     }
 
     /// Gives a command the caller's deadline and connection.
@@ -186,7 +196,7 @@ impl GrpcServer {
         if said.is_ok() {
             return Ok(command.by(identity));
         }
-        Box::pin(self.log_barrier()).await?;
+        Box::pin(self.read(ReadScope::Rights)).await?;
         let (identity, said) = self.asked(caller, &ask).await?;
         if said.is_err() {
             // etcd checks the permissions last, so the other refusals take precedence.

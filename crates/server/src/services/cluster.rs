@@ -16,14 +16,14 @@ use api::status;
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, encode};
+use super::{GrpcServer, ReadScope, decode, encode};
 use crate::cluster::{membership, peer_client};
 use crate::grpc::{Failure, Framed};
 
 pub(super) async fn member_list(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MemberListRequest = decode(raw)?;
     if request.linearizable {
-        server.barrier().await?;
+        server.read(ReadScope::Cluster).await?;
     }
     encode::response(
         &server.member,

@@ -13,9 +13,6 @@ use super::{GrpcServer, decode};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Framed, Messages, frame};
 
-/// The method that streams changes of the status.
-pub(super) const WATCH: &str = "/grpc.health.v1.Health/Watch";
-
 fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }

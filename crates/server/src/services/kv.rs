@@ -2,23 +2,21 @@
 
 use std::sync::Arc;
 
-use ::state::{ApplyResult, Command, OpOutput, Output, Permit, TxnOutput, nested_txn, range_options};
+use ::state::{Command, OpOutput, Output, Permit, TxnOutput, nested_txn, range_options};
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
-    AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest,
-    TxnRequest,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
-use api::status::{self, Status};
+use api::{Method, status};
 use bytes::Bytes;
 use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcResponse, GrpcServer, check, clients, decode, encode, list, standby};
+use super::route::Written::{Applied, Forwarded};
+use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, route};
 use crate::admission::{SMALL_BYTES, Share};
 use crate::grpc::{Failure, Framed};
-use crate::maintenance::space;
-use crate::propose;
 use crate::state::MemberState;
 use crate::state::access_sampler::AccessSampler;
 
@@ -37,8 +35,6 @@ const NESTED_OPS_MAX: usize = 128;
 /// How many compactions may interrupt a read before it fails.
 const OVERTAKEN_MAX: usize = 8;
 
-pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
-
 /// Reads a range for a caller that needs the whole response.
 pub(super) async fn range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     match answer_range(server, caller, raw, false).await? {
@@ -55,12 +51,10 @@ pub(super) async fn answer_range(
     in_parts: bool,
 ) -> Result<GrpcResponse, Failure> {
     let request: RangeRequest = decode(&raw)?;
-    if !request.serializable && server.member.refuses_as_learner() {
-        return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
-    }
+    server.admit_role(request.serializable)?;
     check::range(&request)?;
     if !request.serializable {
-        server.range_barrier(&request).await?;
+        server.read(ReadScope::of_range(&request)).await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
@@ -235,7 +229,7 @@ pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
 
 async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequest, raw: Bytes) -> Framed {
     let cost = ::state::put_cost(&request.key, &request.value);
-    admit(server, cost).await?;
+    route::admit(server, cost).await?;
     check::put(request)?;
     let ask = |permit: Permit<'_>| permit.put(request);
     let command = server.authorize_write(caller, Command::put(raw.clone()), ask).await?;
@@ -243,18 +237,14 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     if request.prev_kv {
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
     }
-    if let Some(response) =
-        standby::forward(server, caller, ("/etcdserverpb.KV/Put", &raw), &command, ask).await?
-    {
-        return Ok(share.hold(response));
-    }
-    match propose(server, cost, command).await? {
-        Output::Put { revision, prev } => {
+    match server.write(caller, (Method::Put, &raw), cost, command, ask).await? {
+        Forwarded(response) => Ok(share.hold(response)),
+        Applied(Output::Put { revision, prev }) => {
             let header = Some(server.member.header(revision));
             Ok(share.hold(encode::response(&server.member, &encode::Put { header, prev })?))
         }
-        Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
-        other => Err(mismatched(&other)),
+        Applied(Output::OverQuota(excess)) => Err(clients::over_quota(server, caller, &excess).await),
+        Applied(other) => Err(mismatched(&other)),
     }
 }
 
@@ -284,17 +274,13 @@ async fn answer_delete_range(
         };
         share = server.reserve(caller, bytes).await;
     }
-    if let Some(response) =
-        standby::forward(server, caller, ("/etcdserverpb.KV/DeleteRange", &raw), &command, ask).await?
-    {
-        return Ok(share.hold(response));
-    }
-    match server.member.proposals.propose(command).await? {
-        Output::DeleteRange { revision, deleted, prevs } => {
+    match server.write(caller, (Method::DeleteRange, &raw), 0, command, ask).await? {
+        Forwarded(response) => Ok(share.hold(response)),
+        Applied(Output::DeleteRange { revision, deleted, prevs }) => {
             let header = Some(server.member.header(revision));
             Ok(share.hold(encode::response(&server.member, &encode::DeleteRange { header, deleted, prevs })?))
         }
-        other => Err(mismatched(&other)),
+        Applied(other) => Err(mismatched(&other)),
     }
 }
 
@@ -313,30 +299,27 @@ async fn answer_txn(
     raw: Bytes,
 ) -> Framed {
     let cost = ::state::txn_cost(&request);
-    admit(server, cost).await?;
+    route::admit(server, cost).await?;
     check::txn(&request, server.limits.txn_ops)?;
     let (answer, share) = if check::read_only(&request) {
-        read_txn(server, caller, Arc::clone(&request)).await?
+        let (output, share) = read_txn(server, caller, Arc::clone(&request)).await?;
+        (Applied(output), share)
     } else {
         let ask = |permit: Permit<'_>| permit.txn(&request);
         let command = server.authorize_write(caller, Command::txn(raw.clone()), ask).await?;
         let (share, _) = reserve(server, caller, &request).await?;
-        if let Some(response) =
-            standby::forward(server, caller, ("/etcdserverpb.KV/Txn", &raw), &command, ask).await?
-        {
-            return Ok(share.hold(response));
-        }
-        (propose(server, cost, command).await?, share)
+        (server.write(caller, (Method::Txn, &raw), cost, command, ask).await?, share)
     };
     match answer {
-        Output::Txn(output) => {
+        Forwarded(response) => Ok(share.hold(response)),
+        Applied(Output::Txn(output)) => {
             count_reads(&server.member.access_sampler, &request, &output);
             let header = server.member.header(output.revision);
             Ok(share.hold(encode::response(&server.member, &encode::Txn::new(header, output))?))
         }
-        Output::OverQuota(excess) => Err(clients::over_quota(server, caller, &excess).await),
-        Output::TooLarge { bytes, bytes_max } => Err(Failure::too_large_to_send(bytes, bytes_max)),
-        other => Err(mismatched(&other)),
+        Applied(Output::OverQuota(excess)) => Err(clients::over_quota(server, caller, &excess).await),
+        Applied(Output::TooLarge { bytes, bytes_max }) => Err(Failure::too_large_to_send(bytes, bytes_max)),
+        Applied(other) => Err(mismatched(&other)),
     }
 }
 
@@ -364,7 +347,7 @@ async fn read_txn(
     request: Arc<TxnRequest>,
 ) -> Result<(Output, Share), Failure> {
     if !check::serializable(&request) {
-        server.key_barrier().await?;
+        server.read(ReadScope::Keys).await?;
     }
     let right = server.authorize_read(caller, |permit| permit.txn(&request)).await?;
     let (share, bytes) = reserve(server, caller, &request).await?;
@@ -385,69 +368,23 @@ async fn read_txn(
 pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: CompactionRequest = decode(raw)?;
     let command = caller.command(Command::compaction(&request));
-    if server.member.standby.is_active()
-        && let Some(response) = standby::compact(server, caller, &command, &request).await?
-    {
-        return Ok(response);
-    }
-    match server.member.proposals.propose(command).await {
-        Ok(Output::Compaction { revision, running }) => {
+    match server.write(caller, (Method::Compact, raw), 0, command, |_| Ok(())).await {
+        Ok(Forwarded(response)) => Ok(response),
+        Ok(Applied(Output::Compaction { revision, running })) => {
             if request.physical {
                 server.member.compactions.finished(running.revision()).await;
             }
             let header = Some(server.member.header(revision));
             encode::response(&server.member, &CompactionResponse { header })
         }
-        Ok(other) => Err(mismatched(&other)),
+        Ok(Applied(other)) => Err(mismatched(&other)),
         Err(refusal) => {
-            if request.physical && refusal == status::COMPACTED {
+            if request.physical && refusal == status::COMPACTED.into() {
                 server.member.compactions.idle().await;
             }
-            Err(refusal.into())
+            Err(refusal)
         }
     }
-}
-
-/// Checks that the data fits into the quota.
-pub(super) async fn admit(server: &GrpcServer, cost: u64) -> Result<(), Status> {
-    if server.member.quota.has_room(cost) {
-        return Ok(());
-    }
-    Box::pin(raise_no_space(server)).await;
-    Err(status::NO_SPACE)
-}
-
-/// Proposes a request that needs space. Applying it fails if there is none, but the entry itself would use up
-/// the rest of a nearly full disk, on any member. So it is refused here.
-pub(super) async fn propose(server: &GrpcServer, cost: u64, command: Command) -> ApplyResult {
-    let member = &server.member;
-    let ticket = (cost > 0).then(|| member.disk.ticket(cost));
-    if let Some(ticket) = &ticket {
-        let is_full = || member.alarms.is_raised(AlarmType::Nospace);
-        if !ticket.is_admitted() {
-            let admitted = tokio::time::timeout(server.limits.request_timeout, ticket.wait(is_full));
-            Box::pin(admitted).await.map_err(|_| status::TIMEOUT)?;
-        }
-        if is_full() {
-            // Another member may already have acknowledged the end of the alarm.
-            Box::pin(propose::read::barrier(&server.node, server.limits.request_timeout)).await?;
-            if is_full() {
-                return Err(status::NO_SPACE);
-            }
-        }
-    }
-    let answer = server.member.proposals.propose(command).await;
-    if answer.as_ref().is_err_and(|refusal| *refusal == status::NO_SPACE) {
-        // This is rare. The box keeps the future of each call small.
-        Box::pin(raise_no_space(server)).await;
-    }
-    answer
-}
-
-/// Raises the NOSPACE alarm. As in etcd, this happens before the call fails, so a client that gets the error
-/// can see the alarm.
-async fn raise_no_space(server: &GrpcServer) {
-    drop(tokio::time::timeout(server.limits.request_timeout, space::raise_no_space(&server.member)).await);
 }
 
 /// The result of applying does not match the command. This is a bug.

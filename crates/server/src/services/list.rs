@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::status;
+use api::{Method, status};
 use futures_util::stream;
 use mvcc::{List, RangeOptions, Target};
 use prost::Message as _;
@@ -18,7 +18,7 @@ use prost::encoding::{self, encoded_len_varint};
 use tokio::sync::{mpsc, oneshot};
 
 use super::caller::ReadRight;
-use super::{GrpcServer, encode, kv};
+use super::{GrpcServer, encode};
 use crate::admission::{ConnectionId, PoolPermit, Share};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::pieces::{self, PIECE_BYTES};
@@ -110,7 +110,7 @@ impl ListRequest {
                 return last.send(Err(failure));
             }
             let took = member.clock.now().saturating_sub(began + pieces.waited);
-            self.server.log_if_slow(kv::RANGE, took, self.bytes, Ok(length));
+            self.server.log_if_slow(Method::Range.path(), took, self.bytes, Ok(length));
         });
         match listed {
             Ok(()) => {}

@@ -1,7 +1,8 @@
-//! The table of all gRPC methods: path, required permission, availability on learners, and handler.
+//! How the member serves each [`Method`]: required permission, availability on learners, and handler.
 
 use std::sync::Arc;
 
+use api::Method;
 use api::internal::auth_change::Change;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -13,9 +14,9 @@ use super::{
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 
-/// A gRPC method.
-pub(super) struct Method {
-    pub(super) path: &'static str,
+/// A method with its handler.
+pub(super) struct ServedMethod {
+    pub(super) method: Method,
     pub(super) needs: Needs,
     /// Whether a learner serves it.
     pub(super) on_learner: bool,
@@ -51,8 +52,9 @@ pub(super) enum Handler {
 pub(super) type Opened = Result<Box<dyn Frames>, Failure>;
 
 /// Returns the method with this path.
-pub(super) fn find(path: &str) -> Option<&'static Method> {
-    METHODS.iter().find(|method| method.path == path)
+pub(super) fn find(path: &str) -> Option<&'static ServedMethod> {
+    let method = Method::from_path(path)?;
+    METHODS.iter().find(|served| served.method == method)
 }
 
 /// Whether a large response of this method holds a share. Any other response must be passed to the connection
@@ -61,15 +63,10 @@ pub(crate) fn reserves_memory(path: &str) -> bool {
     find(path).is_some_and(|method| method.reserves)
 }
 
-/// Returns the service name of each method.
-pub(super) fn services() -> impl Iterator<Item = &'static str> {
-    METHODS.iter().filter_map(|method| method.path.trim_start_matches('/').split('/').next())
-}
-
-impl Method {
+impl ServedMethod {
     /// A method that learners refuse.
-    const fn new(path: &'static str, needs: Needs, handler: Handler) -> Self {
-        Self { path, needs, on_learner: false, reserves: false, handler }
+    const fn new(method: Method, needs: Needs, handler: Handler) -> Self {
+        Self { method, needs, on_learner: false, reserves: false, handler }
     }
 
     /// The same method, served by learners, too.
@@ -83,11 +80,11 @@ impl Method {
     }
 }
 
-/// A unary method: its path, what the caller needs, and its handler.
+/// A unary method: its name, what the caller needs, and its handler.
 macro_rules! unary {
-    ($path:literal, $needs:ident, $handler:path) => {
-        Method::new(
-            $path,
+    ($method:ident, $needs:ident, $handler:path) => {
+        ServedMethod::new(
+            Method::$method,
             Needs::$needs,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(async move { $handler(server, caller, &raw).await })
@@ -99,9 +96,9 @@ macro_rules! unary {
 /// A unary method that could be refused because users or roles were changed in the meantime. It is then
 /// [repeated](GrpcServer::retry_on_stale_auth).
 macro_rules! retried {
-    ($path:literal, $needs:ident, $handler:path) => {
-        Method::new(
-            $path,
+    ($method:ident, $needs:ident, $handler:path) => {
+        ServedMethod::new(
+            Method::$method,
             Needs::$needs,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(server.retry_on_stale_auth(caller, raw, move |raw| $handler(server, caller, raw)))
@@ -112,9 +109,9 @@ macro_rules! retried {
 
 /// A method that changes users or roles.
 macro_rules! change {
-    ($path:literal, $change:path) => {
-        Method::new(
-            $path,
+    ($method:ident, $change:path) => {
+        ServedMethod::new(
+            Method::$method,
             Needs::Request,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(async move { auth::change(server, caller, $change(decode(&raw)?)).await })
@@ -125,9 +122,9 @@ macro_rules! change {
 
 /// A streaming method.
 macro_rules! stream {
-    ($path:expr, $needs:ident, $handler:path) => {
-        Method::new(
-            $path,
+    ($method:ident, $needs:ident, $handler:path) => {
+        ServedMethod::new(
+            Method::$method,
             Needs::$needs,
             Handler::Stream(|server, caller, messages| {
                 Box::pin(async move { $handler(server, caller, messages).await })
@@ -136,85 +133,85 @@ macro_rules! stream {
     };
 }
 
-static METHODS: &[Method] = &[
+static METHODS: &[ServedMethod] = &[
     // The most frequent methods come first.
     // On a learner, the handler refuses linearizable ranges.
-    Method::new(kv::RANGE, Needs::Request, Handler::Range).on_learner().reserving(),
-    retried!("/etcdserverpb.KV/Put", Request, kv::put).reserving(),
-    retried!("/etcdserverpb.KV/Txn", Request, kv::txn).reserving(),
-    retried!("/etcdserverpb.KV/DeleteRange", Request, kv::delete_range).reserving(),
-    unary!("/etcdserverpb.KV/Compact", Root, kv::compact),
-    stream!("/etcdserverpb.KV/RangeStream", Request, range_stream::open),
-    stream!("/etcdserverpb.Watch/Watch", Request, watch::open),
-    stream!("/etcdserverpb.Lease/LeaseKeepAlive", Request, lease::keep_alive),
-    retried!("/etcdserverpb.Lease/LeaseGrant", Request, lease::grant),
-    retried!("/etcdserverpb.Lease/LeaseRevoke", User, lease::revoke),
-    unary!("/etcdserverpb.Lease/LeaseTimeToLive", User, lease::time_to_live).reserving(),
-    retried!("/etcdserverpb.Lease/LeaseLeases", User, lease::leases).reserving(),
-    unary!("/etcdserverpb.Cluster/MemberList", User, cluster::member_list),
+    ServedMethod::new(Method::Range, Needs::Request, Handler::Range).on_learner().reserving(),
+    retried!(Put, Request, kv::put).reserving(),
+    retried!(Txn, Request, kv::txn).reserving(),
+    retried!(DeleteRange, Request, kv::delete_range).reserving(),
+    unary!(Compact, Root, kv::compact),
+    stream!(RangeStream, Request, range_stream::open),
+    stream!(Watch, Request, watch::open),
+    stream!(LeaseKeepAlive, Request, lease::keep_alive),
+    retried!(LeaseGrant, Request, lease::grant),
+    retried!(LeaseRevoke, User, lease::revoke),
+    unary!(LeaseTimeToLive, User, lease::time_to_live).reserving(),
+    retried!(LeaseLeases, User, lease::leases).reserving(),
+    unary!(MemberList, User, cluster::member_list),
     // It requires the role root, but the handler checks the URLs first.
-    unary!("/etcdserverpb.Cluster/MemberAdd", Request, cluster::member_add),
-    unary!("/etcdserverpb.Cluster/MemberRemove", Root, cluster::member_remove),
-    unary!("/etcdserverpb.Cluster/MemberUpdate", Root, cluster::member_update),
-    unary!("/etcdserverpb.Cluster/MemberPromote", Root, cluster::member_promote),
-    unary!("/etcdserverpb.Maintenance/Status", User, maintenance::status).on_learner(),
+    unary!(MemberAdd, Request, cluster::member_add),
+    unary!(MemberRemove, Root, cluster::member_remove),
+    unary!(MemberUpdate, Root, cluster::member_update),
+    unary!(MemberPromote, Root, cluster::member_promote),
+    unary!(Status, User, maintenance::status).on_learner(),
     // A user may read alarms; the handler requires the role root for changes.
-    unary!("/etcdserverpb.Maintenance/Alarm", User, maintenance::alarm),
-    unary!("/etcdserverpb.Maintenance/Defragment", Root, maintenance::defragment),
-    unary!("/etcdserverpb.Maintenance/Hash", Root, maintenance::hash),
-    unary!("/etcdserverpb.Maintenance/HashKV", Root, maintenance::hash_kv),
-    unary!("/etcdserverpb.Maintenance/MoveLeader", Root, maintenance::move_leader),
-    unary!("/etcdserverpb.Maintenance/Downgrade", Root, maintenance::downgrade),
-    stream!("/etcdserverpb.Maintenance/Snapshot", Root, snapshot::open).on_learner(),
-    unary!("/etcdserverpb.Auth/Authenticate", Nothing, auth::authenticate),
+    unary!(Alarm, User, maintenance::alarm),
+    unary!(Defragment, Root, maintenance::defragment),
+    unary!(Hash, Root, maintenance::hash),
+    unary!(HashKv, Root, maintenance::hash_kv),
+    unary!(MoveLeader, Root, maintenance::move_leader),
+    unary!(Downgrade, Root, maintenance::downgrade),
+    stream!(Snapshot, Root, snapshot::open).on_learner(),
+    unary!(Authenticate, Nothing, auth::authenticate),
     // The handlers of the other Auth methods check the permissions after a barrier, because this member may
     // lag behind.
-    change!("/etcdserverpb.Auth/AuthEnable", Change::Enable),
-    change!("/etcdserverpb.Auth/AuthDisable", Change::Disable),
-    unary!("/etcdserverpb.Auth/AuthStatus", Request, auth::auth_status),
-    unary!("/etcdserverpb.Auth/UserAdd", Request, auth::user_add),
-    unary!("/etcdserverpb.Auth/UserGet", Request, auth::user_get),
-    unary!("/etcdserverpb.Auth/UserList", Request, auth::user_list),
-    change!("/etcdserverpb.Auth/UserDelete", Change::UserDelete),
-    unary!("/etcdserverpb.Auth/UserChangePassword", Request, auth::user_change_password),
-    change!("/etcdserverpb.Auth/UserGrantRole", Change::UserGrantRole),
-    change!("/etcdserverpb.Auth/UserRevokeRole", Change::UserRevokeRole),
-    change!("/etcdserverpb.Auth/RoleAdd", Change::RoleAdd),
-    unary!("/etcdserverpb.Auth/RoleGet", Request, auth::role_get),
-    unary!("/etcdserverpb.Auth/RoleList", Request, auth::role_list),
-    change!("/etcdserverpb.Auth/RoleDelete", Change::RoleDelete),
-    change!("/etcdserverpb.Auth/RoleGrantPermission", Change::RoleGrantPermission),
-    change!("/etcdserverpb.Auth/RoleRevokePermission", Change::RoleRevokePermission),
+    change!(AuthEnable, Change::Enable),
+    change!(AuthDisable, Change::Disable),
+    unary!(AuthStatus, Request, auth::auth_status),
+    unary!(UserAdd, Request, auth::user_add),
+    unary!(UserGet, Request, auth::user_get),
+    unary!(UserList, Request, auth::user_list),
+    change!(UserDelete, Change::UserDelete),
+    unary!(UserChangePassword, Request, auth::user_change_password),
+    change!(UserGrantRole, Change::UserGrantRole),
+    change!(UserRevokeRole, Change::UserRevokeRole),
+    change!(RoleAdd, Change::RoleAdd),
+    unary!(RoleGet, Request, auth::role_get),
+    unary!(RoleList, Request, auth::role_list),
+    change!(RoleDelete, Change::RoleDelete),
+    change!(RoleGrantPermission, Change::RoleGrantPermission),
+    change!(RoleRevokePermission, Change::RoleRevokePermission),
     // Elections and locks use the member's own KV, Lease and Watch services, which check the caller's
     // permissions.
-    unary!("/v3electionpb.Election/Campaign", Request, election::campaign),
-    unary!("/v3electionpb.Election/Proclaim", Request, election::proclaim),
-    unary!("/v3electionpb.Election/Leader", Request, election::leader),
-    unary!("/v3electionpb.Election/Resign", Request, election::resign),
-    stream!("/v3electionpb.Election/Observe", Request, election::observe),
-    unary!("/v3lockpb.Lock/Lock", Request, lock::lock),
-    unary!("/v3lockpb.Lock/Unlock", Request, lock::unlock),
+    unary!(Campaign, Request, election::campaign),
+    unary!(Proclaim, Request, election::proclaim),
+    unary!(Leader, Request, election::leader),
+    unary!(Resign, Request, election::resign),
+    stream!(Observe, Request, election::observe),
+    unary!(Lock, Request, lock::lock),
+    unary!(Unlock, Request, lock::unlock),
     // On a learner, the handler refuses linearizable requests.
-    retried!("/etcdrs.v1.Store/Usage", Request, usage::usage).on_learner(),
-    unary!("/etcdrs.v1.Store/Top", Root, top::top).on_learner(),
-    unary!("/etcdrs.v1.Store/Activity", User, activity::activity).on_learner(),
-    retried!("/etcdrs.v1.Store/SetQuota", Root, prefix_quotas::set),
-    retried!("/etcdrs.v1.Store/RemoveQuota", Root, prefix_quotas::remove),
-    retried!("/etcdrs.v1.Store/ListQuotas", User, prefix_quotas::list),
-    retried!("/etcdrs.v1.Store/Space", Request, space::space).on_learner(),
-    unary!("/etcdrs.v1.Store/Load", Root, top::load).on_learner(),
-    retried!("/etcdrs.v1.Store/SetLimits", Root, prefix_quotas::set_limits),
-    retried!("/etcdrs.v1.Store/ListLimits", User, prefix_quotas::list_limits),
-    unary!("/etcdrs.v1.Store/Builds", User, builds::builds).on_learner(),
-    unary!("/etcdrs.v1.Store/StandbyStatus", User, standby::status),
-    unary!("/etcdrs.v1.Store/StandbyPromote", Root, standby::promote),
-    unary!("/etcdrs.v1.Store/StandbyFence", Root, standby::fence),
-    unary!("/etcdrs.v1.Store/StandbyFollow", Root, standby::follow),
-    unary!("/grpc.health.v1.Health/Check", Nothing, health::check),
-    unary!("/grpc.health.v1.Health/List", Nothing, health::list),
-    stream!(health::WATCH, Nothing, health::watch),
-    stream!(reflection::PATH, Nothing, reflection::open),
-    stream!(reflection::PATH_ALPHA, Nothing, reflection::open),
+    retried!(Usage, Request, usage::usage).on_learner(),
+    unary!(Top, Root, top::top).on_learner(),
+    unary!(Activity, User, activity::activity).on_learner(),
+    retried!(SetQuota, Root, prefix_quotas::set),
+    retried!(RemoveQuota, Root, prefix_quotas::remove),
+    retried!(ListQuotas, User, prefix_quotas::list),
+    retried!(Space, Request, space::space).on_learner(),
+    unary!(Load, Root, top::load).on_learner(),
+    retried!(SetLimits, Root, prefix_quotas::set_limits),
+    retried!(ListLimits, User, prefix_quotas::list_limits),
+    unary!(Builds, User, builds::builds).on_learner(),
+    unary!(StandbyStatus, User, standby::status),
+    unary!(StandbyPromote, Root, standby::promote),
+    unary!(StandbyFence, Root, standby::fence),
+    unary!(StandbyFollow, Root, standby::follow),
+    unary!(HealthCheck, Nothing, health::check),
+    unary!(HealthList, Nothing, health::list),
+    stream!(HealthWatch, Nothing, health::watch),
+    stream!(Reflection, Nothing, reflection::open),
+    stream!(ReflectionAlpha, Nothing, reflection::open),
 ];
 
 #[cfg(test)]
@@ -222,6 +219,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use prost::Message as _;
+    use prost_reflect::{Kind, MessageDescriptor};
     use prost_types::FileDescriptorSet;
 
     use super::*;
@@ -241,19 +239,46 @@ mod tests {
                 })
                 .collect();
         // The older reflection protocol has the same messages, but no descriptor.
-        described.insert(reflection::PATH_ALPHA.to_owned());
-        let listed: BTreeSet<String> = METHODS.iter().map(|method| method.path.to_owned()).collect();
+        described.insert(Method::ReflectionAlpha.path().to_owned());
+        let listed: BTreeSet<String> = METHODS.iter().map(|served| served.method.path().to_owned()).collect();
         assert_eq!(listed, described);
-        assert_eq!(listed.len(), METHODS.len());
+        assert_eq!([METHODS.len(), Method::ALL.len()], [listed.len(); 2]);
     }
 
     #[test]
     fn methods_that_read_or_change_everything_require_root() {
-        let needs = |path| find(path).unwrap().needs;
-        assert_eq!(needs("/etcdserverpb.Maintenance/Snapshot"), Needs::Root);
-        assert_eq!(needs("/etcdserverpb.KV/Compact"), Needs::Root);
-        assert_eq!(needs("/etcdserverpb.Maintenance/Status"), Needs::User);
-        assert_eq!(needs("/etcdserverpb.Auth/Authenticate"), Needs::Nothing);
-        assert_eq!(needs("/grpc.health.v1.Health/Check"), Needs::Nothing);
+        let needs = |method: Method| find(method.path()).unwrap().needs;
+        assert_eq!(needs(Method::Snapshot), Needs::Root);
+        assert_eq!(needs(Method::Compact), Needs::Root);
+        assert_eq!(needs(Method::Status), Needs::User);
+        assert_eq!(needs(Method::Authenticate), Needs::Nothing);
+        assert_eq!(needs(Method::HealthCheck), Needs::Nothing);
+    }
+
+    /// A namespace would pass a method on untranslated whose row does not say that it has keys.
+    #[test]
+    fn the_rows_agree_with_the_messages() {
+        fn has_bytes(message: &MessageDescriptor) -> bool {
+            message.fields().any(|field| match field.kind() {
+                Kind::Message(inner) => has_bytes(&inner),
+                kind => kind == Kind::Bytes,
+            })
+        }
+        let other_bytes = [
+            Method::Snapshot,
+            Method::RoleGet,
+            Method::RoleGrantPermission,
+            Method::RoleRevokePermission,
+            Method::Reflection,
+        ];
+        for service in api::json::POOL.services() {
+            for described in service.methods() {
+                let method =
+                    Method::from_path(&format!("/{}/{}", service.full_name(), described.name())).unwrap();
+                let has_bytes = has_bytes(&described.input()) || has_bytes(&described.output());
+                assert_eq!(method.has_keys(), has_bytes && !other_bytes.contains(&method), "{method:?}");
+                assert!(method.is_long_lived() || !described.is_server_streaming(), "{method:?}");
+            }
+        }
     }
 }

@@ -13,7 +13,7 @@ use api::internal::{HistoryQuota, PrefixQuota};
 use bytes::Bytes;
 
 use super::caller::Caller;
-use super::{GrpcServer, decode, encode, kv};
+use super::{GrpcServer, ReadScope, decode, encode, kv};
 use crate::cluster::features;
 use crate::grpc::{Failure, Framed};
 
@@ -65,7 +65,7 @@ pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
     let RemoveQuotaRequest { prefix } = decode(&raw)?;
     let command = Command::prefix_quota_set(&PrefixQuota { prefix: prefix.clone(), bytes: 0, keys: 0 });
     let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
-    server.barrier().await?;
+    server.read(ReadScope::Cluster).await?;
     // While there are no quotas, a member may not know this command.
     if !server.member.prefix_quotas.read().contains(&prefix) {
         let prefix = String::from_utf8_lossy(&prefix);
@@ -76,7 +76,7 @@ pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
 }
 
 async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
-    match server.propose_unfenced(command).await? {
+    match server.write_rules(command).await? {
         Output::Revision(revision) => Ok(server.member.header(revision)),
         other => Err(kv::mismatched(&other)),
     }
@@ -95,7 +95,7 @@ pub(super) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: 
 /// The quotas of the prefixes that the caller may read entirely.
 async fn readable(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Result<ListLimitsResponse, Failure> {
     decode::<ListQuotasRequest>(raw)?;
-    server.barrier().await?;
+    server.read(ReadScope::of_quotas(caller)).await?;
     let member = &server.member;
     let (identity, rules) = server.identity(caller).await?;
     let permit = Permit::new(&rules, identity.as_ref(), &member.lessor);

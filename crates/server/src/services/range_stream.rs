@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::caller::Caller;
 use super::methods::Opened;
-use super::{GrpcServer, check, decode, encode, kv};
+use super::{GrpcServer, ReadScope, check, decode, encode, kv};
 use crate::admission::{Admission, ConnectionId};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
@@ -44,7 +44,7 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
         })));
     }
     if !request.serializable {
-        server.key_barrier().await?;
+        server.read(ReadScope::Keys).await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     super::clients::read(server, caller, &request);

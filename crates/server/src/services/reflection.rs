@@ -25,17 +25,6 @@ use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, frame};
 
-pub(super) const PATH: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-pub(super) const PATH_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
-
-pub(super) const SERVICES: &[&str] =
-    &["grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection"];
-
-/// Whether this is the path of the reflection method, in either version.
-pub(super) fn is_path(path: &str) -> bool {
-    path == PATH || path == PATH_ALPHA
-}
-
 /// Opens a ServerReflectionInfo stream, which sends a response for each request, in order.
 pub(super) async fn open(_: &GrpcServer, _: &Caller, messages: &mut Messages<'_>) -> Opened {
     let messages = messages.take();

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
 
+use api::Method;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
@@ -102,9 +103,9 @@ fn name(code: Code) -> &'static str {
 }
 
 /// Starts the span of the operation if the current call is sampled and its method has one.
-pub(super) fn operation(path: &str, request: &Bytes) -> Option<Context> {
+pub(super) fn operation(method: Method, request: &Bytes) -> Option<Context> {
     let call = spans::current()?;
-    let (name, attributes) = describe(path, request)?;
+    let (name, attributes) = describe(method, request)?;
     Some(spans::child(&call, name, attributes))
 }
 
@@ -134,10 +135,10 @@ pub(super) fn within<'a, T: 'a>(operation: Option<Context>, call: BoxFuture<'a, 
     }
 }
 
-fn describe(path: &str, request: &Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
+fn describe(method: Method, request: &Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     let raw = request.clone();
-    Some(match path.strip_prefix("/etcdserverpb.")? {
-        "KV/Range" => {
+    Some(match method {
+        Method::Range => {
             let request = RangeRequest::decode(raw).ok()?;
             let attributes = vec![
                 text("range_begin", &request.key),
@@ -149,23 +150,23 @@ fn describe(path: &str, request: &Bytes) -> Option<(&'static str, Vec<KeyValue>)
             ];
             ("range", attributes)
         }
-        "KV/Put" => ("put", vec![text("key", &PutRequest::decode(raw).ok()?.key)]),
-        "KV/DeleteRange" => {
+        Method::Put => ("put", vec![text("key", &PutRequest::decode(raw).ok()?.key)]),
+        Method::DeleteRange => {
             let request = DeleteRangeRequest::decode(raw).ok()?;
             ("delete_range", vec![text("range_begin", &request.key), text("range_end", &request.range_end)])
         }
-        "KV/Txn" => ("txn", txn(&::state::nested_txn::decode(request).ok()?)),
-        "KV/Compact" => {
+        Method::Txn => ("txn", txn(&::state::nested_txn::decode(request).ok()?)),
+        Method::Compact => {
             let request = CompactionRequest::decode(raw).ok()?;
             let attributes =
                 vec![KeyValue::new("is_physical", request.physical), KeyValue::new("rev", request.revision)];
             ("compact", attributes)
         }
-        "Lease/LeaseGrant" => {
+        Method::LeaseGrant => {
             let request = LeaseGrantRequest::decode(raw).ok()?;
             ("lease_grant", vec![KeyValue::new("id", request.id), KeyValue::new("ttl", request.ttl)])
         }
-        "Lease/LeaseRevoke" => {
+        Method::LeaseRevoke => {
             ("lease_revoke", vec![KeyValue::new("id", LeaseRevokeRequest::decode(raw).ok()?.id)])
         }
         _ => return None,

@@ -4,12 +4,11 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::etcdrs::v1::{Usage, UsageRequest, UsageResponse};
-use api::status;
 use bytes::Bytes;
 use mvcc::{Child, RangeOptions, ReadTxn};
 
 use super::caller::{Caller, ReadRight};
-use super::{GrpcServer, decode, encode};
+use super::{GrpcServer, ReadScope, decode, encode};
 use crate::grpc::{Failure, Framed};
 
 /// The number of children in a response, unless the request has another limit.
@@ -25,11 +24,9 @@ pub(super) async fn authorize(
     caller: &Caller,
     request: &UsageRequest,
 ) -> Result<ReadRight, Failure> {
+    server.admit_role(request.serializable)?;
     if !request.serializable {
-        if server.member.refuses_as_learner() {
-            return Err(status::NOT_SUPPORTED_FOR_LEARNER.into());
-        }
-        server.key_barrier().await?;
+        server.read(ReadScope::Keys).await?;
     }
     let range = RangeOptions::prefix(request.prefix.clone());
     server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await

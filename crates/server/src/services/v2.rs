@@ -135,7 +135,7 @@ impl V2Client {
             }
             Ok(())
         });
-        self.server.until_stopped(Box::new(frames), "v2", false, None)
+        self.server.until_stopped(Box::new(frames), api::Method::Watch, false, None)
     }
 
     /// The response to a request that failed before the layer got it.
@@ -230,7 +230,7 @@ impl Keyspace for V2Client {
         runtime.spawn(async move {
             let (request, mut pauses) = (LeaseRevokeRequest { id: lease }, REVOKE_BACKOFF.into_iter());
             while let Err(refusal) =
-                member.call::<_, LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", request).await
+                member.call::<_, LeaseRevokeResponse>(api::Method::LeaseRevoke.path(), request).await
             {
                 let is_overloaded = refusal.text == status::REQUEST_TOO_MANY_REQUESTS.text();
                 let Some(pause) = pauses.next().filter(|_| is_overloaded) else {

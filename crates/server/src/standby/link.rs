@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use api::Method;
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use api::internal::StandbyRecord;
 use api::status::{self, Code};
@@ -125,7 +126,7 @@ impl Link {
             RangeRequest { key: "\0".into(), keys_only: true, ..RangeRequest::default() }.encode_to_vec();
         loop {
             let (number, own) = (self.begun.fetch_add(1, Ordering::SeqCst) + 1, reader.revision());
-            let read = member.source.client().call_encoded("/etcdserverpb.KV/Range", request.clone().into());
+            let read = member.source.client().call_encoded(Method::Range.path(), request.clone().into());
             let response = within(self.patience, read).await;
             let response = match response.and_then(|response| self.check_fences().map(|()| response)) {
                 // The promotion of this standby needs the connection.

@@ -12,6 +12,7 @@ mod founders;
 mod options;
 mod quotas;
 mod roles;
+mod routes;
 
 use api::etcdserverpb as pb;
 use api::status;

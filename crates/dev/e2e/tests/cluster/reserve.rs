@@ -1,9 +1,12 @@
 //! Members with a full disk or an exceeded quota.
 
+use std::fs;
+use std::path::Path;
+
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
 
-use crate::e2e::{Cluster, Member, Shape, delete, eventually, put};
+use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, put};
 use crate::faults;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -90,6 +93,35 @@ faults! {
         cluster.small_disk().make_room();
         eventually("a put", async || member.kv().put(put("k", "v")).await.ok()).await;
     }
+}
+
+faults! {
+    ours;
+
+    /// Regression: a snapshot filled the disk to the last byte, and its remains kept the member from starting.
+    async fn a_snapshot_waits_for_room_and_its_remains_block_no_start(cluster, with_short_log()) {
+        let inside = format!("/proc/{}/root{}", cluster[0].process().unwrap(), cluster[0].data_dir().display());
+        let remains = Path::new(&inside).join("member/snapshot/to-1-0");
+        fs::create_dir_all(&remains).unwrap();
+        fs::write(remains.join("000001.sst"), vec![1; 24 << 20]).unwrap();
+        cluster[0].stop("TERM").await;
+        cluster.small_disk().fill();
+        let value = "v".repeat(200_000);
+        for key in 0..100 {
+            eventually("a put", async || cluster[1].kv().put(put(&format!("k{key}"), &value)).await.ok()).await;
+        }
+        cluster.begin(0).await;
+        let log = || fs::read_to_string(cluster[0].log()).unwrap();
+        eventually("a refusal", async || log().contains("MiB more free disk space").then_some(())).await;
+        cluster.small_disk().make_room();
+        cluster[0].serves().await;
+        let found = eventually("a read", async || cluster[0].kv().range(get("k99")).await.ok()).await;
+        assert_eq!(found.get_ref().kvs[0].value, value);
+    }
+}
+
+fn with_short_log() -> Shape {
+    Shape { snapshot_count: Some(10), catchup_entries: Some(1), ..three() }
 }
 
 /// The smallest disk that the documentation promises to work.

@@ -11,7 +11,8 @@
 //! OPTIONS-000019    written after MANIFEST-000017 became current, so that list is no remains of a crash
 //! ```
 //!
-//! The member continues with the newer files, because it has acknowledged the writes in them.
+//! The member continues with the newer files, because it has acknowledged the writes in them. A list that RocksDB
+//! has rewritten since the last start has no such proof, and is not used.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -343,7 +343,7 @@ impl Config {
         self.peer_tls.check()?;
         self.auto_compaction.retention()?;
         self.tracing.check()?;
-        if (self.console || self.console_write) && !self.enable_grpc_gateway {
+        if self.serves_console() && !self.enable_grpc_gateway {
             return Err(Error::config(
                 "--console requires --enable-grpc-gateway, through which the page reads",
             ));
@@ -422,6 +422,15 @@ impl Config {
         let ticks = self.election_timeout.as_millis() / self.heartbeat_interval.as_millis().max(1);
         let millis = 3 * ticks / 2 * self.heartbeat_interval.as_millis();
         i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
+    }
+
+    pub(crate) const fn serves_console(&self) -> bool {
+        self.console || self.console_write
+    }
+
+    /// As in etcd, the log level `debug` includes the profiles.
+    pub(crate) fn serves_profiles(&self) -> bool {
+        self.enable_pprof || self.log_level >= LevelFilter::DEBUG
     }
 }
 

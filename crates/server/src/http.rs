@@ -88,11 +88,13 @@ async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<
         v2::serve(&server, service, request).await
     } else if let Some(moved) = single_slashes(request.uri()) {
         moved
-    } else if server.gateway && gateway::path(request.uri().path()).is_some() {
+    } else if server.config.enable_grpc_gateway && gateway::path(request.uri().path()).is_some() {
         gateway::serve(&server, request).await
-    } else if let Some(name) = console::name(request.uri().path()).filter(|_| server.console) {
+    } else if let Some(name) = console::name(request.uri().path()).filter(|_| server.config.serves_console())
+    {
         console::serve(&server, &request, name)
-    } else if let Some(name) = profile::name(request.uri().path()).filter(|_| server.pprof) {
+    } else if let Some(name) = profile::name(request.uri().path()).filter(|_| server.config.serves_profiles())
+    {
         profile::serve(name, request.uri().query().unwrap_or_default()).await
     } else {
         route(&server, request).await

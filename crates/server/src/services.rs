@@ -67,6 +67,7 @@ use crate::admission::{Admission, SMALL_BYTES};
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
+use crate::config::Config;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
@@ -78,6 +79,7 @@ use crate::watch_hub::SharedLines;
 
 /// The state that all handlers share.
 pub(crate) struct GrpcServer {
+    pub(crate) config: Arc<Config>,
     pub(crate) member: Arc<MemberState>,
     pub(crate) node: Node,
     pub(crate) peer_client: PeerClient,
@@ -88,21 +90,9 @@ pub(crate) struct GrpcServer {
     pub(crate) metrics: Arc<GrpcMetrics>,
     /// What this member did in the last hour.
     pub(crate) activity: Arc<Activity>,
-    /// Whether `/metrics` includes the latency of calls.
-    pub(crate) extensive_metrics: bool,
-    /// The prefixes whose number of keys and size `/metrics` includes.
-    pub(crate) prefix_metrics: Vec<String>,
     /// Creates the spans of calls, if tracing is enabled.
     pub(crate) tracer: Option<Tracer>,
-    /// Whether to serve CPU profiles.
-    pub(crate) pprof: bool,
-    /// Whether the API is also served as JSON over plain HTTP.
-    pub(crate) gateway: bool,
     pub(crate) gateway_lines: SharedLines,
-    /// Whether to serve the console.
-    pub(crate) console: bool,
-    /// Whether the console offers changes.
-    pub(crate) console_write: bool,
     /// The v2 API, if it is served.
     pub(crate) v2: Option<::v2::Service>,
     /// The origins and hosts that plain HTTP requests may have.
@@ -115,10 +105,6 @@ pub(crate) struct GrpcServer {
     pub(crate) leaderless: Leaderless,
     /// Whether gRPC's health service reports this member as serving.
     pub(crate) health: tokio::sync::watch::Sender<bool>,
-    /// Whether the health service reports "not serving" during a defragmentation.
-    pub(crate) stop_on_defrag: bool,
-    /// Whether the gRPC reflection service is enabled.
-    pub(crate) reflection: bool,
     /// Closed when the last call has released this struct.
     #[expect(dead_code, reason = "its drop is the signal")]
     pub(crate) alive: mpsc::Sender<()>,
@@ -320,7 +306,7 @@ impl GrpcServer {
     }
 
     fn offers(&self, method: Method) -> bool {
-        !matches!(method, Method::Reflection | Method::ReflectionAlpha) || self.reflection
+        !matches!(method, Method::Reflection | Method::ReflectionAlpha) || self.config.enable_grpc_reflection
     }
 
     fn unknown(&self, path: &str) -> Failure {

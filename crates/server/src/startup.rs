@@ -62,7 +62,7 @@ pub struct Server {
     /// The role of this member in its cluster.
     role: watch::Receiver<MemberRole>,
     /// The reason why this member must stop serving clients because it has diverged.
-    fenced: watch::Receiver<Option<String>>,
+    diverged: watch::Receiver<Option<String>>,
     /// The corruption that a read found.
     damage: watch::Receiver<Option<String>>,
     /// Closed when the last call has ended.
@@ -141,7 +141,7 @@ impl Server {
                 tokio::time::sleep(REMOVED_STOP).await;
                 Error::Removed
             }
-            Some(why) = reason(&mut self.fenced) => {
+            Some(why) = reason(&mut self.diverged) => {
                 // Stop serving clients at once, because responses could be wrong.
                 self.stopping.send_replace(true);
                 Error::Diverged(why)

@@ -60,8 +60,8 @@ pub(crate) struct MemberState {
     /// Notified when the rolling hashes of another member differ from this one's.
     pub(crate) suspected: Notify,
     /// The reason why this member must stop serving clients, once it is known to have diverged.
-    pub(crate) fenced: watch::Sender<Option<String>>,
-    /// Where a fenced member records the reason.
+    pub(crate) diverged: watch::Sender<Option<String>>,
+    /// Where a diverged member records the reason.
     pub(crate) data_dir: PathBuf,
     pub(crate) damage: Damage,
     pub(crate) counters: Counters,

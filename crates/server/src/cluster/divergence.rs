@@ -340,7 +340,7 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }
-    member.fenced.send_replace(Some(why));
+    member.diverged.send_replace(Some(why));
     Fenced { is_fenced: true }
 }
 

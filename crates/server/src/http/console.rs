@@ -71,7 +71,7 @@ pub(super) fn serve<B>(server: &GrpcServer, request: &Request<B>, name: &str) ->
         "" => return moved(HeaderValue::from_static("/console/")),
         "/settings.json" => {
             let user = certificate_user(server, request.headers(), request.extensions()).unwrap_or_default();
-            let settings = serde_json::json!({ "write": server.console_write, "user": user });
+            let settings = serde_json::json!({ "write": server.config.console_write, "user": user });
             respond(StatusCode::OK, "application/json", format!("{settings}\n"))
         }
         "/" => file("index.html"),

@@ -64,7 +64,7 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     if head.method != Method::POST {
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
-    let is_console = server.console && console::is_call(&head.headers);
+    let is_console = server.config.serves_console() && console::is_call(&head.headers);
     if !is_console && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return text(StatusCode::BAD_REQUEST, why);

@@ -37,7 +37,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     leases(&mut page, server);
     disk(&mut page, server, &log);
     network(&mut page, server.member.member_id.get(), &log);
-    calls::write(&mut page, &server.metrics, server.extensive_metrics);
+    calls::write(&mut page, &server.metrics, server.config.extensive_metrics);
     process::write(&mut page);
     respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.text)
 }
@@ -209,11 +209,12 @@ fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
 
 /// The size of the prefixes that `--prefix-metrics` names.
 fn prefixes(page: &mut Page, server: &GrpcServer) {
-    if server.prefix_metrics.is_empty() {
+    if server.config.prefix_metrics.is_empty() {
         return;
     }
     let view = server.member.reader.read();
     let usages: Vec<_> = server
+        .config
         .prefix_metrics
         .iter()
         .map(|prefix| {

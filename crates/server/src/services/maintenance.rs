@@ -105,7 +105,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
     let rewriting = Arc::clone(&member.disk.rewriting).lock_owned().await;
     let work = blocking(server.member.host, move || rewrite::tables(&member, rewriting));
     let work = server.member.clock.time(&server.member.counters.times.defrags, work);
-    let done = if server.stop_on_defrag {
+    let done = if server.config.stop_grpc_service_on_defrag {
         health::while_not_serving(&server.health, work).await
     } else {
         work.await

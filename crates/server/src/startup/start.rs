@@ -15,7 +15,6 @@ use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
 use raftlog::{Dial, MemoryLog, Node};
 use tokio::sync::{mpsc, oneshot, watch};
-use tracing_subscriber::filter::LevelFilter;
 
 use super::{Environment, Server, Tasks, Threads, check_files};
 use crate::admission::Admission;
@@ -263,7 +262,7 @@ async fn open_log(
         membership: Arc::clone(&membership),
         peer_handler,
         role: member.signals.role(),
-        fenced: member.fenced.subscribe(),
+        diverged: member.diverged.subscribe(),
         damage: member.damage.found(),
         open_calls,
         stopping,
@@ -448,10 +447,10 @@ impl Joined {
             Ok(())
         };
         // A diverged member may never become ready.
-        let mut fenced = member.fenced.subscribe();
+        let mut diverged = member.diverged.subscribe();
         tokio::select! {
             biased;
-            Some(why) = super::reason(&mut fenced) => Err(Error::Diverged(why)),
+            Some(why) = super::reason(&mut diverged) => Err(Error::Diverged(why)),
             ready = ready => ready,
             error = super::first_failure(node, &mut server.tasks) => Err(error),
         }
@@ -530,31 +529,23 @@ impl Joined {
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
         Arc::new(GrpcServer {
+            config: Arc::clone(config),
             metrics,
             activity,
-            extensive_metrics: config.extensive_metrics,
-            prefix_metrics: config.prefix_metrics.clone(),
             tracer: server.tracer.clone(),
-            // As in etcd, the log level includes it.
-            pprof: config.enable_pprof || config.log_level >= LevelFilter::DEBUG,
             member: Arc::clone(member),
             node: node.clone(),
             peer_client: peer_client.clone(),
             membership: Arc::clone(membership),
             standby: Arc::new(Standby::new(config, Arc::clone(member), node.clone(), source_dialer)),
             limits: limits(config),
-            gateway: config.enable_grpc_gateway,
             gateway_lines: SharedLines::default(),
-            console: config.console || config.console_write,
-            console_write: config.console_write,
             v2: config.enable_v2.then(v2::Service::default),
             access: Access::new(&config.cors, &config.host_whitelist),
             admission: Arc::new(Admission::new(member.host, config.answer_bytes_max)),
             stopping,
             leaderless,
             health: watch::Sender::new(true),
-            stop_on_defrag: config.stop_grpc_service_on_defrag,
-            reflection: config.enable_grpc_reflection,
             alive,
         })
     }

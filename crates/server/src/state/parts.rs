@@ -80,7 +80,7 @@ impl Parts {
             compactions,
             applied: AppliedPosition::new(machine.meta()),
             suspected: Notify::new(),
-            fenced: watch::Sender::default(),
+            diverged: watch::Sender::default(),
             data_dir: config.data_dir.clone(),
             damage: Damage::default(),
             counters: Counters::default(),

@@ -42,9 +42,9 @@ fn diverge(cluster: &Cluster, name: &str) {
 
 /// Starts a diverged member and waits until it detects this, which can be during or after its start. It must
 /// not start again.
-async fn is_fenced(cluster: &Cluster, name: &str) {
+async fn has_diverged(cluster: &Cluster, name: &str) {
     let start = || Box::pin(Server::start(cluster.config(name, ClusterState::Existing)));
-    let fenced = async {
+    let diverged = async {
         match start().await {
             Err(error) => error,
             Ok(mut server) => {
@@ -54,12 +54,12 @@ async fn is_fenced(cluster: &Cluster, name: &str) {
             }
         }
     };
-    let fenced = tokio::time::timeout(TEST_TIMEOUT, fenced).await.unwrap();
-    assert!(matches!(fenced, Error::Diverged(_)), "{fenced}");
-    assert!(fenced.to_string().contains("has diverged from the majority"), "{fenced}");
-    assert!(fenced.to_string().contains("etcd-rs-ctl member remove"), "{fenced}");
+    let diverged = tokio::time::timeout(TEST_TIMEOUT, diverged).await.unwrap();
+    assert!(matches!(diverged, Error::Diverged(_)), "{diverged}");
+    assert!(diverged.to_string().contains("has diverged from the majority"), "{diverged}");
+    assert!(diverged.to_string().contains("etcd-rs-ctl member remove"), "{diverged}");
     let again = start().await.unwrap_err();
-    assert_eq!(again.to_string(), fenced.to_string(), "the member does not start again");
+    assert_eq!(again.to_string(), diverged.to_string(), "the member does not start again");
 }
 
 /// Puts `count` keys. Hashes are compared at every 64th entry.
@@ -78,7 +78,7 @@ async fn a_diverged_follower_stops_and_the_others_continue() {
     let follower = cluster.follower().await;
     cluster.stop(&follower).await;
     diverge(&cluster, &follower);
-    is_fenced(&cluster, &follower).await;
+    has_diverged(&cluster, &follower).await;
     let leader = cluster.leader().await;
     cluster.put(&leader, "goes on").await.unwrap();
     assert!(
@@ -97,7 +97,7 @@ async fn a_diverged_member_can_force_a_new_cluster() {
     assert_eq!(cluster.count(&follower, "69", false).await, Ok(1));
     cluster.stop(&follower).await;
     diverge(&cluster, &follower);
-    is_fenced(&cluster, &follower).await;
+    has_diverged(&cluster, &follower).await;
     for other in ["a", "b", "c"].into_iter().filter(|other| *other != follower) {
         cluster.stop(other).await;
     }
@@ -177,7 +177,7 @@ async fn without_a_majority_the_corrupt_alarm_blocks_all_writes() {
     cluster.join(&follower).await;
     let leader = cluster.leader().await;
     eventually(async || corrupt_alarms(&cluster, &leader).await == [0]).await;
-    let refused = cluster.put(&leader, "fenced").await.unwrap_err();
+    let refused = cluster.put(&leader, "diverged").await.unwrap_err();
     assert!(refused.is(status::CORRUPT), "{refused:?}");
     cluster.end().await;
 }

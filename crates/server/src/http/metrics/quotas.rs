@@ -28,8 +28,9 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
         let keys = range(quota);
         let usage = view.usage(&keys.key, &keys.range_end);
         let label = std::str::from_utf8(&quota.prefix).ok();
-        let label =
-            label.filter(|prefix| are_public || server.prefix_metrics.iter().any(|listed| listed == prefix));
+        let label = label.filter(|prefix| {
+            are_public || server.config.prefix_metrics.iter().any(|listed| listed == prefix)
+        });
         let limits = [(usage.bytes, quota.bytes), (usage.keys, quota.keys), *history];
         for (at, (used, limit)) in limits.into_iter().enumerate().filter(|(_, (_, limit))| *limit > 0) {
             fullest[at] = fullest[at].max(used as f64 / limit as f64);

@@ -1,6 +1,7 @@
 //! File names in arguments, locked files, and durable renames.
 
 mod part_file;
+mod scratch_dir;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(crate) use part_file::PartFile;
+pub(crate) use scratch_dir::ScratchDir;
 
 /// The interval between attempts to lock a file.
 pub(crate) const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -11,8 +11,8 @@ use api::{ClusterId, MemberId};
 use raftlog::Member;
 use serde::{Deserialize, Serialize};
 
-use crate::MemberRecord;
 use crate::error::{Error, Result};
+use crate::{MemberRecord, unfinished};
 
 /// The format version of the directory `member/`. Newer versions are rejected.
 const FORMAT: u32 = 1;
@@ -99,7 +99,8 @@ impl DataDir {
     /// Creates the directories if necessary, locks them, and rejects a newer format.
     ///
     /// # Errors
-    /// Fails if the directory cannot be created or read, is in use, contains the data of etcd, or is fenced.
+    /// Fails if the directory cannot be created or read, is in use, contains the data of etcd or an unfinished
+    /// restore, or is fenced.
     pub fn open(data_dir: &Path) -> Result<Self> {
         Self::open_unless_fenced(data_dir, true)
     }
@@ -112,6 +113,7 @@ impl DataDir {
 
     fn open_unless_fenced(data_dir: &Path, heeds_fence: bool) -> Result<Self> {
         let member = data_dir.join("member");
+        unfinished::check_none(data_dir)?;
         check_unmixed(data_dir)?;
         if has_etcd(&member) {
             return Err(Error::DataDir(format!(

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use api::{ClusterId, MemberId};
 use backend::Backend;
@@ -12,7 +12,7 @@ use state::{AppliedMeta, Entry, Life, PrefixQuotas, Standby};
 
 use crate::error::{Error, Result};
 use crate::owner::{Owner, first_missing};
-use crate::{DataDir, Identity, MemberRecord, Origin, data_dir};
+use crate::{DataDir, Identity, MemberRecord, Origin, data_dir, unfinished};
 
 /// An initial member of a new cluster.
 #[derive(Clone, Debug)]
@@ -66,20 +66,27 @@ impl Founder {
         wal_dir: Option<&Path>,
         write: impl AsyncFnOnce(&Path) -> Result<T>,
     ) -> Result<T> {
-        let part = data_dir.join("member.part");
-        let owner = Owner::of(data_dir);
-        let created = [Some(&*part), wal_dir].map(|dir| dir.and_then(first_missing));
-        let give = || {
+        let (part, owner) = (unfinished::path(data_dir), Owner::of(data_dir));
+        let give = |created: &[Option<PathBuf>]| {
             if let Some(owner) = owner {
                 created.iter().flatten().for_each(|dir| owner.give(dir));
             }
         };
+        if let missing @ Some(_) = first_missing(data_dir) {
+            data_dir::private_dir(data_dir)?;
+            // The next attempt takes the owner of this directory.
+            give(&[missing]);
+        }
+        let _lock = unfinished::lock(data_dir)?;
+        unfinished::remove(data_dir, wal_dir)?;
+        let early_wal_dir = wal_dir.map(|dir| unfinished::before_rename(data_dir, dir));
+        let created = [Some(&*part), early_wal_dir.as_deref()].map(|dir| dir.and_then(first_missing));
         let made = async {
             let dir = DataDir::create(&part)?;
             let written = write(&dir.state).await?;
             dir.remember(self.identity, &self.origin)?;
-            wal_dir.map_or(Ok(()), data_dir::private_dir)?;
-            give();
+            early_wal_dir.as_deref().map_or(Ok(()), data_dir::private_dir)?;
+            give(&created);
             let member = data_dir.join("member");
             fs::rename(&part, &member).map_err(Error::io(format!("rename to {}", member.display())))?;
             let sync = || File::open(data_dir)?.sync_all();
@@ -88,9 +95,7 @@ impl Founder {
         };
         let made = made.await;
         if made.is_err() {
-            drop(fs::remove_dir_all(&part));
-            // The next attempt takes the owner of the empty directories that remain.
-            give();
+            drop(unfinished::remove(data_dir, wal_dir));
         }
         made
     }
@@ -120,19 +125,6 @@ impl Founder {
         backend.flush()?;
         Ok(())
     }
-}
-
-/// Checks that a directory is empty or does not exist.
-pub(crate) fn check_empty(data_dir: &Path) -> Result<()> {
-    let empty = match fs::read_dir(data_dir) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
-    if empty {
-        return Ok(());
-    }
-    let dir = data_dir.display();
-    Err(Error::DataDir(format!("data-dir \"{dir}\" not empty or could not be read")))
 }
 
 #[cfg(test)]

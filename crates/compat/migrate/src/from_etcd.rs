@@ -29,7 +29,7 @@ use state::{AppliedMeta, StateMachine, Unobserved};
 use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_entry::{self, Meaning};
-use crate::founder::check_empty;
+use crate::unfinished::check_free;
 use crate::{Founder, MemberRecord, disputed, import, open_for_replay, v2_keys};
 
 /// Progress is reported after this number of entries.
@@ -75,7 +75,7 @@ impl Migration {
     /// The source does not belong to an etcd, is in use or is damaged; or the new directory is not empty.
     pub fn open(source: &Path, source_wal_dir: Option<&Path>, data_dir: &Path) -> Result<Self> {
         check_apart(source, data_dir)?;
-        check_empty(data_dir)?;
+        check_free(data_dir, None)?;
         Ok(Self { source: EtcdDir::open(source, source_wal_dir)?, data_dir: data_dir.to_owned() })
     }
 

@@ -49,6 +49,7 @@ mod owner;
 mod restore;
 pub mod standby;
 mod stopped;
+mod unfinished;
 mod v2_keys;
 mod verify;
 

@@ -15,7 +15,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, panic, thread};
+use std::{panic, thread};
 
 use boltdb::Reader;
 use mvcc::Imported;
@@ -23,8 +23,7 @@ use mvcc::Imported;
 use crate::error::{Error, Result};
 use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_members::Members;
-use crate::founder::check_empty;
-use crate::{Founder, import, v2_keys, verify};
+use crate::{Founder, import, unfinished, v2_keys, verify};
 
 /// The source and the target of a restore.
 #[derive(Clone, Debug)]
@@ -64,18 +63,13 @@ pub struct Restored {
     pub v2_error: Option<Error>,
 }
 
-/// Creates the data directory of `founder` from a snapshot. If it fails, the new files are deleted.
+/// Creates the data directory of `founder` from a snapshot. If it fails, the new files are deleted. If the
+/// process is killed, the next call deletes them.
 ///
 /// # Errors
 /// A directory exists already, or the file is damaged or not a snapshot.
 pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Restored> {
-    check_empty(&options.data_dir)?;
-    match &options.wal_dir {
-        Some(dir) if dir.exists() => {
-            return Err(Error::DataDir(format!("wal-dir \"{}\" exists", dir.display())));
-        }
-        _ => {}
-    }
+    unfinished::check_free(&options.data_dir, options.wal_dir.as_deref())?;
     if options.skip_hash_check {
         verify::open(&options.snapshot)?;
     } else {
@@ -84,7 +78,7 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
     // A wrong hash is the cause of any other error.
     let check_hash = || if options.skip_hash_check { Ok(()) } else { verify::check_hash(&options.snapshot) };
     let reader = Reader::open(&options.snapshot).or_else(|error| check_hash().and(Err(error.into())))?;
-    let restored = founder
+    founder
         .place(&options.data_dir, options.wal_dir.as_deref(), async |state: &Path| {
             // The hash takes about as long as the import.
             let (backend, Imported { revision, keys }) = thread::scope(|scope| {
@@ -102,12 +96,7 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
             founder.precede(&*backend, 0, revision, keys, 0)?;
             Ok(Restored { revision, keys, v2_index: v2_store.map(|store| store.index()), v2_error })
         })
-        .await;
-    if let (Err(_), Some(dir)) = (&restored, &options.wal_dir) {
-        // The next attempt requires that the directory does not exist.
-        drop(fs::remove_dir(dir));
-    }
-    restored
+        .await
 }
 
 /// Reads the v2 store beside the snapshot, if the snapshot is the database in a data directory. If the log

@@ -12,10 +12,10 @@ use std::pin::pin;
 
 use backup::{Backup, Keys, Point, Store, times};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::{Action, Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
+use crate::files::ScratchDir;
 use crate::flags::Parsed;
 use crate::printer::{Format, si};
 use crate::progress::{self, Progress};
@@ -83,10 +83,10 @@ fn temp_dir(parsed: &Parsed, default: PathBuf) -> PathBuf {
 
 /// Opens the backup to read it, with a temporary directory of its own. That directory has plain data, and is deleted
 /// even if a signal ends the command while a thread still works there.
-fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Outcome<(TempDir, Backup)> {
+fn open(parsed: &Parsed, default_temp_dir: PathBuf) -> Outcome<(ScratchDir, Backup)> {
     let (keys, store) = (keys(parsed)?, Store::open(location(parsed)?)?);
     let parent = temp_dir(parsed, default_temp_dir);
-    let directory = TempDir::with_prefix_in("etcd-rs-backup-", &parent).map_err(|error| {
+    let directory = ScratchDir::create(&parent).map_err(|error| {
         Failure::error(format!(
             "cannot create a temporary directory in {}: {}",
             parent.display(),

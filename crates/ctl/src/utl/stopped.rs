@@ -1,32 +1,29 @@
 //! Reads the data directory of a stopped etcd-rs member, from a temporary copy. The server crate does the work.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::BufWriter;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use server::{LogOptions, StoppedMember};
-use tempfile::TempDir;
 
 use super::{database, log};
 use crate::failure::{Failure, Outcome};
+use crate::files::ScratchDir;
 
 /// The data of a stopped member. Dropping it deletes the copy.
 #[derive(Debug)]
 pub(crate) struct MemberCopy {
     pub(crate) member: StoppedMember,
     /// Declared after `member`, so that the files are closed before they are deleted.
-    scratch: TempDir,
+    scratch: ScratchDir,
 }
 
 impl MemberCopy {
     /// Reads a directory that [`StoppedMember::find`] returned. Waits while a member runs on it.
     pub(crate) async fn read(dir: &Path, log: &LogOptions, lock_timeout: Option<Duration>) -> Outcome<Self> {
-        let scratch =
-            tempfile::Builder::new().prefix("etcd-rs-").permissions(Permissions::from_mode(0o700)).tempdir();
-        let scratch =
-            scratch.map_err(|error| with_remedy(&format!("create a temporary directory: {error}")))?;
+        let scratch = ScratchDir::create(&std::env::temp_dir())
+            .map_err(|error| with_remedy(&format!("create a temporary directory: {error}")))?;
         let attempt = async || StoppedMember::read(dir, log, scratch.path()).await.map_err(in_scratch);
         let member = database::wait(dir, lock_timeout, attempt).await?;
         if member.has_diverged() {
@@ -54,7 +51,7 @@ impl MemberCopy {
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
-    _scratch: Option<TempDir>,
+    _scratch: Option<ScratchDir>,
 }
 
 impl SnapshotFile {

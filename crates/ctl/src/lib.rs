@@ -35,13 +35,16 @@ use std::process::ExitCode;
 use crate::failure::{Failure, Outcome};
 use crate::output::{err_line, error_line};
 
-pub use crate::program::Program;
+pub use crate::program::{NamedProgram, Program};
 
 /// Runs the program with the arguments, environment and standard input of the process. `built_as` selects the
 /// program if its file name does not.
 #[must_use]
 pub fn main(built_as: Program) -> ExitCode {
-    let program = built_as.under_its_name();
+    let program = match NamedProgram::of_process() {
+        Some(NamedProgram::Tool(program)) => program,
+        Some(NamedProgram::Server) | None => built_as,
+    };
     match run(program) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

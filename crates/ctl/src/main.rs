@@ -10,6 +10,8 @@ mod static_glibc;
 use std::path::Path;
 use std::process::ExitCode;
 
+use etcd_rs_ctl::{NamedProgram, Program};
+
 fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     static_glibc::resolve_without_modules();
@@ -17,17 +19,12 @@ fn main() -> ExitCode {
     if Path::new(&started_as).ends_with("container-entrypoint") {
         return container::run(Path::new(&started_as));
     }
-    if Path::new(&started_as).file_name().is_some_and(|name| names_the_server(&name.to_string_lossy())) {
+    if NamedProgram::of_process() == Some(NamedProgram::Server) {
         if let Some(commit) = option_env!("ETCD_RS_GIT_SHA") {
             server::flags::set_commit(commit);
         }
         allocator::release_free_memory();
         return server::main();
     }
-    etcd_rs_ctl::main(etcd_rs_ctl::Program::Ctl)
-}
-
-/// Copies such as `etcd-rs.old` and `etcd-rs-0.1.0` are the server, too.
-fn names_the_server(file_name: &str) -> bool {
-    file_name.starts_with("etcd") && !file_name.contains("ctl") && !file_name.contains("utl")
+    etcd_rs_ctl::main(Program::Ctl)
 }

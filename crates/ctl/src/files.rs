@@ -1,4 +1,4 @@
-//! File names in arguments, locked files, and durable renames.
+//! File names in arguments, locked files, and temporary files.
 
 mod part_file;
 mod scratch_dir;
@@ -26,10 +26,4 @@ pub(crate) fn path(argument: &[u8]) -> PathBuf {
 pub(crate) fn is_named(file: &File, path: &Path) -> io::Result<bool> {
     let (file, named) = (file.metadata()?, fs::metadata(path)?);
     Ok((file.dev(), file.ino()) == (named.dev(), named.ino()))
-}
-
-/// Syncs the directory of a file, which makes its creation or renaming durable.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all()
 }

@@ -186,10 +186,8 @@ impl Incoming {
         let switch = |at: &mut dyn FnMut(Step)| {
             let mut file = File::create(&next)?;
             writeln!(file, "{}", self.generation.number)?;
-            file.sync_all()?;
             at(Step::Pointed);
-            fs::rename(&next, &pointer)?;
-            File::open(&self.generation.root)?.sync_all()?;
+            durable::publish(&file, &next, &pointer)?;
             at(Step::Switched);
             Ok(())
         };
@@ -202,11 +200,7 @@ impl Incoming {
 /// with all its synced files.
 fn create_durable_dir(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    match dir.parent() {
-        None => Ok(()),
-        Some(above) if above.as_os_str().is_empty() => File::open(".")?.sync_all(),
-        Some(above) => File::open(above)?.sync_all(),
-    }
+    durable::sync_name(dir)
 }
 
 /// The number in a generation's directory name.

@@ -379,24 +379,15 @@ pub fn private_dir(path: &Path) -> Result<()> {
 
 /// Syncs the parent of a directory, if this user may read it.
 fn sync_name(dir: &Path) -> std::io::Result<()> {
-    let Some(above) = dir.parent() else { return Ok(()) };
-    let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
-    match fs::File::open(above) {
+    match durable::sync_name(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
-        opened => opened?.sync_all(),
+        synced => synced,
     }
 }
 
 /// Writes a small file atomically and durably.
 fn write_synced(path: &Path, content: &[u8]) -> Result<()> {
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        fs::write(&temporary, content)?;
-        fs::File::open(&temporary)?.sync_all()?;
-        fs::rename(&temporary, path)?;
-        path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
-    };
-    write().map_err(Error::io(format!("write {}", path.display())))
+    durable::write(path, content, 0o666).map_err(Error::io(format!("write {}", path.display())))
 }
 
 #[cfg(test)]

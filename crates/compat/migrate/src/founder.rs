@@ -1,7 +1,7 @@
 //! The steps that a restore and a migration share: they create the directory of a new cluster's initial member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use api::{ClusterId, MemberId};
@@ -88,9 +88,8 @@ impl Founder {
             early_wal_dir.as_deref().map_or(Ok(()), data_dir::private_dir)?;
             give(&created);
             let member = data_dir.join("member");
-            fs::rename(&part, &member).map_err(Error::io(format!("rename to {}", member.display())))?;
-            let sync = || File::open(data_dir)?.sync_all();
-            sync().map_err(Error::io(format!("sync {}", data_dir.display())))?;
+            let publish = || durable::publish(&File::open(&part)?, &part, &member);
+            publish().map_err(Error::io(format!("rename to {}", member.display())))?;
             Ok(written)
         };
         let made = made.await;

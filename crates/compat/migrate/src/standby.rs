@@ -24,7 +24,7 @@ pub fn create(state: &Path, snapshot: File, founder: &Founder, record: &StandbyR
     drop(fs::remove_dir_all(&part));
     let filled = fill(&DiskBackend::open(&part, backend::Options::default())?, snapshot, founder, record);
     filled.inspect_err(|_| drop(fs::remove_dir_all(&part)))?;
-    let place = || fs::rename(&part, state).and_then(|()| File::open(state.with_file_name("."))?.sync_all());
+    let place = || durable::publish(&File::open(&part)?, &part, state);
     place().map_err(Error::io(format!("rename to {}", state.display())))
 }
 

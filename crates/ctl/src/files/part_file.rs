@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::{LOCK_RETRY_INTERVAL, is_named, sync_directory};
+use super::{LOCK_RETRY_INTERVAL, is_named};
 use crate::failure::{Failure, Outcome};
 use crate::go;
 use crate::output::err_line;
@@ -45,9 +45,10 @@ impl PartFile {
     /// Syncs the file and gives it its name.
     pub(crate) fn finish(self) -> Outcome {
         let Self { file, part, path } = &self;
+        // A full disk may show only now, and must not be reported as a failed rename.
         file.sync_all().map_err(|error| could_not("sync", "sync", &[part], &error))?;
-        fs::rename(part, path).map_err(|error| could_not("rename", "rename", &[part, path], &error))?;
-        sync_directory(path).map_err(|error| could_not("sync the directory of", "sync", &[path], &error))
+        durable::publish(file, part, path)
+            .map_err(|error| could_not("rename", "rename", &[part, path], &error))
     }
 }
 

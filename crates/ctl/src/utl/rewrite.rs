@@ -18,8 +18,6 @@ use std::path::Path;
 
 use boltdb::{Error, Reader, Result, Writer};
 
-use crate::files;
-
 /// A record to change: its bucket, key and new value; `None` deletes it.
 #[derive(Debug)]
 pub(crate) struct Change<'a> {
@@ -32,9 +30,8 @@ pub(crate) struct Change<'a> {
 /// and permissions. Returns its length in bytes.
 pub(crate) fn rewrite(path: &Path, old: &Reader<File>, change: Option<&Change<'_>>) -> Result<u64> {
     let part = path.with_file_name("db.tmp.utl");
-    let written = write(&part, old, change).and_then(|len| {
-        fs::rename(&part, path)?;
-        files::sync_directory(path)?;
+    let written = write(&part, old, change).and_then(|(file, len)| {
+        durable::publish(&file, &part, path)?;
         invalidate(old)?;
         Ok(len)
     });
@@ -44,7 +41,7 @@ pub(crate) fn rewrite(path: &Path, old: &Reader<File>, change: Option<&Change<'_
     written
 }
 
-fn write(part: &Path, old: &Reader<File>, change: Option<&Change<'_>>) -> Result<u64> {
+fn write(part: &Path, old: &Reader<File>, change: Option<&Change<'_>>) -> Result<(File, u64)> {
     let file =
         OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(part)?;
     let sink = BufWriter::with_capacity(1 << 20, &file);
@@ -53,11 +50,10 @@ fn write(part: &Path, old: &Reader<File>, change: Option<&Change<'_>>) -> Result
     (&file).seek(SeekFrom::Start(0))?;
     shape.write_front(&mut &file)?;
     give_as(&file, old.source())?;
-    file.sync_all()?;
-    let complaints = Reader::new(file)?.check()?;
+    let complaints = Reader::new(file.try_clone()?)?.check()?;
     match complaints.into_iter().next() {
         Some(complaint) => Err(io::Error::other(format!("the new file is corrupt: {complaint}")).into()),
-        None => Ok(shape.len_bytes()),
+        None => Ok((file, shape.len_bytes())),
     }
 }
 

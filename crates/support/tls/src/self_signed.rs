@@ -4,8 +4,7 @@
 //! P-256, while etcd uses P-521: every client supports P-256.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -39,8 +38,8 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u32) -> Result<Settings>
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed(dir))?;
         let (cert_pem, key_pem) = make(hosts, years)
             .map_err(|error| Error::settings(format!("cannot create a certificate: {error}")))?;
-        write(&cert, &cert_pem, 0o644).map_err(failed(&cert))?;
-        write(&key, &key_pem, 0o600).map_err(failed(&key))?;
+        durable::write(&cert, cert_pem.as_bytes(), 0o644).map_err(failed(&cert))?;
+        durable::write(&key, key_pem.as_bytes(), 0o600).map_err(failed(&key))?;
         tracing::info!(cert = %cert.display(), key = %key.display(), "created cert and key files");
     }
     Ok(Settings { cert_file: Some(cert), key_file: Some(key), self_signed: true, ..Settings::default() })
@@ -61,15 +60,6 @@ fn make(hosts: &[String], years: u32) -> Result<(String, String), rcgen::Error> 
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let key = KeyPair::generate()?;
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
-}
-
-/// Writes a file atomically: an incomplete one would be used at the next start.
-fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, path)
 }
 
 #[cfg(test)]

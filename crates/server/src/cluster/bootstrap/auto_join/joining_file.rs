@@ -1,8 +1,8 @@
 //! What a member without data must remember across a crash, in a file until the member has an identity.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ::migrate::DataDir;
@@ -42,13 +42,7 @@ impl JoiningFile {
     /// Replaces the file atomically and durably.
     pub(super) fn write(&self, data_dir: &DataDir) -> Result<()> {
         let path = path(data_dir);
-        let temporary = path.with_extension("tmp");
-        let write = || -> io::Result<()> {
-            fs::write(&temporary, serde_json::to_vec(self)?)?;
-            File::open(&temporary)?.sync_all()?;
-            fs::rename(&temporary, &path)?;
-            File::open(&data_dir.member)?.sync_all()
-        };
+        let write = || durable::write(&path, &serde_json::to_vec(self)?, 0o666);
         write().map_err(Error::io(format!("write {}", path.display())))
     }
 

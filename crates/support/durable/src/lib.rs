@@ -1,0 +1,55 @@
+//! Replaces files so that a crash leaves the old or the new contents: write, sync, rename, sync the directory.
+//!
+//! [`write()`] does all four steps. A caller that writes a large file or a directory itself ends with [`publish`].
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+/// Replaces a small file, by way of a file with the extension `tmp`. `mode` has the permissions, before the umask.
+///
+/// # Errors
+/// A step failed. The file then has its old or its new contents.
+pub fn write(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
+    file.write_all(contents)?;
+    publish(&file, &temporary, path)
+}
+
+/// Renames the complete file or directory `written` from `temporary` to `path` in the same directory. The files in
+/// a directory must be synced already.
+///
+/// # Errors
+/// A step failed. `path` then has its old or its new contents.
+pub fn publish(written: &File, temporary: &Path, path: &Path) -> io::Result<()> {
+    written.sync_all()?;
+    fs::rename(temporary, path)?;
+    sync_name(path)
+}
+
+/// Syncs the directory that contains `path`. Until then a crash may lose a new name, and all synced data under it.
+///
+/// # Errors
+/// The directory cannot be read or synced.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    let Some(parent) = path.parent() else { return Ok(()) };
+    File::open(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_replaces_the_remains_of_a_crash_and_a_failed_one_changes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, temporary) = (dir.path().join("FILE"), dir.path().join("FILE.tmp"));
+        fs::write(&temporary, "left by a crash").unwrap();
+        write(&path, b"first", 0o600).unwrap();
+        fs::create_dir(&temporary).unwrap();
+        write(&path, b"second", 0o600).unwrap_err();
+        assert_eq!(fs::read(&path).unwrap(), b"first");
+    }
+}

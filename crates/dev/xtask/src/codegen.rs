@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 
+use crate::public_api::Listing;
+
 /// The client API.
 const PUBLIC: [&str; 8] = [
     "kv.proto",
@@ -92,7 +94,41 @@ fn generate(root: &Path, out: &Path) -> Result<(), String> {
             .compile_fds(descriptors)
             .map_err(|e| format!("generate into {}: {e}", out.display()))?;
     }
+    let released = Listing::released(root)?;
+    for name in files(out)? {
+        let Some(package) = name.strip_suffix(".rs") else { continue };
+        let path = out.join(&name);
+        let marked = fs::read_to_string(&path)
+            .and_then(|code| fs::write(&path, mark_new_types(&code, package, &released)));
+        marked.map_err(|e| format!("rewrite {}: {e}", path.display()))?;
+    }
     Ok(())
+}
+
+/// Makes each message, enum and oneof `#[non_exhaustive]` unless it was released without that, so that it can grow.
+fn mark_new_types(code: &str, package: &str, released: &Listing) -> String {
+    let module = match package.split('.').collect::<Vec<_>>()[..] {
+        ["etcdrs"] => "internal".to_owned(),
+        ["grpc", name, _] => name.to_owned(),
+        _ => package.replace('.', "::"),
+    };
+    let (mut marked, mut path, mut is_protobuf) = (String::new(), vec!["api", &module], false);
+    for line in code.split_inclusive('\n') {
+        is_protobuf |= ["::prost::Message", "::prost::Oneof", "::prost::Enumeration"]
+            .iter()
+            .any(|name| line.contains(name));
+        if let ["pub", "mod" | "struct" | "enum", name, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+        {
+            let indent = line.len() - line.trim_start().len();
+            path.truncate(2 + indent / 4);
+            path.push(name);
+            if std::mem::take(&mut is_protobuf) && !released.is_exhaustive(&path.join("::")) {
+                marked.extend([&line[..indent], "#[non_exhaustive]\n"]);
+            }
+        }
+        marked.push_str(line);
+    }
+    marked
 }
 
 /// Writes the descriptors of the client API, which the server returns to reflection clients. Comments are
@@ -106,6 +142,25 @@ fn describe(proto: &Path, paths: &[PathBuf], out: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_new_messages_are_non_exhaustive() {
+        let expected = "\
+#[derive(::prost::Message)]
+pub struct Old {}
+pub mod old {
+    #[derive(::prost::Oneof)]
+    #[non_exhaustive]
+    pub enum Old {}
+}
+pub struct Client {}
+";
+        let released = Listing::parse("api::internal::Old\n  has only 0 fields\n");
+        assert_eq!(
+            mark_new_types(&expected.replace("    #[non_exhaustive]\n", ""), "etcdrs", &released),
+            expected
+        );
+    }
 
     /// Covers a committed file that is no longer generated.
     #[test]

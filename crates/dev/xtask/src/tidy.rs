@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{layers, type_names};
+use crate::{layers, public_api, type_names};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
@@ -18,7 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("allocator", &[]),
     ("api", &[]),
     ("auth", &["api", "backend"]),
-    ("backend", &["rocksdb"]),
+    ("backend", &["durable", "rocksdb"]),
     ("backup", &["api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve"]),
     ("bench", &["api"]),
     ("boltdb", &[]),
@@ -35,6 +35,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "boltdb",
             "client",
             "dns",
+            "durable",
             "mvcc",
             "serve",
             "server",
@@ -43,13 +44,17 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("dns", &[]),
+    ("durable", &[]),
     ("e2e", &["api", "client", "proxy", "server"]),
     ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
     ("golden", &[]),
     ("histogram", &[]),
     ("host", &[]),
     ("lease", &["api", "backend"]),
-    ("migrate", &["api", "auth", "backend", "boltdb", "lease", "mvcc", "raftlog", "state", "v2", "wal"]),
+    (
+        "migrate",
+        &["api", "auth", "backend", "boltdb", "durable", "lease", "mvcc", "raftlog", "state", "v2", "wal"],
+    ),
     ("mvcc", &["api", "backend"]),
     ("powerfail", &[]),
     ("profile", &[]),
@@ -71,6 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "console",
             "dns",
+            "durable",
             "host",
             "lease",
             "migrate",
@@ -91,7 +97,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("smoke", &[]),
     ("state", &["api", "auth", "backend", "lease", "mvcc"]),
     ("tcp", &["dns"]),
-    ("tls", &["dns"]),
+    ("tls", &["dns", "durable"]),
     ("v2", &["api"]),
     ("wal", &[]),
     ("watch", &["api", "mvcc"]),
@@ -164,6 +170,7 @@ pub(crate) fn run() -> Result<(), String> {
     readme_per_crate(&files, &mut violations);
     layers::check(&files, &mut violations);
     type_names::check(&files, &mut violations);
+    violations.extend(public_api::check(&root, &files)?);
     if violations.is_empty() {
         return Ok(());
     }
@@ -172,7 +179,7 @@ pub(crate) fn run() -> Result<(), String> {
 }
 
 /// All text files that git tracks or would add.
-fn read_tracked(root: &Path) -> Result<Vec<File>, String> {
+pub(crate) fn read_tracked(root: &Path) -> Result<Vec<File>, String> {
     let listing = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard"])
         .current_dir(root)

@@ -280,7 +280,7 @@ impl Globals {
     }
 
     /// The TLS options, if a flag requests TLS. An `https://` endpoint uses TLS even without them.
-    fn tls(&self) -> Outcome<Option<TlsOptions>> {
+    pub(crate) fn tls(&self) -> Outcome<Option<TlsOptions>> {
         let file = |name| Some(self.value(name)).filter(|file| !file.is_empty());
         let files = [file("cacert"), file("cert"), file("key")];
         // If insecure discovery is disabled, the server's certificate must be valid for the discovery domain.

@@ -5,7 +5,9 @@ use client::Client;
 
 use super::{Action, Command, Invocation, Session, say};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Flag;
 use crate::printer::Answer;
+use crate::{global, go};
 
 pub(super) static COMMAND: Command = Command::new(
     "auth",
@@ -15,16 +17,60 @@ pub(super) static COMMAND: Command = Command::new(
 );
 
 static ENABLE: Command = Command::new("enable", "", "Enables authentication", run!(enable))
-    .long("The user root must exist. The role root is created and granted to it if necessary.");
+    .long("The user root must exist. The role root is created and granted to it if necessary.")
+    .flags(&[Flag::string(
+        "root-password-file",
+        "",
+        "first create the user root, or change its password, with the password in this file (only in etcd-rs)",
+    )]);
 
 static DISABLE: Command = Command::new("disable", "", "Disables authentication", run!(disable));
 
 static STATUS: Command = Command::new("status", "", "Shows whether authentication is enabled", run!(show));
 
 async fn enable(invocation: Invocation) -> Outcome {
+    let password = invocation.parsed.get("root-password-file").map(read_password).transpose()?;
     let (session, client) = begin(invocation, "enable").await?;
+    if let Some(password) = password
+        && !is_root_password(&session, &client, &password).await?
+    {
+        session.within(set_up_root(&client, &password)).await?;
+    }
     session.within(enable_with_root(&client)).await?;
     say("Authentication Enabled")
+}
+
+fn read_password(file: &str) -> Outcome<String> {
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| Failure::bad_args(format!("{file}: {}", go::os_error(&error))))?;
+    match global::without_line_end(&text) {
+        "" => Err(Failure::bad_args(format!("{file} contains no password"))),
+        password => Ok(password.to_owned()),
+    }
+}
+
+/// Whether root can log in with this password. Setting it again would end all tokens of root.
+async fn is_root_password(session: &Session, client: &Client, password: &str) -> Outcome<bool> {
+    if !session.within(client.auth_status()).await?.enabled {
+        return Ok(false);
+    }
+    let (globals, root) = (&session.globals, ("root".to_owned(), password.to_owned()));
+    Ok(globals.connect_as(globals.endpoints().await?, globals.tls()?, Some(root)).await.is_ok())
+}
+
+/// Gives the user root this password and its role. An earlier call may have ended after any step.
+async fn set_up_root(client: &Client, password: &str) -> client::Result<()> {
+    match client.user_add("root", password).await {
+        Err(error) if error.is(status::USER_ALREADY_EXIST) => {
+            _ = client.user_change_password("root", password).await?
+        }
+        added => _ = added?,
+    }
+    match client.role_add("root").await {
+        Err(error) if error.is(status::ROLE_ALREADY_EXIST) => {}
+        added => _ = added?,
+    }
+    client.user_grant_role("root", "root").await.map(drop)
 }
 
 /// Enables authentication. If the user root lacks the role root, creates the role and grants it first.

@@ -1,5 +1,12 @@
 # docs/deployment.md says how to install, grow, shrink and repair a cluster.
 
+# All names begin with NAME. That is the name of the release, or RELEASE-nameOverride unless the release's name contains
+# nameOverride, or fullnameOverride. Do not change NAME later: the volumes belong to it.
+nameOverride: ""
+fullnameOverride: ""
+# Labels for all objects and pods.
+commonLabels: {}
+
 image:
   # The image that `make dist` builds, in your registry. Required.
   repository: ""
@@ -9,7 +16,7 @@ image:
   # Names of secrets.
   pullSecrets: []
 
-# Each group is a StatefulSet with the pods RELEASE-GROUP-0 and so on. Add groups for members at different sites. A group
+# Each group is a StatefulSet with the pods NAME-GROUP-0 and so on. Add groups for members at different sites. A group
 # can replace each setting of `member`.
 groups:
   voter:
@@ -36,6 +43,12 @@ member:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  # These four have the formats of env, envFrom, volumes and volumeMounts in a pod.
+  extraEnv: []
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # The history that is kept. Set retention to "0" if clients compact it, as kube-apiserver does.
 compaction:
@@ -43,20 +56,29 @@ compaction:
   retention: 1h
 
 # Members and clients need certificates. Without the names of secrets, the chart creates two authorities and the secrets
-# RELEASE-peer, RELEASE-server and RELEASE-client, which are valid for ten years. That needs `helm install`: tools that
+# NAME-peer, NAME-server, NAME-client and NAME-root, which are valid for ten years. That needs `helm install`: tools that
 # run `helm template` would create new authorities each time.
 #
 # A secret has the keys ca.crt, tls.crt and tls.key, as those of cert-manager do. DOMAIN stands for
 # NAMESPACE.svc.CLUSTER_DOMAIN.
 tls:
   enabled: true
-  # For *.RELEASE-members.DOMAIN, as a server and as a client. Its authority must sign nothing else, because the peer port
+  # Serves clients without TLS. Only peerSecret is used then.
+  peersOnly: false
+  # For *.NAME-members.DOMAIN, as a server and as a client. Its authority must sign nothing else, because the peer port
   # gives access to all data.
   peerSecret: ""
-  # For *.RELEASE-members.DOMAIN, RELEASE.DOMAIN and RELEASE-observers.DOMAIN.
+  # For *.NAME-members.DOMAIN, NAME.DOMAIN and NAME-observers.DOMAIN.
   serverSecret: ""
-  # For etcd-rs-ctl in the pods and for the backup. Its common name is the user, if authentication is enabled.
+  # For applications. With authentication a common name is the user, and the JSON API takes only a certificate without one.
   clientSecret: ""
+  # With the common name root, for etcd-rs-ctl in the pods and for the backup. Default: clientSecret.
+  rootSecret: ""
+
+auth:
+  # A secret with the password of root. A job sets that password and enables authentication, at each install and upgrade.
+  rootPasswordSecret: ""
+  rootPasswordKey: password
 
 clusterDomain: cluster.local
 
@@ -91,9 +113,14 @@ backup:
   flags: []
   resources:
     requests: {cpu: 50m, memory: 128Mi}
+  # As for a member.
+  podLabels: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 repair:
-  # Stops all members, and runs this one, such as RELEASE-voter-0, as a cluster of its own.
+  # Stops all members, and runs this one, such as NAME-voter-0, as a cluster of its own.
   member: ""
   # Creates the volume of that member from the backup.
   fromBackup: false

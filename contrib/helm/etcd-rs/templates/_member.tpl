@@ -17,8 +17,11 @@ last, so that the caller can add to it.
 {{- $values := $root.Values }}
 {{- $group := .group }}
 {{- $url := include "etcd-rs.ownUrl" $root }}
-{{- $scheme := include "etcd-rs.scheme" $root }}
-{{- $certificates := ternary (list "peer" "server" "client") list $values.tls.enabled -}}
+{{- $scheme := include "etcd-rs.clientScheme" $root }}
+{{- $clientUrl := printf "%s://%s:2379" $scheme (include "etcd-rs.ownHost" $root) }}
+{{- $role := include "etcd-rs.ctlRole" $root }}
+{{- $certificates := ternary (list "peer") list $values.tls.enabled }}
+{{- if $role }}{{ $certificates = list "peer" "server" "client" $role | uniq }}{{ end -}}
 {{ include "etcd-rs.pod" $root }}
 {{- if and $group.spreadBy (not $group.observer) }}
 affinity:
@@ -44,8 +47,8 @@ containers:
   - --data-dir=/var/lib/etcd-rs/data
   - --initial-cluster=$(VOTERS)
   - --initial-advertise-peer-urls={{ $url }}:2380
-  - --advertise-client-urls={{ $url }}:2379
-  - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+  - --advertise-client-urls={{ $clientUrl }}
+  - --listen-peer-urls={{ include "etcd-rs.peerScheme" $root }}://0.0.0.0:2380
   - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
   - --listen-metrics-urls=http://0.0.0.0:2381
   - --auto-join
@@ -61,11 +64,13 @@ containers:
   - --max-learners=64
   - --auto-compaction-mode={{ $values.compaction.mode }}
   - --auto-compaction-retention={{ toJson $values.compaction.retention | trimAll "\"" }}
-  {{- if $values.tls.enabled }}
+  {{- if $role }}
   - --client-cert-auth
   - --trusted-ca-file=/etc/etcd-rs/server/ca.crt
   - --cert-file=/etc/etcd-rs/server/tls.crt
   - --key-file=/etc/etcd-rs/server/tls.key
+  {{- end }}
+  {{- if $values.tls.enabled }}
   - --peer-client-cert-auth
   - --peer-trusted-ca-file=/etc/etcd-rs/peer/ca.crt
   - --peer-cert-file=/etc/etcd-rs/peer/tls.crt
@@ -84,9 +89,13 @@ containers:
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
     {{- end }}
   - name: VOTERS
-    valueFrom: {configMapKeyRef: {name: {{ $root.Release.Name }}-members, key: voters}}
-  - {name: ETCDCTL_ENDPOINTS, value: "{{ $url }}:2379"}
+    valueFrom: {configMapKeyRef: {name: {{ include "etcd-rs.name" $root }}-members, key: voters}}
+  - {name: ETCDCTL_ENDPOINTS, value: "{{ $clientUrl }}"}
   {{- include "etcd-rs.clientEnv" $root | nindent 2 }}
+  {{- include "etcd-rs.items" $group.extraEnv | nindent 2 }}
+  {{- with $group.extraEnvFrom }}
+  envFrom: {{ toJson . }}
+  {{- end }}
   ports:
   - {name: client, containerPort: 2379}
   - {name: peer, containerPort: 2380}
@@ -112,7 +121,9 @@ containers:
   {{- range $certificates }}
   - {name: {{ . }}, mountPath: /etc/etcd-rs/{{ . }}, readOnly: true}
   {{- end }}
+  {{- include "etcd-rs.items" $group.extraVolumeMounts | nindent 2 }}
 volumes:
+{{- include "etcd-rs.items" $group.extraVolumes | nindent 0 }}
 {{- range $certificates }}
 {{ include "etcd-rs.certificate" (list $root .) }}
 {{- end }}

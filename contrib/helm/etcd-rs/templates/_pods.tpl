@@ -22,22 +22,42 @@ securityContext:
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
-{{/* The certificates for etcd-rs-ctl. */}}
+{{/* The certificate for etcd-rs-ctl, or else the password of root. */}}
 {{- define "etcd-rs.clientEnv" -}}
-{{- if .Values.tls.enabled -}}
-- {name: ETCDCTL_CACERT, value: /etc/etcd-rs/client/ca.crt}
-- {name: ETCDCTL_CERT, value: /etc/etcd-rs/client/tls.crt}
-- {name: ETCDCTL_KEY, value: /etc/etcd-rs/client/tls.key}
+{{- $role := include "etcd-rs.ctlRole" . }}
+{{- if $role -}}
+- {name: ETCDCTL_CACERT, value: /etc/etcd-rs/{{ $role }}/ca.crt}
+- {name: ETCDCTL_CERT, value: /etc/etcd-rs/{{ $role }}/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/etcd-rs/{{ $role }}/tls.key}
+{{- else if (.Values.auth).rootPasswordSecret -}}
+- {name: ETCDCTL_USER, value: root}
+- name: ETCDCTL_PASSWORD
+  valueFrom: {secretKeyRef: {name: {{ quote .Values.auth.rootPasswordSecret }}, key: {{ include "etcd-rs.passwordKey" . | quote }}}}
 {{- end }}
 {{- end }}
 
-{{/* The volume of a certificate. Takes the root context and "peer", "server" or "client". */}}
+{{- define "etcd-rs.passwordKey" -}}
+{{ .Values.auth.rootPasswordKey | default "password" }}
+{{- end }}
+
+{{/* The labels of a pod. Takes the root context, the labels that the chart needs, and those of the user. */}}
+{{- define "etcd-rs.podLabels" -}}
+{{- $root := first . }}
+{{- merge (index . 1) (include "etcd-rs.selector" $root | fromYaml) (last . | default dict) (include "etcd-rs.labels" $root | fromYaml) | toJson }}
+{{- end }}
+
+{{/* Further items of a list. Takes those items. */}}
+{{- define "etcd-rs.items" -}}
+{{ with . }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* The volume of a certificate. Takes the root context and "peer", "server", "client" or "root". */}}
 {{- define "etcd-rs.certificate" -}}
 {{- $root := first . }}
 {{- $role := last . -}}
 - name: {{ $role }}
   secret:
-    secretName: {{ get $root.Values.tls (print $role "Secret") | default (print $root.Release.Name "-" $role) | quote }}
+    secretName: {{ get $root.Values.tls (print $role "Secret") | default (print (include "etcd-rs.name" $root) "-" $role) | quote }}
     defaultMode: 288 # 0440
 {{- end }}
 

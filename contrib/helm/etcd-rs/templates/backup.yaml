@@ -1,10 +1,11 @@
 {{- $backup := .Values.backup }}
+{{- $role := include "etcd-rs.ctlRole" . }}
 {{- if and $backup.url (not .Values.repair.member) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ .Release.Name }}-backup
-  labels: {{- include "etcd-rs.selector" . | nindent 4 }}
+  name: {{ include "etcd-rs.name" . }}-backup
+  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
 spec:
   # Two processes do no harm, so a new pod can start before the old one stops.
   replicas: 1
@@ -14,9 +15,7 @@ spec:
       app.kubernetes.io/component: backup
   template:
     metadata:
-      labels:
-        {{- include "etcd-rs.selector" . | nindent 8 }}
-        app.kubernetes.io/component: backup
+      labels: {{ include "etcd-rs.podLabels" (list . (dict "app.kubernetes.io/component" "backup") $backup.podLabels) }}
     spec:
       {{- include "etcd-rs.pod" . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
@@ -30,7 +29,7 @@ spec:
         - backup
         - run
         - {{ include "etcd-rs.backupUrl" . }}
-        - --endpoints={{ include "etcd-rs.scheme" . }}://{{ .Release.Name }}.{{ include "etcd-rs.domain" . }}:2379
+        - --endpoints={{ include "etcd-rs.endpoint" . }}
         - --key-file=/etc/etcd-rs/key/backup.key
         - --retention={{ $backup.retention }}
         - --listen-metrics=0.0.0.0:2381
@@ -38,6 +37,7 @@ spec:
         - {{ quote . }}
         {{- end }}
         env: {{- include "etcd-rs.clientEnv" . | nindent 8 }}
+        {{- include "etcd-rs.items" $backup.extraEnv | nindent 8 }}
         {{- with $backup.envSecret }}
         envFrom: [{secretRef: {name: {{ quote . }}}}]
         {{- end }}
@@ -47,13 +47,15 @@ spec:
         volumeMounts:
         - {name: tmp, mountPath: /tmp}
         - {name: key, mountPath: /etc/etcd-rs/key, readOnly: true}
-        {{- if .Values.tls.enabled }}
-        - {name: client, mountPath: /etc/etcd-rs/client, readOnly: true}
+        {{- if $role }}
+        - {name: {{ $role }}, mountPath: /etc/etcd-rs/{{ $role }}, readOnly: true}
         {{- end }}
+        {{- include "etcd-rs.items" $backup.extraVolumeMounts | nindent 8 }}
       volumes:
+      {{- include "etcd-rs.items" $backup.extraVolumes | nindent 6 }}
       - {name: tmp, emptyDir: {}}
       {{- include "etcd-rs.backupKey" . | nindent 6 }}
-      {{- if .Values.tls.enabled }}
-      {{- include "etcd-rs.certificate" (list . "client") | nindent 6 }}
+      {{- if $role }}
+      {{- include "etcd-rs.certificate" (list . $role) | nindent 6 }}
       {{- end }}
 {{- end }}

@@ -7,16 +7,16 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-members
-  labels: {{- include "etcd-rs.selector" . | nindent 4 }}
+  name: {{ include "etcd-rs.name" . }}-members
+  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
 data:
   voters: {{ include "etcd-rs.voters" . | required "a cluster needs a voter: set groups.voter.replicas" | quote }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "etcd-rs.selector" . | nindent 4 }}
+  name: {{ include "etcd-rs.service" . }}
+  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:
@@ -30,9 +30,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $set }}
-  labels: {{- include "etcd-rs.selector" $ | nindent 4 }}
+  labels: {{- include "etcd-rs.labels" $ | nindent 4 }}
 spec:
-  serviceName: {{ $.Release.Name }}-members
+  serviceName: {{ include "etcd-rs.name" $ }}-members
   replicas: {{ if $.Values.repair.member }}0{{ else }}{{ int $group.replicas }}{{ end }}
   # A new cluster is founded only when all of its members run.
   podManagementPolicy: Parallel
@@ -45,10 +45,8 @@ spec:
       etcd-rs/group: {{ $set }}
   template:
     metadata:
-      labels:
-        {{- include "etcd-rs.selector" $ | nindent 8 }}
-        app.kubernetes.io/component: {{ ternary "observer" "voter" $group.observer }}
-        etcd-rs/group: {{ $set }}
+      {{- $own := dict "app.kubernetes.io/component" (ternary "observer" "voter" $group.observer) "etcd-rs/group" $set }}
+      labels: {{ include "etcd-rs.podLabels" (list $ $own $group.podLabels) }}
       annotations: {{ toJson $group.podAnnotations }}
     spec:
       {{- include "etcd-rs.member" (dict "root" $ "group" $group) | nindent 6 }}

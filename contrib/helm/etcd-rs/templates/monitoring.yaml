@@ -1,10 +1,10 @@
-{{- $labels := merge (include "etcd-rs.selector" . | fromYaml) .Values.monitoring.labels }}
+{{- $labels := merge (include "etcd-rs.selector" . | fromYaml) .Values.monitoring.labels (include "etcd-rs.labels" . | fromYaml) }}
 {{- if .Values.monitoring.podMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "etcd-rs.service" . | quote }}
   labels: {{ toJson $labels }}
 spec:
   selector:
@@ -15,7 +15,7 @@ spec:
     # The alerts take a job with "etcd" in its name for a cluster, and count only voters for the quorum.
     - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
       targetLabel: job
-      replacement: etcd-rs/{{ .Release.Namespace }}/{{ .Release.Name }}/$1
+      replacement: etcd-rs/{{ .Release.Namespace }}/{{ include "etcd-rs.name" . }}/$1
     - sourceLabels: [__meta_kubernetes_pod_name]
       targetLabel: instance
 {{- end }}
@@ -24,7 +24,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "etcd-rs.service" . | quote }}
   labels: {{ toJson $labels }}
 spec:
   groups:

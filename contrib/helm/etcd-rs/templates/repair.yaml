@@ -8,19 +8,23 @@
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ .Release.Name }}-repair
-  labels:
-    {{- include "etcd-rs.selector" . | nindent 4 }}
-    app.kubernetes.io/component: repair
+  name: {{ include "etcd-rs.name" . }}-repair
+  {{- $labels := merge dict ($group.podLabels | default dict) (.Values.backup.podLabels | default dict) }}
+  labels: {{ include "etcd-rs.podLabels" (list . (dict "app.kubernetes.io/component" "repair") $labels) }}
 spec:
   hostname: {{ $repair.member }}
-  subdomain: {{ .Release.Name }}-members
+  subdomain: {{ include "etcd-rs.name" . }}-members
   {{- include "etcd-rs.member" (dict "root" . "group" $group "alone" $repair.member) | nindent 2 }}
   - name: data
     persistentVolumeClaim: {claimName: data-{{ $repair.member }}}
   {{- if $repair.fromBackup }}
   - {name: tmp, emptyDir: {}}
   {{- include "etcd-rs.backupKey" . | nindent 2 }}
+  {{- range .Values.backup.extraVolumes }}
+  {{- if not (has . ($group.extraVolumes | default list)) }}
+  - {{ toJson . }}
+  {{- end }}
+  {{- end }}
   {{- with .Values.backup.serviceAccountName }}
   serviceAccountName: {{ quote . }}
   {{- end }}
@@ -37,6 +41,9 @@ spec:
     {{- range $repair.exportFlags }}
     - {{ quote . }}
     {{- end }}
+    {{- with .Values.backup.extraEnv }}
+    env: {{ toJson . }}
+    {{- end }}
     {{- with .Values.backup.envSecret }}
     envFrom: [{secretRef: {name: {{ quote . }}}}]
     {{- end }}
@@ -44,6 +51,7 @@ spec:
     volumeMounts:
     - {name: tmp, mountPath: /tmp}
     - {name: key, mountPath: /etc/etcd-rs/key, readOnly: true}
+    {{- include "etcd-rs.items" .Values.backup.extraVolumeMounts | nindent 4 }}
   - name: restore
     {{- include "etcd-rs.container" . | nindent 4 }}
     {{- $url := include "etcd-rs.ownUrl" . | replace "$(MEMBER)" $repair.member }}
@@ -69,7 +77,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: data-{{ $repair.member }}
-  labels: {{- include "etcd-rs.selector" . | nindent 4 }}
+  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
 spec: {{- include "etcd-rs.claim" $group | nindent 2 }}

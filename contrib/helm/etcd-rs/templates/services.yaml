@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-members
-  labels: {{- include "etcd-rs.selector" . | nindent 4 }}
+  name: {{ include "etcd-rs.name" . }}-members
+  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
 spec:
   clusterIP: None
   # Members must find each other before they are ready.
@@ -12,13 +12,13 @@ spec:
   ports:
   - {name: client, port: 2379, targetPort: client}
   - {name: peer, port: 2380, targetPort: peer}
-{{- range $component, $name := dict "voter" .Release.Name "observer" (print .Release.Name "-observers") }}
+{{- range $component, $name := dict "voter" (include "etcd-rs.service" .) "observer" (print (include "etcd-rs.name" .) "-observers") }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote $name }}
-  labels: {{- include "etcd-rs.selector" $ | nindent 4 }}
+  labels: {{- include "etcd-rs.labels" $ | nindent 4 }}
 spec:
   selector:
     {{- include "etcd-rs.selector" $ | nindent 4 }}

@@ -1,5 +1,6 @@
 //! The Helm chart: its pods run as processes through the procedures of docs/deployment.md.
 
+mod dependency;
 mod release;
 
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::{contrib_file, e2e};
 
 /// The pods that can run, in the order of their addresses.
-const PODS: [&str; 7] = [
+const PODS: [&str; 8] = [
     "etcd-voter-0",
     "etcd-voter-1",
     "etcd-voter-2",
@@ -25,13 +25,19 @@ const PODS: [&str; 7] = [
     "etcd-voter-4",
     "etcd-observer-0",
     "etcd-backup",
+    "etcd-auth",
 ];
 
 /// Renders the release `etcd` in the namespace `shop`. Returns its objects, or the error of helm.
 pub(super) fn render(values: &[&str]) -> Result<Vec<Value>, String> {
+    render_chart(&contrib_file("helm/etcd-rs"), "etcd", &[&["image.repository=etcd-rs"], values].concat())
+}
+
+pub(super) fn render_chart(chart: &Path, release: &str, values: &[&str]) -> Result<Vec<Value>, String> {
     let mut helm = Command::new(tool("helm"));
-    helm.args(["template", "etcd", "--namespace=shop", "--set=image.repository=etcd-rs"]);
-    helm.arg(contrib_file("helm/etcd-rs")).args(values.iter().map(|value| format!("--set={value}")));
+    helm.args(["template", release, "--namespace=shop"])
+        .arg(chart)
+        .args(values.iter().map(|value| format!("--set={value}")));
     let output = helm.output().unwrap();
     if !output.status.success() {
         return Err(String::from_utf8(output.stderr).unwrap());
@@ -64,6 +70,8 @@ impl Drop for Pod {
 pub(super) struct Release {
     /// The pods by their host names.
     pods: BTreeMap<String, Pod>,
+    /// The pod of the job that has not run yet.
+    job: Option<Value>,
     /// The list of voters in the `ConfigMap`.
     config: Value,
     /// Keeps the addresses of this release apart from those of other tests.
@@ -74,7 +82,8 @@ pub(super) struct Release {
 impl Release {
     pub(super) fn new() -> Self {
         let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
-        let release = Self { pods: BTreeMap::new(), config: Value::Null, port: free_port(), directory };
+        let release =
+            Self { pods: BTreeMap::new(), job: None, config: Value::Null, port: free_port(), directory };
         let line =
             |pod: &str| format!("{} {pod}.etcd-members.shop.svc.cluster.local\n", release.address(pod));
         let service = format!("{} etcd.shop.svc.cluster.local\n", release.address(PODS[0]));
@@ -94,7 +103,10 @@ impl Release {
     /// `helm upgrade --install`. Returns the pods that it has started or restarted.
     pub(super) fn upgrade(&mut self, values: &[&str]) -> Vec<String> {
         // `helm template` cannot look up the secrets of the first installation.
-        let kept = ["tls.peerSecret=etcd-peer,tls.serverSecret=etcd-server,tls.clientSecret=etcd-client"];
+        let kept = [
+            "tls.peerSecret=etcd-peer,tls.serverSecret=etcd-server,tls.clientSecret=etcd-client",
+            "tls.rootSecret=etcd-root",
+        ];
         let kept: &[&str] = if self.config.is_null() { &[] } else { &kept };
         let mut wanted = BTreeMap::new();
         for object in render(&[values, kept].concat()).unwrap() {
@@ -113,6 +125,7 @@ impl Release {
                     wanted.extend(numbers.map(|number| (format!("{name}-{number}"), template.clone())));
                 }
                 "Deployment" => _ = wanted.insert(name.to_owned(), template.clone()),
+                "Job" => self.job = Some(template.clone()),
                 "Pod" => _ = wanted.insert(text(&spec["hostname"]).to_owned(), spec.clone()),
                 _ => {}
             }
@@ -173,6 +186,10 @@ impl Release {
             let value = match from["configMapKeyRef"]["key"].as_str() {
                 Some(key) => text(&self.config[key]).to_owned(),
                 None if from["fieldRef"]["fieldPath"] == "metadata.name" => pod.to_owned(),
+                None if from["secretKeyRef"].is_object() => {
+                    let [name, key] = ["name", "key"].map(|field| text(&from["secretKeyRef"][field]));
+                    fs::read_to_string(self.path(name).join(key)).unwrap()
+                }
                 None => local(text(&variable["value"]), &variables),
             };
             variables.push((text(&variable["name"]), value));
@@ -225,10 +242,15 @@ impl Release {
         self.get(name, &path).await.is_some()
     }
 
-    /// `helm upgrade --wait`.
+    /// `helm upgrade --wait --wait-for-jobs`.
     pub(super) async fn ready(&mut self) {
         for name in self.pods.keys().cloned().collect::<Vec<_>>() {
             eventually(&name, async || self.probe(&name, "readinessProbe").await.then_some(())).await;
+        }
+        if let Some(spec) = self.job.take() {
+            let container = &spec["containers"][0];
+            let mut job = self.command("etcd-auth", &spec, container, &container["command"]);
+            eventually("the job", async || job.output().unwrap().status.success().then_some(())).await;
         }
     }
 

@@ -119,3 +119,8 @@ fn concurrency() {
 fn utility() {
     check("utility");
 }
+
+#[test]
+fn own_commands() {
+    check("own");
+}

@@ -13,6 +13,7 @@ mod members;
 mod mirror;
 mod own_output;
 mod quota;
+mod released;
 mod same;
 mod snapshot;
 mod terminal;

@@ -32,7 +32,7 @@ use bytes::Bytes;
 use tokio::io::ReadBuf;
 
 /// The connection preface of HTTP/2.
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The size of a frame header.
 const FRAME_HEAD: usize = 9;
 // Frame types and flags.

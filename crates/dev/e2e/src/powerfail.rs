@@ -1,6 +1,7 @@
 //! Simulated power failures: a disk that loses all unsynced writes when its member ends.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::programs::powerfail_library;
 
@@ -17,6 +18,14 @@ pub struct PowerFailures {
 }
 
 impl PowerFailures {
+    /// Makes a program end by SIGKILL before its file operation with this number, from 1. The disk loses nothing.
+    ///
+    /// # Panics
+    /// If the preloaded library cannot be built.
+    pub fn kill_at(command: &mut Command, operation: u32) -> &mut Command {
+        command.env("LD_PRELOAD", powerfail_library()).env("POWERFAIL_KILL_AT", operation.to_string())
+    }
+
     /// The same with a different seed for each member of a cluster.
     pub(crate) fn of_member(&self, number: usize) -> Self {
         let number = u64::try_from(number).expect("a small number");

@@ -1,5 +1,5 @@
 //! Simulates power failures for a program that is started with this library in `LD_PRELOAD`: data that was
-//! not synced is lost. It can also change the program's wall clock (`clock`).
+//! not synced is lost. It can also change the program's wall clock (`clock`), and kill the program (`kill`).
 //!
 //! The library intercepts the program's calls that write, sync, rename and remove files. Each call still does
 //! its work, and `Disk` records what a real disk would hold after a power failure. The next start of the
@@ -13,6 +13,7 @@
 mod clock;
 mod disk;
 mod image;
+mod kill;
 mod settings;
 
 use std::cell::Cell;
@@ -41,6 +42,7 @@ static BEGIN: extern "C" fn() = begin;
 
 extern "C" fn begin() {
     clock::begin();
+    kill::begin();
     let Some(settings) = settings::from_environment() else { return };
     INSIDE.set(true);
     match Disk::open(settings) {
@@ -135,6 +137,7 @@ fn synced(fd: c_int, call: impl FnOnce() -> c_long) -> c_int {
 /// Runs a call that changes names while the disk is locked, so that no sync sees a name without its file.
 /// `before` are the names that may be removed or replaced.
 fn names_change(before: &[(c_int, *const c_char)], call: impl FnOnce() -> c_long) -> c_int {
+    kill::count();
     let mut call = Some(call);
     let mut run = || call.take().map_or(-1, |call| call());
     let result = with_disk(|disk| {
@@ -168,18 +171,21 @@ fn file_named(at: c_int, name: *const c_char) -> Option<disk::Named> {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(fd: c_int, bytes: *const c_void, count: usize) -> isize {
+    kill::count_on(fd);
     // SAFETY: as above.
     wrote(fd, unsafe { libc::syscall(libc::SYS_write, fd, bytes, count) }, None)
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn writev(fd: c_int, parts: *const libc::iovec, count: c_int) -> isize {
+    kill::count_on(fd);
     // SAFETY: as above.
     wrote(fd, unsafe { libc::syscall(libc::SYS_writev, fd, parts, count) }, None)
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pwrite(fd: c_int, bytes: *const c_void, count: usize, offset: i64) -> isize {
+    kill::count_on(fd);
     // SAFETY: as above.
     wrote(fd, unsafe { libc::syscall(libc::SYS_pwrite64, fd, bytes, count, offset) }, Some(offset))
 }
@@ -192,6 +198,7 @@ unsafe extern "C" fn pwrite64(fd: c_int, bytes: *const c_void, count: usize, off
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate(fd: c_int, length: i64) -> c_int {
+    kill::count_on(fd);
     let before = borrowed(fd).metadata().map_or(0, |metadata| metadata.len());
     // SAFETY: as above.
     let result = unsafe { libc::syscall(libc::SYS_ftruncate, fd, length) };

@@ -4,6 +4,8 @@
 
 mod faults;
 mod history;
+mod killed;
+mod links;
 mod members;
 mod migrate;
 mod quotas;

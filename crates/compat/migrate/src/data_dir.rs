@@ -18,7 +18,7 @@ use crate::{MemberRecord, unfinished};
 const FORMAT: u32 = 1;
 
 /// If this file exists, the member has diverged and its data must not be served. It contains the reason.
-const FENCE: &str = "DIVERGED";
+const DIVERGED: &str = "DIVERGED";
 
 /// Contains the location of the log, and exists once the log was created. So a missing log can be
 /// distinguished from one that does not exist yet.
@@ -100,18 +100,18 @@ impl DataDir {
     ///
     /// # Errors
     /// Fails if the directory cannot be created or read, is in use, contains the data of etcd or an unfinished
-    /// restore, or is fenced.
+    /// restore, or has diverged.
     pub fn open(data_dir: &Path) -> Result<Self> {
-        Self::open_unless_fenced(data_dir, true)
+        Self::open_unless_diverged(data_dir, true)
     }
 
     /// Like [`open`](Self::open), for a member that forces a new cluster: no majority is left from which its data
     /// could differ.
     pub fn open_to_force(data_dir: &Path) -> Result<Self> {
-        Self::open_unless_fenced(data_dir, false)
+        Self::open_unless_diverged(data_dir, false)
     }
 
-    fn open_unless_fenced(data_dir: &Path, heeds_fence: bool) -> Result<Self> {
+    fn open_unless_diverged(data_dir: &Path, refuses_diverged: bool) -> Result<Self> {
         let member = data_dir.join("member");
         unfinished::check_none(data_dir)?;
         check_unmixed(data_dir)?;
@@ -126,9 +126,9 @@ impl DataDir {
         private_dir(&member)?;
         let lock = lock(&member)?;
         keep_etcd_out(&member);
-        let fence = member.join(FENCE);
-        if heeds_fence && fence.exists() {
-            let why = fs::read_to_string(&fence).map_err(Error::io(format!("read {}", fence.display())))?;
+        let mark = member.join(DIVERGED);
+        if refuses_diverged && mark.exists() {
+            let why = fs::read_to_string(&mark).map_err(Error::io(format!("read {}", mark.display())))?;
             return Err(Error::Diverged(why.trim_end().to_owned()));
         }
         let format = member.join("FORMAT");
@@ -145,10 +145,10 @@ impl DataDir {
 
     /// Lets a diverged member start again, after it has become the only member.
     pub fn unfence(&self) -> Result<()> {
-        let fence = self.member.join(FENCE);
-        match fs::remove_file(&fence) {
+        let mark = self.member.join(DIVERGED);
+        match fs::remove_file(&mark) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(Error::io(format!("remove {}", fence.display()))),
+            removed => removed.map_err(Error::io(format!("remove {}", mark.display()))),
         }
     }
 
@@ -318,7 +318,7 @@ fn keep_etcd_out(member: &Path) {
 /// # Errors
 /// Fails if the record cannot be written.
 pub fn fence(data_dir: &Path, why: &str) -> Result<()> {
-    write_synced(&data_dir.join("member").join(FENCE), format!("{why}\n").as_bytes())
+    write_synced(&data_dir.join("member").join(DIVERGED), format!("{why}\n").as_bytes())
 }
 
 /// Locks a `member` directory while the returned file is open. The databases have their own locks, but a

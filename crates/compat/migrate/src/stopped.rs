@@ -104,7 +104,7 @@ impl StoppedMember {
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
         }
         let (backend, reader) = (state.backend, state.machine.state().reader.clone());
-        Ok(Some(Self { backend, reader, has_diverged: DataDir::is_fenced(member), loss }))
+        Ok(Some(Self { backend, reader, has_diverged: DataDir::has_diverged(member), loss }))
     }
 
     /// The damage because of which recent writes may be missing, if [`LogOptions::allow_loss`] was needed.

@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{DataDir, FENCE, LOG, check_format, copied_over, lock, private_dir};
+use super::{DIVERGED, DataDir, LOG, check_format, copied_over, lock, private_dir};
 use crate::error::{Error, Result};
 
 /// The directory of the log has this name, and the files beside it begin with it.
@@ -33,8 +33,8 @@ impl DataDir {
     }
 
     /// Whether the member in `member` has stopped because it diverged.
-    pub(crate) fn is_fenced(member: &Path) -> bool {
-        member.join(FENCE).exists()
+    pub(crate) fn has_diverged(member: &Path) -> bool {
+        member.join(DIVERGED).exists()
     }
 
     /// Copies the directory `member` and the log in `log_parent` to the new directory `to`. Returns `None` while

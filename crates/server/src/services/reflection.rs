@@ -177,7 +177,7 @@ mod tests {
         };
         let mut listed: Vec<String> = list.service.into_iter().map(|service| service.name).collect();
         listed.sort();
-        let served: BTreeSet<&str> = super::super::methods::services().collect();
+        let served: BTreeSet<&str> = api::Method::ALL.iter().map(|method| method.names().0).collect();
         assert_eq!(listed, served.into_iter().collect::<Vec<_>>());
     }
 

@@ -222,3 +222,42 @@ fn is_unsent(status: &Status) -> bool {
     let error = status.source().and_then(|error| error.downcast_ref::<client::Error>());
     matches!(error, Some(client::Error::Unreachable { .. }))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use client::ConnectOptions;
+    use http_body_util::BodyExt as _;
+    use hyper::server::conn::http2;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+
+    use super::*;
+
+    /// Regression: a stream failed if its first attempt found no connection.
+    #[tokio::test]
+    async fn a_stream_is_opened_again_with_all_its_messages() {
+        static HAS_REFUSED: AtomicBool = AtomicBool::new(false);
+        let options = ConnectOptions::new(["member:1"]).open_with(|_| async {
+            if !HAS_REFUSED.swap(true, Ordering::Relaxed) {
+                return Err(std::io::ErrorKind::ConnectionRefused.into());
+            }
+            let (ours, theirs) = tokio::io::duplex(4096);
+            let echo = hyper::service::service_fn(|request: Request<_>| async {
+                Ok::<_, Status>(Response::new(request.into_body()))
+            });
+            tokio::spawn(
+                http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(theirs), echo),
+            );
+            Ok(ours)
+        });
+        let lane = Lanes::new(Client::connect(options).await.unwrap()).common();
+        let caller = Caller {
+            connection: ConnectionId::default(),
+            memory: ClientMemory::default(),
+            headers: HeaderMap::new(),
+        };
+        let response = open(&lane, &caller, "/a/b", stream::iter([join(["a"]), join(["b"])])).await.unwrap();
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), join(["a", "b"]));
+    }
+}

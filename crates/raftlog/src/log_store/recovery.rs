@@ -25,7 +25,7 @@ mod imitations;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use self::fragments::{Fragment, Fragments, Search};
+use self::fragments::{Fragment, Fragments, Wanted};
 pub(super) use self::imitations::Imitations;
 use super::mark::{HEAD, Mark};
 use crate::error::{Error, Result};
@@ -136,14 +136,14 @@ impl Survey {
     fn file(&mut self, path: &Path, number: u64, bytes: &[u8]) -> Result<()> {
         let mut fragments = Fragments::new(bytes, number);
         let (mark, tries_all) = (self.mark, self.lacks_synced && !fragments.has_remains());
-        let search = |origin| match origin {
-            Origin::Unknown | Origin::Unmarked { .. } if tries_all => Search::Anything,
-            Origin::Unknown | Origin::Marked => Search::Marked(mark),
-            Origin::Unmarked { .. } => Search::Nothing,
+        let wanted = |origin| match origin {
+            Origin::Unknown | Origin::Unmarked { .. } if tries_all => Wanted::Anything,
+            Origin::Unknown | Origin::Marked => Wanted::Marked(mark),
+            Origin::Unmarked { .. } => Wanted::Nothing,
         };
         let (mut origin, mut after_damage, mut end) = (Origin::Unknown, false, 0);
         let mut batch: Option<WalBatch> = None;
-        while let Some(fragment) = fragments.next(search(origin)) {
+        while let Some(fragment) = fragments.next(wanted(origin)) {
             let Fragment::Intact { first, last, payload } = fragment else {
                 (batch, after_damage) = (None, true);
                 continue;

@@ -31,7 +31,7 @@ pub(super) enum Fragment {
 
 /// What to look for in the rest of a block after damage, where no length can be trusted.
 #[derive(Clone, Copy)]
-pub(super) enum Search {
+pub(super) enum Wanted {
     Nothing,
     Marked(Mark),
     Anything,
@@ -51,7 +51,7 @@ impl<'a> Fragments<'a> {
         Self { bytes, number: [low[0], low[1], low[2], low[3]], position: 0 }
     }
 
-    pub(super) fn next(&mut self, search: Search) -> Option<Fragment> {
+    pub(super) fn next(&mut self, wanted: Wanted) -> Option<Fragment> {
         let left = BLOCK - self.position % BLOCK;
         if left < HEADER {
             self.position += left;
@@ -61,7 +61,7 @@ impl<'a> Fragments<'a> {
             return None;
         }
         let Some((kind, payload)) = self.header(at).filter(|_| self.is_intact(at, HEADER)) else {
-            self.position = self.after_damage(at, search);
+            self.position = self.after_damage(at, wanted);
             return Some(Fragment::Damaged);
         };
         self.position = payload.end;
@@ -109,19 +109,19 @@ impl<'a> Fragments<'a> {
         })
     }
 
-    /// The offset of the next fragment in this block that the search finds, or of the next block.
-    fn after_damage(&self, damage: usize, search: Search) -> usize {
+    /// The offset of the next fragment in this block that is wanted, or of the next block.
+    fn after_damage(&self, damage: usize, wanted: Wanted) -> usize {
         static ZEROS: [u8; BLOCK] = [0; BLOCK];
         let end = (damage + 1).next_multiple_of(BLOCK).min(self.bytes.len());
         if ZEROS.starts_with(&self.bytes[damage..end]) {
             return end;
         }
-        let is_wanted = |(kind, payload): (u8, Range<usize>)| match search {
-            Search::Nothing => false,
+        let is_wanted = |(kind, payload): (u8, Range<usize>)| match wanted {
+            Wanted::Nothing => false,
             // The mark may be in the next block. The caller checks it when the batch is complete.
-            Search::Marked(_) if payload.len() < HEAD => kind == FIRST && payload.end == end,
-            Search::Marked(mark) => mark.is_on(&self.bytes[payload]),
-            Search::Anything => true,
+            Wanted::Marked(_) if payload.len() < HEAD => kind == FIRST && payload.end == end,
+            Wanted::Marked(mark) => mark.is_on(&self.bytes[payload]),
+            Wanted::Anything => true,
         };
         (damage + 1..end)
             .find(|&at| self.header(at).is_some_and(is_wanted) && self.is_intact(at, HEADER))

@@ -105,7 +105,7 @@ fn with_known_extensions(signed: &[u8], certificate: &X509Certificate<'_>, is_le
                 replace(signed.offset(extension.value) + 4, TRUE, 0);
             }
             ParsedExtension::CertificatePolicies(_) if extension.critical => {
-                replace(tag_of(extension.value) - 1, TRUE, 0)
+                replace(tag_of(extension.value) - 1, TRUE, 0);
             }
             ParsedExtension::SubjectAlternativeName(names) => {
                 for name in &names.general_names {

@@ -150,6 +150,11 @@ impl LogStore {
         Positions { purged: log.purged, last: log.last, committed: log.committed }
     }
 
+    /// The commit position that openraft has saved last. A sole voter may know a later one.
+    pub(crate) fn saved_commit(&self) -> Option<LogId> {
+        self.shared.queue.deferred().committed
+    }
+
     /// The vote of this member. It votes for another candidate, or becomes one, only after this has changed.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared.log().vote
@@ -444,6 +449,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let shared = &self.shared;
         shared.failure.check()?;
+        let before = self.vote();
+        assert!(
+            before.is_none_or(|before| before.leader_id == vote.leader_id || before < *vote),
+            "the vote goes back from {before:?} to {vote:?}"
+        );
         shared.sole_voter.vote_changes(vote);
         shared.save(Meta::Vote, record::encode_vote(vote)).await.map_err(io::Error::other)?;
         shared.log().vote = Some(*vote);
@@ -452,6 +462,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
         let committed = committed.as_ref().map(types::from_raft);
+        let before = self.saved_commit();
+        assert!(before <= committed, "the commit position goes back from {before:?} to {committed:?}");
         self.shared.log().commit(committed);
         self.shared.queue.defer(|deferred| deferred.committed = committed);
         Ok(())

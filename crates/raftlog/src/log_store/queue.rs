@@ -78,6 +78,10 @@ impl Queue {
         change(&mut self.lock().drain.deferred);
     }
 
+    pub(crate) fn deferred(&self) -> DeferredPositions {
+        self.lock().drain.deferred
+    }
+
     /// Lets the writer finish the queued work and end.
     pub(crate) fn close(&self) {
         self.lock().drain.last = true;

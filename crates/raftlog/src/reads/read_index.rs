@@ -123,7 +123,7 @@ async fn run(
                 let mut changes = leadership.clone();
                 tokio::select! {
                     biased;
-                    round = here(&raft, &pings, &confirmations) => round,
+                    round = here(&raft, &log, &pings, &confirmations) => round,
                     changed = changes.wait_for(|now| *now != known) => {
                         // Within its term, a leader ends when no quorum has responded for an election timeout.
                         let is_late = changed.is_ok_and(|now| now.term == known.term);
@@ -192,14 +192,24 @@ impl LeaderView {
 ///
 /// The reads began before the round. If a quorum accepts messages that were sent after that, no newer leader was
 /// elected before the reads began. This holds however late messages arrive and however long a process pauses.
-async fn here(raft: &Raft, pings: &Arc<Pings>, confirmations: &Confirmations) -> Result<u64, Missed> {
-    let begun = confirmations.now();
+async fn here(
+    raft: &Raft,
+    log: &LogStore,
+    pings: &Arc<Pings>,
+    confirmations: &Confirmations,
+) -> Result<u64, Missed> {
+    let (begun, committed) = (confirmations.now(), log.saved_commit().map_or(0, |last| last.index));
     let view = LeaderView::of(raft).await?;
     for voter in view.membership.voter_ids().filter(|voter| *voter != view.vote.leader_id.voted_for) {
         pings.send(voter, view.vote);
     }
     let confirmed = confirmations.wait_for_quorum(view.vote, view.membership.membership(), begun);
     tokio::time::timeout(ROUND_TIMEOUT, confirmed).await.map_err(|_| Missed::Late)?;
+    assert!(
+        committed <= view.index,
+        "the read index {} precedes the commit position {committed}",
+        view.index
+    );
     Ok(view.index)
 }
 

@@ -104,7 +104,7 @@ impl Membership {
             cluster.may_remove(id)?;
             // A leader is removed directly: as a learner it would remain the leader. A voter becomes a learner
             // first, so that it receives the entry of its removal.
-            let is_demoted = id != cluster.leader && self.node.membership().borrow().voters.contains(&id);
+            let is_demoted = id != cluster.leader && cluster.voting.contains(&id);
             Ok(if is_demoted { Change::Demote { id } } else { Change::Remove { id } })
         };
         let record = Command::member_remove(&MemberRemove { id });
@@ -168,6 +168,7 @@ impl Membership {
         ClusterView {
             members: self.records(),
             removed: self.member.members.removed(),
+            voting: self.node.membership().borrow().voters.clone(),
             leader,
             connected,
             strict: self.strict,

@@ -14,6 +14,8 @@ use api::status::{self, Status};
 pub(super) struct ClusterView {
     pub(super) members: BTreeMap<u64, Member>,
     pub(super) removed: BTreeSet<u64>,
+    /// The voters of raft. A new member is not among them until it has caught up, whatever its record says.
+    pub(super) voting: BTreeSet<u64>,
     /// The leader, which makes the checks.
     pub(super) leader: u64,
     /// The leader and all members that recently responded to it.
@@ -111,7 +113,7 @@ impl ClusterView {
             return Ok(());
         }
         let connected = self.connected_voters();
-        if connected.saturating_sub(1) < 1 + voters.saturating_sub(1) / 2 {
+        if connected.saturating_sub(1) < quorum(voters.saturating_sub(1)) || !self.commits_without(id) {
             tracing::warn!(
                 requested_member_remove_id = id,
                 active_peers = connected,
@@ -120,6 +122,12 @@ impl ClusterView {
             return Err(status::UNHEALTHY);
         }
         Ok(())
+    }
+
+    /// Whether a majority of raft's other voters is connected.
+    fn commits_without(&self, id: u64) -> bool {
+        let rest = || self.voting.iter().filter(|voter| **voter != id);
+        rest().filter(|voter| self.connected.contains(voter)).count() >= quorum(rest().count())
     }
 
     pub(super) fn may_update(&self, id: u64, peer_urls: &[String]) -> Result<(), Status> {
@@ -156,7 +164,7 @@ mod tests {
     use super::*;
 
     /// Builds a cluster from members 1, 2, ...: `V` is a connected voter, `v` a disconnected one, `n` one
-    /// that was never started, and `L` a learner. Member 1 is the leader.
+    /// that was never started, `C` one that still catches up, and `L` a learner. Member 1 is the leader.
     fn cluster(members: &str) -> ClusterView {
         let mut cluster = ClusterView { leader: 1, strict: true, learners_max: 1, ..ClusterView::default() };
         for (id, kind) in (1..).zip(members.chars()) {
@@ -164,7 +172,8 @@ mod tests {
             let peer_ur_ls = vec![format!("http://m{id}:1")];
             let member = Member { id, name, peer_ur_ls, is_learner: kind == 'L', ..Member::default() };
             cluster.members.insert(id, member);
-            if matches!(kind, 'V' | 'L') {
+            cluster.voting.extend(matches!(kind, 'V' | 'v').then_some(id));
+            if matches!(kind, 'V' | 'C' | 'L') {
                 cluster.connected.insert(id);
             }
         }
@@ -233,6 +242,11 @@ mod tests {
             ("Vvv", 2, Ok(())),
             ("VVnn", 2, Err(status::MEMBER_NOT_ENOUGH_STARTED)),
             ("VVVL", 4, Ok(())),
+            ("VVvC", 1, Err(status::UNHEALTHY)),
+            ("VVvC", 2, Err(status::UNHEALTHY)),
+            ("VVvC", 3, Ok(())),
+            ("VVvC", 4, Ok(())),
+            ("VVVC", 2, Ok(())),
             ("VVV", 9, Err(status::MEMBER_NOT_FOUND)),
         ] {
             assert_eq!(cluster(members).may_remove(id), expected, "{id} of {members}");

@@ -18,7 +18,7 @@ use crate::state::MemberState;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Waits for a leader, proposes the initial members if this member bootstraps the cluster with `founders`,
-/// and then proposes its own name and client URLs.
+/// and then proposes its own name and client URLs. A new voter then waits for its vote.
 ///
 /// # Errors
 /// Fails if the log fails, the member stops, or it was removed.
@@ -60,7 +60,19 @@ async fn register_member(
     if member.members.version().is_none() {
         versions::agree(member, &[Some(versions::own())]).await;
     }
+    // Operators take a member that serves for one that counts, and stop the next one.
+    while !own_record(member).await?.is_learner && !has_vote(node) {
+        tokio::time::sleep(RETRY / 10).await;
+    }
     Ok(())
+}
+
+/// Whether this member is a voter in a committed membership of raft.
+fn has_vote(node: &Node) -> bool {
+    let status = node.status();
+    // In this order, the position is not older than the voters.
+    let is_voter = node.membership().borrow().voters.contains(&status.id);
+    is_voter && node.membership_position() <= status.applied
 }
 
 async fn publish_record(member: &Arc<MemberState>, own: Member) -> Result<()> {

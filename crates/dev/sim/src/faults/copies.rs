@@ -12,7 +12,7 @@ impl Injector {
         if !self.change.is_empty() || self.world.voters().len() < 2 || target.is_leaving() {
             return false;
         }
-        self.calm_with_all_voters().await;
+        self.calm_with_steady_leader().await;
         self.change.spawn(run_copies(self.world, target));
         true
     }

@@ -39,8 +39,7 @@ impl Injector {
             }
             Fault::RemoveMember => self.change.spawn(remove(world, target)),
             Fault::LoseDisks => {
-                // A new member gets its vote a moment after it serves. Until then the cluster has one copy less.
-                self.calm_with_all_voters().await;
+                self.calm().await;
                 if !world.scenario.auto_join {
                     self.change.spawn(replace(world, target))
                 } else if auto_join::replace_sole_founder(world).await {
@@ -50,7 +49,7 @@ impl Injector {
                 }
             }
             Fault::LoseMajority => {
-                self.calm_with_all_voters().await;
+                self.calm().await;
                 self.change.spawn(auto_join::lose_majority(world))
             }
             Fault::Restore => {
@@ -64,7 +63,7 @@ impl Injector {
     }
 
     /// Also waits until the leadership stays where it is.
-    pub(super) async fn calm_with_all_voters(&mut self) {
+    pub(super) async fn calm_with_steady_leader(&mut self) {
         self.calm().await;
         sleep(self.world.scenario.election).await;
         Operator(self.world).wait_for_highest_priority().await;
@@ -79,7 +78,7 @@ impl Injector {
         if world.voters().len() < 3 || !self.change.is_empty() {
             return false;
         }
-        self.calm_with_all_voters().await;
+        self.calm_with_steady_leader().await;
         let Some((machine, disks)) = self.backup.take() else {
             let machine = world.pick(&world.members());
             let _outage = machine.take_down(End::Stop).await;
@@ -100,7 +99,7 @@ impl Injector {
     /// Kills the leader of a healthy cluster. Returns whether it did.
     pub(super) async fn time_failover(&mut self) -> bool {
         let (world, operator) = (self.world, Operator(self.world));
-        self.calm_with_all_voters().await;
+        self.calm_with_steady_leader().await;
         let can_fail_over = world.scenario.immediate_failover && world.voters().len() >= 3;
         let Some(leader) = operator.leader().await.filter(|_| can_fail_over) else { return false };
         note!("FAULT TimedFailover of {leader}");

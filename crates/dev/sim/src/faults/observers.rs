@@ -21,7 +21,7 @@ impl Injector {
         if world.observers().is_empty() || !self.change.is_empty() {
             return false;
         }
-        self.calm_with_all_voters().await;
+        self.calm_with_steady_leader().await;
         note!("FAULT LoseObservers");
         let _outages = join_all(world.observers().into_iter().map(|one| one.take_down(End::PowerLoss))).await;
         sleep(world.skewed(2 * world.scenario.election)).await;

@@ -12,7 +12,7 @@ use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -64,6 +64,8 @@ pub(crate) struct PeerHandler {
     pub(crate) read_index: ReadIndex,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) incoming: Arc<Mutex<Incoming>>,
+    /// The newest term in which a snapshot was offered. It ends the transfer of an older leader, which may be silent.
+    pub(crate) offered_term: watch::Sender<u64>,
 }
 
 impl fmt::Debug for PeerService {
@@ -372,6 +374,11 @@ impl PeerHandler {
     async fn offer(&self, from: u64, mut offer: SnapshotOffer) -> Result<SnapshotHave, Status> {
         let checked = self.handler.offered(from, std::mem::take(&mut offer.application));
         checked.map_err(Status::failed_precondition)?;
+        let term = offer.term();
+        self.offered_term.send_modify(|newest| *newest = term.max(*newest));
+        if term < *self.offered_term.borrow() {
+            return Err(Status::aborted("a newer leader has offered a snapshot"));
+        }
         let lacks_room = |status: &Status| status.code() == Code::ResourceExhausted;
         let accepted = self.accept(from, offer.clone()).await;
         if !accepted.as_ref().is_err_and(lacks_room) {
@@ -404,6 +411,9 @@ impl PeerHandler {
     async fn snapshot(&self, from: u64, pieces: Streaming<SnapshotPiece>) -> Result<SnapshotDone, Status> {
         let incoming = Arc::clone(&self.incoming).try_lock_owned();
         let incoming = incoming.map_err(|_| Status::aborted("another snapshot is being received"))?;
+        let (term, mut newest) = (incoming.term(), self.offered_term.subscribe());
+        let replaced = async move { drop(newest.wait_for(|newest| *newest > term).await) };
+        let pieces = pieces.take_until(replaced).boxed();
         // The files are in use until this ends, even if the caller drops the call.
         let (links, installing) =
             (Arc::clone(&self.links), receive(self.raft.clone(), incoming, from, pieces));
@@ -417,7 +427,7 @@ async fn receive(
     raft: Raft,
     mut incoming: OwnedMutexGuard<Incoming>,
     from: u64,
-    pieces: Streaming<SnapshotPiece>,
+    pieces: BoxStream<'static, Result<SnapshotPiece, Status>>,
 ) -> Result<SnapshotDone, Status> {
     let offer = incoming.receive(from, pieces).await?;
     let (vote, meta) = (offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote(), offer.meta()?);

@@ -255,6 +255,11 @@ impl Incoming {
         meta.last_log_id.as_ref().map(types::from_raft)
     }
 
+    /// The term in which the current offer was made.
+    pub(crate) fn term(&self) -> u64 {
+        self.offer.as_ref().map_or(0, |(_, offer)| offer.term())
+    }
+
     /// Forgets the offer, and deletes its files.
     pub(crate) fn discard(&mut self) {
         self.offer = None;

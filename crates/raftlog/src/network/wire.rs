@@ -338,6 +338,11 @@ impl VoteMessage {
 }
 
 impl SnapshotOffer {
+    /// The term of the sender.
+    pub(crate) fn term(&self) -> u64 {
+        self.vote.map_or(0, |vote| vote.into_vote().leader_id.term)
+    }
+
     /// The position and membership of the snapshot, as openraft needs them.
     pub(crate) fn meta(&self) -> Result<types::SnapshotMeta, Status> {
         let membership = record::decode_stored_membership(&self.membership)

@@ -302,6 +302,7 @@ impl NodeContext {
             read_index: read_index.clone(),
             proposer: Arc::clone(proposer),
             incoming: Arc::new(tokio::sync::Mutex::new(incoming)),
+            offered_term: watch::Sender::new(0),
         })
     }
 }

@@ -183,6 +183,8 @@ pub(crate) struct Listener {
     pub(crate) deaf: Arc<AtomicUsize>,
     /// The next snapshot is interrupted after this many bytes.
     pub(crate) torn: Arc<AtomicUsize>,
+    /// The next snapshot begins, but neither data nor its end arrives.
+    pub(crate) silent: Arc<AtomicUsize>,
     /// The number of snapshot bytes received.
     pub(crate) arrived: Arc<AtomicUsize>,
     /// The hosts that calls have named.
@@ -205,6 +207,7 @@ impl Listener {
             mute: Arc::default(),
             deaf: Arc::default(),
             torn: Arc::new(AtomicUsize::new(usize::MAX)),
+            silent: Arc::default(),
             arrived: Arc::default(),
             hosts: Arc::default(),
             socket: Some(socket),
@@ -230,13 +233,13 @@ impl Listener {
         };
         let in_vain = [("/Append", Arc::clone(&self.mute)), ("/SnapshotSend", Arc::clone(&self.deaf))];
         let (torn, arrived) = (Arc::clone(&self.torn), Arc::clone(&self.arrived));
-        let hosts = Arc::clone(&self.hosts);
+        let (hosts, silent) = (Arc::clone(&self.hosts), Arc::clone(&self.silent));
         self.serving = Some(tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = socket.accept().await {
                 let (peers, in_vain) = (peers.clone(), in_vain.clone());
                 let (torn, arrived) = (Arc::clone(&torn), Arc::clone(&arrived));
-                let hosts = Arc::clone(&hosts);
+                let (hosts, silent) = (Arc::clone(&hosts), Arc::clone(&silent));
                 let service = service_fn(move |request: http::Request<Incoming>| {
                     hosts.lock().unwrap().push(request.uri().authority().unwrap().to_string());
                     let (peers, in_vain) = (peers.clone(), in_vain.clone());
@@ -249,7 +252,14 @@ impl Listener {
                         frame
                     };
                     let request = request.map(|body| Limited::new(body, most).map_frame(count));
+                    let is_silent = is_snapshot && silent.swap(0, SeqCst) > 0;
                     async move {
+                        if is_silent {
+                            let (head, _unread) = request.into_parts();
+                            let nothing = futures_util::stream::pending::<io::Result<Frame<Bytes>>>();
+                            let body = http_body_util::StreamBody::new(nothing);
+                            return Ok(peers.serve(http::Request::from_parts(head, body)).await);
+                        }
                         let one_less = |left: usize| left.checked_sub(1);
                         let is_in_vain = in_vain.iter().any(|(method, left)| {
                             request.uri().path().ends_with(method)

@@ -80,6 +80,30 @@ async fn a_snapshot_that_is_not_read_times_out_and_is_sent_again() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_of_a_new_leader_replaces_that_of_a_silent_one() {
+    let mut cluster = Cluster::start_with(3, 20).await;
+    let leader = cluster.leader().await;
+    let (slow, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.stop(slow).await;
+    while [leader, next].iter().any(|id| cluster.node(*id).status().purged.is_none_or(|upto| upto.index < 50))
+    {
+        soon("a proposal", cluster.node(leader).propose("entry".into())).await.unwrap();
+    }
+    cluster.at(slow).listener.silent.store(1, Ordering::SeqCst);
+    cluster.open(slow).await;
+    let receiver = cluster.node(slow);
+    let begun = async {
+        while receiver.metrics().peers.values().all(|peer| peer.snapshots_received.under_way == 0) {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("the first transfer", begun).await;
+    cluster.stop(leader).await;
+    applied(&receiver, 50).await;
+    cluster.shutdown().await;
+}
+
 /// There is only one voter, so the leader stays the same: a snapshot from another sender would start over.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_snapshot_is_resumed() {

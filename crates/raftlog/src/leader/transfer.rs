@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::VoteRequest;
 use openraft::rt::Instant as _;
 use tokio::sync::watch;
 
@@ -14,8 +15,8 @@ use crate::leader::leadership::Leadership;
 use crate::log_store::LogStore;
 use crate::network::reachability::Reachability;
 use crate::raft::Raft;
-use crate::types;
 use crate::types::membership::Membership;
+use crate::types::{self, Vote};
 
 /// The maximum number of entries that the next leader may be behind.
 const LAG_MAX: u64 = 500;
@@ -86,8 +87,7 @@ impl Transfer {
     /// Transfers the leadership to a voter; see
     /// [`Node::transfer_leadership`](crate::Node::transfer_leadership).
     pub(crate) async fn to(&self, to: u64) -> Result<(), TransferError> {
-        let mut leadership = self.leadership.clone();
-        if !leadership.borrow_and_update().is_leader {
+        if !self.leadership.borrow().is_leader {
             return Err(TransferError::NotLeader);
         }
         if to == self.id {
@@ -96,13 +96,26 @@ impl Transfer {
         // openraft neither checks the target nor cancels a transfer, so only start one that is likely to
         // succeed.
         self.is_fit(to, self.progress().get(&to).copied().unwrap_or_default())?;
+        // The transfer must end even if the caller leaves.
+        tokio::spawn(self.clone().run(to)).await.unwrap_or(Err(TransferError::Stopped))
+    }
+
+    async fn run(mut self, to: u64) -> Result<(), TransferError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| TransferError::Stopped)?;
-        let taken = leadership.wait_for(|leadership| leadership.leader == Some(to));
-        match tokio::time::timeout(2 * self.election_timeout, taken).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(TransferError::Stopped),
-            Err(_) => Err(TransferError::TimedOut),
+        let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+        let (vote, last_log_id) = state.await.map_err(|_| TransferError::Stopped)?;
+        let taken = self.leadership.wait_for(|leadership| leadership.leader == Some(to));
+        if let Ok(taken) = tokio::time::timeout(2 * self.election_timeout, taken).await {
+            return taken.map(drop).map_err(|_| TransferError::Stopped);
         }
+        if vote.leader_id.voted_for == self.id {
+            // This member proposes nothing more in its term, and there may be no other voter to end that term. So it
+            // votes as if the target had asked. That elects nobody, and openraft refuses it after any newer vote.
+            let vote = Vote::new(vote.leader_id.term + 1, to);
+            let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
+            self.raft.vote(request).await.map_err(|_| TransferError::Stopped)?;
+        }
+        Err(TransferError::TimedOut)
     }
 
     fn is_heard(&self, progress: Progress) -> bool {

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::log_store::disk::{Disk, DiskChange, Meta, RocksDisk};
 use crate::node::tests::members::{Cuts, Members, Pipes, Position, founders, until};
 use crate::types::LogEntry;
-use crate::{Config, Node, Result, TransferError};
+use crate::{Change, Config, Node, Result, TransferError};
 
 /// A disk whose writes can be blocked.
 struct Stalling {
@@ -118,4 +118,26 @@ async fn a_transfer_to_a_dead_voter_times_out_and_another_member_is_elected() {
     assert!(next > term, "{new:x} leads in term {next}");
     members.nodes[&new].propose("goes on".into()).await.unwrap();
     members.close().await;
+}
+
+/// The caller of the transfer leaves at once.
+#[tokio::test(start_paused = true)]
+async fn a_transfer_that_meets_the_demotion_of_its_target_leaves_a_leader() {
+    for steps in 0..8 {
+        let members = Members::open_of(2, |_| {}).await;
+        let (old, _) = members.settled().await;
+        let leader = members.nodes[&old].clone();
+        let id = until("a successor", || leader.successor()).await;
+        let transfer = async {
+            for _ in 0..steps {
+                tokio::task::yield_now().await;
+            }
+            futures_util::FutureExt::now_or_never(leader.transfer_leadership(id))
+        };
+        drop(tokio::join!(leader.change_membership(Change::Demote { id }, Bytes::new()), transfer));
+        let written = async { while leader.propose("goes on".into()).await.is_err() {} };
+        let written = tokio::time::timeout(Duration::from_secs(5), written).await;
+        assert!(written.is_ok(), "no write if the transfer comes {steps} steps later");
+        members.close().await;
+    }
 }

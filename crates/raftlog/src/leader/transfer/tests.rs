@@ -135,8 +135,7 @@ async fn a_transfer_that_meets_the_demotion_of_its_target_leaves_a_leader() {
             futures_util::FutureExt::now_or_never(leader.transfer_leadership(id))
         };
         drop(tokio::join!(leader.change_membership(Change::Demote { id }, Bytes::new()), transfer));
-        let written = async { while leader.propose("goes on".into()).await.is_err() {} };
-        let written = tokio::time::timeout(Duration::from_secs(5), written).await;
+        let written = tokio::time::timeout(Duration::from_secs(5), members.write(old)).await;
         assert!(written.is_ok(), "no write if the transfer comes {steps} steps later");
         members.close().await;
     }

@@ -305,6 +305,13 @@ impl Members {
         until("an election", leader).await
     }
 
+    /// Proposes entries at a member until one is applied.
+    pub(crate) async fn write(&self, id: u64) {
+        while self.nodes[&id].propose("write".into()).await.is_err() {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Stops a member for good.
     pub(crate) async fn stop(&mut self, id: u64) {
         self.nodes.remove(&id).unwrap().shutdown().await.unwrap();

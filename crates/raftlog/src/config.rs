@@ -127,6 +127,11 @@ impl Config {
         self.answer.clone().unwrap_or_else(|| Arc::new(NoHandler))
     }
 
+    /// How long a member may take to write entries or a vote, and to confirm them.
+    pub(crate) fn confirm_timeout(&self) -> Duration {
+        5 * self.election_timeout.max(Duration::from_secs(1))
+    }
+
     /// Converts the configuration to openraft's.
     pub(crate) fn openraft(&self) -> Result<openraft::Config> {
         let millis = |what: &str, duration: Duration| {

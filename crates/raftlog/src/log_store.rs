@@ -16,18 +16,17 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
 use host::Host;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use self::disk::{Disk, Meta};
 use self::durable::Durable;
 use self::log::Log;
+use self::pace::Pace;
 use self::queue::{DeferredPositions, Queue, Step};
 use self::reclaimer::Reclaimer;
 use self::writer::Writer;
@@ -47,6 +46,7 @@ pub(crate) mod lag;
 mod log;
 mod mark;
 pub(crate) mod memory;
+mod pace;
 mod queue;
 mod reclaimer;
 pub(crate) mod recovery;
@@ -82,8 +82,7 @@ struct SharedLog {
     apply: Arc<ApplyQueue>,
     cache_bytes: usize,
     read_bytes: usize,
-    /// When the current write began; `None` if there is none.
-    writing: Mutex<Option<Instant>>,
+    pace: Mutex<Pace>,
 }
 
 /// The writer thread; joined when the log is closed.
@@ -117,7 +116,7 @@ impl LogStore {
             apply,
             cache_bytes: host.limit("log cache bytes", cache_bytes),
             read_bytes: host.limit("log read bytes", READ_BYTES),
-            writing: Mutex::default(),
+            pace: Mutex::default(),
         });
         shared.queue.defer(|queued| *queued = deferred);
         let writer = Writer::new(Arc::clone(&shared), deferred, Reclaimer::start(Arc::clone(&shared))?);
@@ -221,9 +220,8 @@ impl LogStore {
         self.shared.save(Meta::Installed, record::encode_log_id(log_id)).await
     }
 
-    /// The duration of the current write, if there is one.
-    pub(crate) fn writing_for(&self) -> Option<Duration> {
-        self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner).map(|begun| begun.elapsed())
+    pub(crate) fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.shared.pace()
     }
 
     /// Waits until all earlier changes are durable, including positions that are written with the next batch.
@@ -305,6 +303,10 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
 impl SharedLog {
     fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes a value and waits until it is durable.
@@ -455,7 +457,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             "the vote goes back from {before:?} to {vote:?}"
         );
         shared.sole_voter.vote_changes(vote);
-        shared.save(Meta::Vote, record::encode_vote(vote)).await.map_err(io::Error::other)?;
+        let (meta, value) = (Meta::Vote, record::encode_vote(vote));
+        if vote.committed && before == Some(Vote { committed: false, ..*vote }) {
+            // The candidate has won. Raft needs only term and candidate on disk, and both are there. No entry was
+            // appended since, and those of this leader are written after this.
+            shared.queue.push(Step::Meta { meta, value, done: oneshot::channel().0 });
+        } else {
+            shared.save(meta, value).await.map_err(io::Error::other)?;
+        }
+        shared.pace().vote_saved(vote.committed);
         shared.log().vote = Some(*vote);
         Ok(())
     }

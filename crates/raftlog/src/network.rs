@@ -44,7 +44,7 @@ use crate::log_store::lag::Lag;
 use crate::network::confirmations::{Confirmations, Message};
 use crate::network::late_heartbeats::LateHeartbeats;
 use crate::network::leader_clock::LeaderClock;
-use crate::network::reachability::Reachability;
+use crate::network::reachability::{Reachability, Report};
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{CommittedLeaderId, TypeConfig, Vote};
@@ -74,6 +74,7 @@ pub(crate) struct Network {
     pub(crate) handler: Arc<dyn RequestHandler>,
     /// How often a heartbeat is repeated until it is answered.
     pub(crate) heartbeat: Duration,
+    pub(crate) election_timeout: Duration,
     /// The timeout for a member to confirm entries.
     pub(crate) confirm_timeout: Duration,
     /// The directory in which snapshots are written before they are sent.
@@ -95,6 +96,7 @@ pub(crate) struct Peer {
     links: Arc<Links>,
     handler: Arc<dyn RequestHandler>,
     heartbeat: Duration,
+    election_timeout: Duration,
     confirm_timeout: Duration,
     snapshot_dir: PathBuf,
     next_snapshot: Arc<AtomicU64>,
@@ -118,6 +120,7 @@ impl Network {
             links: Arc::clone(&self.links),
             handler: Arc::clone(&self.handler),
             heartbeat: self.heartbeat,
+            election_timeout: self.election_timeout,
             confirm_timeout: self.confirm_timeout,
             snapshot_dir: self.snapshot_dir.clone(),
             lag: Arc::clone(&self.lag),
@@ -155,6 +158,11 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
+async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let late = |_| Err(Status::deadline_exceeded(format!("no response within {timeout:?}")));
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(late)
+}
+
 /// Holds back the acknowledgement of entries until they are durable on this member, too, but not beyond `until`.
 ///
 /// A member applies only what it has synced. If the others committed an entry earlier, reads at the leader would wait for its
@@ -190,10 +198,7 @@ impl Peer {
         grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
         let path = PathAndQuery::from_static(wire::APPEND);
         let codec = ProstCodec::<AppendRequest, AppendResponse>::default();
-        let responses =
-            tokio::time::timeout(self.confirm_timeout, grpc.streaming(requests, path, codec)).await;
-        let late = |_| Err(Status::deadline_exceeded("the member did not accept the stream of entries"));
-        let responses = responses.unwrap_or_else(late);
+        let responses = within(self.confirm_timeout, grpc.streaming(requests, path, codec)).await;
         let responses =
             responses.map_err(|status| self.links.heard(self.target, Purpose::Entries, status))?.into_inner();
         let (durable, patience, sent) = (self.log.durable(), self.heartbeat, Arc::clone(&unanswered));
@@ -212,8 +217,10 @@ impl Peer {
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = VoteMessage::request(request, pre);
-        let answer: Result<VoteMessage, Status> =
-            self.links.unary(self.target, Purpose::Control, wire::VOTE, message).await;
+        let call = self.links.unary(self.target, Purpose::Control, wire::VOTE, message);
+        // A vote waits for a disk. It counts however late it is, if its term has not ended.
+        let timeout = if pre { self.election_timeout } else { self.confirm_timeout };
+        let answer: Result<VoteMessage, Status> = within(timeout, call).await;
         Ok(answer.map_err(|status| rpc_error(&status))?.into_response()?)
     }
 }
@@ -230,7 +237,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         self.links.late_heartbeats.fetch_add(u64::from(self.late_heartbeats.send()), Ordering::Relaxed);
         let heartbeat = || AppendRequest { time: self.clock.now(), ..message.clone() };
         let sent = self.confirmations.now();
-        let answer = repeat::send(&self.links, self.target, self.heartbeat, wire::HEARTBEAT, heartbeat).await;
+        let answer = repeat::send(&self.links, self.target, self.heartbeat, wire::HEARTBEAT, heartbeat);
+        let answer = within(self.election_timeout, answer).await;
         let mut answer: AppendResponse = answer.map_err(|status| rpc_error(&status))?;
         self.late_heartbeats.answered();
         if answer.higher_vote.is_none() {
@@ -243,7 +251,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 "peer has lost entries that it had acknowledged; its data directory may be an older copy; sending them again"
             );
         }
-        self.reach.told(self.target, answer.cut_off);
+        let write_time = Duration::from_millis(answer.write_millis);
+        self.reach.told(self.target, Report { is_cut_off: answer.cut_off, write_time });
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
         Ok(match answer.into_raft() {
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
@@ -316,6 +325,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if self.log.pace().awaits_election(self.confirm_timeout) {
+            return Ok(VoteResponse::new(Vote::new(0, self.target), None, false));
+        }
         self.ask(&request, true).await
     }
 
@@ -359,8 +371,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             to: *request.to_node_id(),
             last: request.last_log_id().map(LogIdRecord::of_raft),
         };
-        let answer: Result<TransferResponse, Status> =
-            self.links.unary(self.target, Purpose::Control, wire::TRANSFER, message).await;
+        let call = self.links.unary(self.target, Purpose::Control, wire::TRANSFER, message);
+        let answer: Result<TransferResponse, Status> = within(self.election_timeout, call).await;
         let answer = answer.map_err(|status| rpc_error(&status))?;
         if answer.refused.is_empty() {
             Ok(Ok(()))

@@ -152,7 +152,7 @@ impl Node {
         application: impl Application,
     ) -> Result<Self> {
         let openraft = Arc::new(config.openraft()?);
-        runtime::raise_min_timeout(config.election_timeout);
+        runtime::raise_min_timeout(config.confirm_timeout());
         let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(config.id));
         let queue = Arc::new(ApplyQueue::new(host));

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Buf;
 use futures_util::StreamExt;
@@ -52,6 +53,7 @@ pub struct PeerService {
 pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,
+    pub(crate) confirm_timeout: Duration,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) contact: Arc<Contact>,
@@ -301,15 +303,37 @@ impl PeerHandler {
         let leader = request.vote.leader_id.voted_for;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| crate::types::to_raft(entry.position())).or(previous);
-        let appended = self.raft.append_entries(request).await.map_err(internal)?;
-        let appended = appended.into_stream_result(previous, last);
+        let (vote, is_empty) = (request.vote, request.entries.is_empty());
+        let appended = tokio::select! {
+            biased;
+            appended = self.raft.append_entries(request) => {
+                appended.map_err(internal)?.into_stream_result(previous, last)
+            }
+            () = self.follows_during_slow_write(vote), if is_empty => Ok(previous),
+        };
         if !is_refused(&appended) {
             self.contact.heard(leader);
             self.clock.heard(leader, time);
             self.drop_outdated_snapshot();
         }
         let (beacon, cut_off) = (self.handler.beacon(), self.reach.has_lost(leader));
-        Ok(AppendResponse { beacon, cut_off, ..AppendResponse::new(&appended) })
+        let write_millis = u64::try_from(self.log.pace().write_time().as_millis()).unwrap_or(u64::MAX);
+        Ok(AppendResponse { beacon, cut_off, write_millis, ..AppendResponse::new(&appended) })
+    }
+
+    /// Returns if a heartbeat only waits for the disk. openraft responds after the sync of all earlier entries, so a
+    /// leader that needs a slow member would lose its quorum at each write.
+    ///
+    /// The leader takes a response for a confirmation of `vote`, and never for an acknowledgement of entries. As for
+    /// a ping, the stored vote shows that this member has voted for no newer leader. A disk that hangs confirms nothing.
+    async fn follows_during_slow_write(&self, vote: Vote) {
+        loop {
+            tokio::time::sleep(self.failover.heartbeat).await;
+            let is_writing = self.log.pace().writing_for().is_some_and(|time| time < self.confirm_timeout);
+            if is_writing && self.log.current_vote() == Some(vote) {
+                return;
+            }
+        }
     }
 
     async fn vote(&self, message: VoteMessage) -> Result<VoteMessage, Status> {
@@ -317,7 +341,10 @@ impl PeerHandler {
         let request = message.into_request()?;
         let asker = request.last_log_id;
         let response = if pre { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
-        let response = response.map_err(internal)?;
+        let mut response = response.map_err(internal)?;
+        if pre && self.log.pace().awaits_election(self.confirm_timeout) {
+            response.vote_granted = false;
+        }
         if pre && !response.vote_granted && response.last_log_id > asker {
             // The caller has no leader, and cannot be elected because its log is shorter. If this member has
             // no leader either, it starts an election now instead of waiting for its own election timeout,

@@ -174,16 +174,24 @@ impl Transfer {
     /// The member that should be the leader instead of this one, and the reason.
     fn better_leader(&self) -> Option<(u64, &'static str)> {
         // A write has taken half an election timeout; meanwhile clients get no responses.
-        if self.log.writing_for().is_some_and(|stalled| stalled > self.election_timeout / 2) {
-            return Some((self.successor()?, "the disk has stalled"));
-        }
-        let cut_off = self.reach.cut_off();
-        if cut_off.is_empty() {
+        let stalled = self.log.pace().writing_for().filter(|time| *time > self.election_timeout / 2);
+        let cut_off = self.reach.reporting(|report| report.is_cut_off);
+        if stalled.is_none() && cut_off.is_empty() {
             return None;
         }
         let (voters, progress) = (self.membership.borrow().voters.clone(), self.progress());
-        let is_heard = |id| progress.get(id).is_some_and(|progress| self.is_heard(*progress));
-        let reaching = voters.iter().filter(|id| **id == self.id || is_heard(*id) && !cut_off.contains(id));
+        let is_heard = |id: &u64| progress.get(id).is_some_and(|progress| self.is_heard(*progress));
+        if let Some(stalled) = stalled {
+            // Another leader is better only if a majority is faster. The write of a follower may have lasted since its
+            // report.
+            let age = |id| progress.get(&id).and_then(|progress| progress.acknowledged).unwrap_or(stalled);
+            let mut faster = self.reach.reporting(|report| report.write_time < stalled / 4);
+            faster.retain(|id| voters.contains(id) && is_heard(id) && age(*id) < stalled / 2);
+            if faster.len() > voters.len() / 2 {
+                return Some((self.successor_of(|id| faster.contains(&id))?, "the disk has stalled"));
+            }
+        }
+        let reaching = voters.iter().filter(|id| **id == self.id || is_heard(id) && !cut_off.contains(id));
         if reaching.count() > voters.len() / 2 {
             return None;
         }

@@ -9,12 +9,11 @@
 //! ```
 
 use std::mem;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use host::Work;
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::SharedLog;
 use super::disk::{DiskChange, Meta};
@@ -97,19 +96,15 @@ impl Writer {
     async fn write_batch(&mut self, steps: &[Step], deferred: DeferredPositions) -> Result<(), Error> {
         let changes = changes(steps, deferred, self.written);
         let watch = Stopwatch::start();
-        self.writing(Some(Instant::now()));
+        self.shared.pace().begin_write();
         self.shared.host.stall(Work::Disk).await;
         let written = self.shared.disk.write(&changes);
         self.shared.host.stall(Work::Processor).await;
-        self.writing(None);
+        self.shared.pace().end_write();
         let bytes = written?;
         self.shared.metrics.written(watch.elapsed(), bytes, changes.len());
         self.written = deferred;
         Ok(())
-    }
-
-    fn writing(&self, since: Option<Instant>) {
-        *self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 
     /// Deletes the files of purged entries, once for each purge. The purge position is on disk at this point.

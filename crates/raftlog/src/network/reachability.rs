@@ -1,8 +1,19 @@
-//! What members report about an [unreachable leader](crate::leader::unreachable_leader).
+//! What members report to their leader: that it is [unreachable](crate::leader::unreachable_leader), and how slow their
+//! disks are.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The report in a member's response to a heartbeat.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Report {
+    /// Whether the member cannot reach the leader.
+    pub(crate) is_cut_off: bool,
+    /// Zero for a member of version 0.1.0.
+    pub(crate) write_time: Duration,
+}
 
 /// Which members cannot reach the leader.
 #[derive(Debug, Default)]
@@ -10,8 +21,7 @@ pub(crate) struct Reachability {
     /// The leader that this member cannot reach although it reaches a majority of the voters; 0 if there is
     /// none.
     pub(crate) lost_leader: AtomicU64,
-    /// The members that reported that they cannot reach this one.
-    cut_off: Mutex<BTreeSet<u64>>,
+    reports: Mutex<BTreeMap<u64, Report>>,
 }
 
 impl Reachability {
@@ -20,23 +30,21 @@ impl Reachability {
         self.lost_leader.load(Ordering::Relaxed) == leader
     }
 
-    /// Records the report in a member's heartbeat response.
-    pub(crate) fn told(&self, by: u64, is_cut_off: bool) {
-        let mut cut_off = self.cut_off.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_cut_off {
-            cut_off.insert(by);
-        } else {
-            cut_off.remove(&by);
-        }
+    pub(crate) fn told(&self, by: u64, report: Report) {
+        self.reports().insert(by, report);
     }
 
     /// Drops all reports. They are only valid for the term in which they were received.
     pub(crate) fn forget(&self) {
-        self.cut_off.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.reports().clear();
     }
 
-    /// The members whose last report was that they cannot reach this one.
-    pub(crate) fn cut_off(&self) -> BTreeSet<u64> {
-        self.cut_off.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// The members whose last report meets the condition.
+    pub(crate) fn reporting(&self, condition: impl Fn(&Report) -> bool) -> Vec<u64> {
+        self.reports().iter().filter(|(_, report)| condition(report)).map(|(id, _)| *id).collect()
+    }
+
+    fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Report>> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -64,6 +64,9 @@ pub(crate) struct AppendResponse {
     /// do without it.
     #[prost(bool, tag = "5")]
     pub(crate) cut_off: bool,
+    /// In an answer to a heartbeat: how long the receiver takes for a write to its log.
+    #[prost(uint64, tag = "6")]
+    pub(crate) write_millis: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -46,10 +46,6 @@ use crate::types::membership::Membership;
 use crate::types::proposal::Pending;
 use crate::writes::forward::Proposer;
 
-/// The minimum timeout for another member to write entries and confirm them. A disk may be slow; after the
-/// timeout the entries are sent again.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Opens the log for the application, starts openraft and the tasks of the node, and adds them to `parts`.
 pub(super) async fn start(
     parts: &mut Parts,
@@ -234,7 +230,8 @@ impl NodeContext {
             links: Arc::clone(&self.links),
             handler: Arc::clone(&self.handler),
             heartbeat: config.heartbeat,
-            confirm_timeout: CONFIRM_TIMEOUT.max(5 * config.election_timeout),
+            election_timeout: config.election_timeout,
+            confirm_timeout: config.confirm_timeout(),
             snapshot_dir: dir,
             lag,
             clock: Arc::clone(&self.clock),
@@ -290,6 +287,7 @@ impl NodeContext {
         PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,
+            confirm_timeout: config.confirm_timeout(),
             raft: raft.clone(),
             log: failover.log.clone(),
             contact: Arc::clone(&self.contact),

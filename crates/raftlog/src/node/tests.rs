@@ -3,6 +3,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::members::{Cuts, ELECTION, Members, until};
+use crate::network::reachability::Report;
 use crate::reads::read_index::confirmed;
 use crate::types::Vote;
 use crate::{Awaited, Change, Node, ProposeError, Submission};
@@ -132,8 +133,8 @@ async fn reports_of_an_unreachable_leader_are_forgotten_if_others_replace_it() {
     let (leader, _) = members.settled().await;
     let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let reach = &members.nodes[&follower].inner.transfer.reach;
-    reach.told(other, true);
-    until("forgetting", || reach.cut_off().is_empty().then_some(())).await;
+    reach.told(other, Report { is_cut_off: true, ..Report::default() });
+    until("forgetting", || reach.reporting(|report| report.is_cut_off).is_empty().then_some(())).await;
     members.close().await;
 }
 

@@ -5,9 +5,8 @@
 //!    itself. So that wait only lets other tasks run once.
 //!
 //! 2. Longer timeouts. openraft cancels a heartbeat after one heartbeat interval and a vote after the minimum
-//!    election timeout, and neither can be configured. With a higher latency between the members there would
-//!    never be a leader, although the election timeout allows it. openraft has no other timeouts this short,
-//!    so here every timeout is at least the one set by [`raise_min_timeout`].
+//!    election timeout, and neither can be configured. With slow links or disks there would never be a leader. So here
+//!    every timeout is at least the one set by [`raise_min_timeout`], and the network sets the shorter ones.
 
 use std::fmt;
 use std::future::Future;

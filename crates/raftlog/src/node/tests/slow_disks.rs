@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::members::{ELECTION, Members};
+use super::members::{Attempts, Cuts, ELECTION, Members};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -54,5 +54,41 @@ async fn followers_wait_at_most_a_heartbeat_interval_for_the_disk_of_the_leader(
         follower.wait_applied(leader.status().last.unwrap().index).await.unwrap();
         assert!(begun.elapsed() <= 100 * MILLISECOND, "{:?} with syncs of {sync} ms", begun.elapsed());
         members.close().await;
+    }
+}
+
+const SLOW: [u32; 6] = [300, 600, 900, 1200, 2000, 3000];
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_stays_if_no_majority_is_faster() {
+    for syncs in SLOW.into_iter().flat_map(|sync| [[sync; 3], [0, sync, sync], [sync, sync, 0]]) {
+        let (members, [leader, ..]) = with_syncs(syncs).await;
+        let leader = &members.nodes[&leader];
+        let term = leader.status().term;
+        for pause in 0..10 {
+            drop(leader.propose("write".into()));
+            sleep(70 * pause * MILLISECOND).await;
+            assert!(leader.propose("write".into()).await.is_ok(), "syncs of {syncs:?} ms");
+        }
+        assert_eq!(leader.status().term, term, "syncs of {syncs:?} ms");
+        members.close().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_with_slow_disks_replace_their_leader() {
+    for sync in SLOW {
+        for syncs in [[0, 0, sync], [0, sync, 0], [0, sync, sync]] {
+            for attempts in [Attempts::AreRefused, Attempts::Hang] {
+                let (members, [leader, follower, _]) = with_syncs(syncs).await;
+                members.nodes[&leader].propose("write".into()).await.unwrap();
+                members.pipes.cut(Cuts { attempts, ..Cuts::isolate(leader) });
+                // An election and a write take four syncs. This allows for split votes.
+                let limit = 10 * ELECTION + 20 * sync * MILLISECOND;
+                let written = tokio::time::timeout(limit, members.write(follower)).await;
+                assert!(written.is_ok(), "syncs of {syncs:?} ms, attempts {attempts:?}");
+                members.close().await;
+            }
+        }
     }
 }

@@ -222,9 +222,11 @@ impl NetworkState {
         percent > 0 && self.luck.lock().expect("no thread panics with the lock").below(100) < percent
     }
 
-    fn member_at(&self, stream: &TcpStream) -> io::Result<Option<usize>> {
+    async fn member_at(&self, stream: &TcpStream) -> io::Result<Option<usize>> {
         let processes = self.processes.lock().expect("no thread panics with the lock").clone();
-        owner::of(stream.peer_addr()?, stream.local_addr()?, &processes)
+        let (there, here) = (stream.peer_addr()?, stream.local_addr()?);
+        // The open connections must not wait for this.
+        tokio::task::spawn_blocking(move || owner::of(there, here, &processes)).await?
     }
 }
 
@@ -242,13 +244,13 @@ async fn carry(shared: Arc<NetworkState>, stream: TcpStream, to: usize, peer_por
         let ready = stream.ready(Interest::READABLE).now_or_never();
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
     };
-    let mut known = shared.member_at(&stream);
+    let mut known = shared.member_at(&stream).await;
     for _ in 0..100 {
         if !matches!(known, Ok(None)) || is_closed() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
-        known = shared.member_at(&stream);
+        known = shared.member_at(&stream).await;
     }
     let Ok(Some(from)) = known else { return Ok(()) };
     let onward = TcpStream::connect(("127.0.0.1", peer_port)).await?;

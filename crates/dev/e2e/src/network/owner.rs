@@ -6,6 +6,8 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 /// The member whose process opened the connection from `there` to `here`; `None` if it is none of these, or
 /// has closed the connection.
@@ -14,22 +16,30 @@ pub(super) fn of(
     here: SocketAddr,
     processes: &BTreeMap<usize, u32>,
 ) -> io::Result<Option<usize>> {
-    let table = fs::read_to_string("/proc/net/tcp")?;
-    let Some(inode) = inode(&table, there, here) else { return Ok(None) };
+    let Some(inode) = inode(&table()?, there, here) else { return Ok(None) };
     let wanted = PathBuf::from(format!("socket:[{inode}]"));
     let member = processes.iter().find(|(_, process)| holds(**process, &wanted));
     Ok(member.map(|(member, _)| *member))
 }
 
-/// The inode of the socket with these addresses. The first line is a header; the columns are number, local
-/// address, remote address, state, two queues, timer, retransmissions, user, timeout, inode.
+/// The table of sockets, read after this call began. Concurrent calls share one read, because it takes long on a busy
+/// machine, and members that wait too long connect again.
+fn table() -> io::Result<Arc<str>> {
+    static NEWEST: Mutex<Option<(Instant, Arc<str>)>> = Mutex::new(None);
+    let asked = Instant::now();
+    let mut newest = NEWEST.lock().expect("no thread panics with the lock");
+    let (_, table) = match &mut *newest {
+        Some(read) if read.0 > asked => read,
+        _ => newest.insert((Instant::now(), fs::read_to_string("/proc/net/tcp")?.into())),
+    };
+    Ok(Arc::clone(table))
+}
+
+/// The inode of the socket with these addresses. The columns are number, local address, remote address, state, two
+/// queues, timer, retransmissions, user, timeout, inode.
 fn inode(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    let (local, remote) = (kernels(local)?, kernels(remote)?);
-    table.lines().skip(1).find_map(|line| {
-        let mut columns = line.split_whitespace().skip(1);
-        let ours = columns.next()? == local && columns.next()? == remote;
-        ours.then(|| columns.nth(6)?.parse().ok()).flatten()
-    })
+    let addresses = format!("{} {}", kernels(local)?, kernels(remote)?);
+    table.split_once(&addresses)?.1.split_whitespace().nth(6)?.parse().ok()
 }
 
 /// An address in the format of the table: the IP address as a native-endian number in hexadecimal.

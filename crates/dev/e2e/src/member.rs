@@ -149,7 +149,7 @@ impl Member {
         };
         let place = &member.place;
         let output = Command::new(program)
-            .env("ETCDCTL_API", "3")
+            .env_remove("ETCDCTL_API")
             .args(["snapshot", "restore"])
             .arg(snapshot)
             .arg("--data-dir")

@@ -73,7 +73,7 @@ impl Shell {
         }
         // The output must not depend on the terminal.
         command
-            .env("ETCDCTL_API", "3")
+            .env_remove("ETCDCTL_API")
             .env("NO_COLOR", "1")
             .args(LONG_TIMEOUTS)
             .args(&self.words)

@@ -148,7 +148,7 @@ fn responses_match_a_real_etcd() {
             // Newer versions map a failed precondition to status 400.
             let status = if status == 412 { 400 } else { status };
             let (our_status, mut answer) = call(&ours, &path, body).await;
-            if path.ends_with("/alarm") {
+            if path.ends_with("/alarm") && expected[0].get("header").is_none() {
                 // Newer versions add a header.
                 answer[0].as_object_mut().unwrap().remove("header");
             }

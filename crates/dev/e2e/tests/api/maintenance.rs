@@ -186,8 +186,8 @@ each_target! {
         alarm(&member, AlarmAction::Activate, 42, AlarmType::Nospace).await;
         alarm(&member, AlarmAction::Activate, 0, AlarmType::Corrupt).await;
         let errors = status(&member).await.errors;
-        // Older versions have a trailing space.
-        let mut errors: Vec<&str> = errors.iter().map(|error| error.trim_end()).collect();
+        // Older versions have a trailing space, and some builds double the other one.
+        let mut errors: Vec<_> = errors.iter().map(|error| error.trim_end().replace("  ", " ")).collect();
         errors.sort_unstable();
         assert_eq!(errors, ["alarm:CORRUPT", "memberID:42 alarm:NOSPACE"]);
     }

@@ -302,7 +302,7 @@ pub(crate) async fn catches_up_from_a_snapshot(cluster: &Cluster, member: usize)
 /// The number of snapshots that a member has installed, according to its log.
 fn snapshots(cluster: &Cluster, member: usize) -> usize {
     let log = std::fs::read_to_string(cluster[member].log()).unwrap();
-    let lines = ["finished applying incoming snapshot", "installed a snapshot"];
+    let lines = ["finished applying incoming snapshot", "applied snapshot", "installed a snapshot"];
     log.lines().filter(|line| lines.iter().any(|said| line.contains(said))).count()
 }
 

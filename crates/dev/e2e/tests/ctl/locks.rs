@@ -14,7 +14,7 @@ use crate::{ours, theirs};
 fn command(program: &PathBuf, member: &Member, words: &[&str]) -> Command {
     let mut command = Command::new(program);
     let endpoint = member.client_url().trim_start_matches("http://");
-    command.env("ETCDCTL_API", "3").args(e2e::LONG_TIMEOUTS).args(["--endpoints", endpoint]).args(words);
+    command.env_remove("ETCDCTL_API").args(e2e::LONG_TIMEOUTS).args(["--endpoints", endpoint]).args(words);
     command
 }
 

@@ -47,7 +47,7 @@ struct Said {
 
 fn ask(program: &Path, endpoints: &str, line: &str, stdin: &str) -> Said {
     let mut child = Command::new(program)
-        .env("ETCDCTL_API", "3")
+        .env_remove("ETCDCTL_API")
         .args(e2e::LONG_TIMEOUTS)
         .args(["--endpoints", endpoints])
         .args(line.split_whitespace().map(|word| word.trim_matches('\'')))

@@ -71,7 +71,8 @@ async fn compare(member: &Member, format: &str, [one, other]: [&str; 2]) {
     for ((name, theirs), (_, ours)) in theirs.into_iter().zip(ours) {
         let what = format!("{name} in {format}");
         // Newer versions, like ours, mention that the member is a learner.
-        let output = ours.output.replace("added as learner to", "added to");
+        let added = if etcd_rs_e2e::real_is_before("3.6") { "added to" } else { "added as learner to" };
+        let output = ours.output.replace("added as learner to", added);
         assert_eq!(comparable(&output), comparable(&theirs.output), "{what}");
         assert_eq!((ours.code, ours.error), (theirs.code, theirs.error), "{what}");
     }

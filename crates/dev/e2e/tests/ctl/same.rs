@@ -42,14 +42,17 @@ enum Apart {
     AtReal(&'static Self),
     /// The difference occurs only with an etcdctl before 3.7.
     Old(&'static Self),
+    /// The differences before etcdctl 3.7, and from then on.
+    ByVersion(&'static Self, &'static Self),
 }
-use Apart::{AtOurs, AtReal, Everything, Missing, Nothing, Old, Stderr, Stdout, Usage, Words};
+use Apart::{AtOurs, AtReal, ByVersion, Everything, Missing, Nothing, Old, Stderr, Stdout, Usage, Words};
 
 impl Apart {
     fn at(self, target: Target) -> Self {
         match (self, target) {
             (AtOurs(apart), Target::InProcess | Target::Binary) | (AtReal(apart), Target::Real) => *apart,
-            (Old(apart), _) if real_is_before("3.7") => apart.at(target),
+            (Old(apart) | ByVersion(apart, _), _) if real_is_before("3.7") => apart.at(target),
+            (ByVersion(_, apart), _) => apart.at(target),
             (AtOurs(_) | AtReal(_) | Old(_), _) => Nothing,
             (apart, _) => apart,
         }
@@ -74,7 +77,7 @@ impl Seen {
             .copied()
             .collect();
         Self {
-            stdout: console.masked(&without_leader(&said.stdout)),
+            stdout: console.masked(&with_ascii_frames(without_leader(&said.stdout))),
             stderr: console.masked(&told),
             code: said.code,
         }
@@ -83,6 +86,12 @@ impl Seen {
     fn first_complaint(&self) -> Option<&str> {
         self.stderr.lines().next()
     }
+}
+
+/// Our tables have the frames of etcdctl 3.6.
+fn with_ascii_frames(output: Vec<u8>) -> Vec<u8> {
+    let Ok(text) = str::from_utf8(&output) else { return output };
+    text.replace('│', "|").replace('─', "-").replace(|c| "┌┬┐├┼┤└┴┘".contains(c), "+").into_bytes()
 }
 
 /// Encodes the response headers in an output again. Our members send `leader_id`, which etcdctl from 3.7 on keeps
@@ -144,7 +153,7 @@ fn judged(line: &str, apart: Apart, theirs: &Seen, ours: &Seen) -> String {
         Missing => ([false; 3], "3.4 does not have it"),
         Usage if theirs.first_complaint() == ours.first_complaint() => ([stdout, stderr, false], ""),
         Usage => ([false; 3], "the complaints begin alike"),
-        AtOurs(_) | AtReal(_) | Old(_) => unreachable!("the target has been chosen"),
+        AtOurs(_) | AtReal(_) | Old(_) | ByVersion(..) => unreachable!("the target has been chosen"),
     };
     let mut complaint = String::new();
     if differs != [stdout, stderr, code] {

@@ -20,7 +20,7 @@ struct Shell {
 impl Shell {
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.env("ETCDCTL_API", "3").args(e2e::LONG_TIMEOUTS);
+        command.env_remove("ETCDCTL_API").args(e2e::LONG_TIMEOUTS);
         command.args(["--endpoints", &self.endpoint]).args(line.split_whitespace());
         command
     }
@@ -249,7 +249,7 @@ fn an_endpoint_without_a_host_means_localhost() {
                 assert_eq!(by_flag.says("put greeting hello"), "OK\n");
                 assert!(by_flag.says("endpoint status").starts_with(&format!("{endpoint}, ")));
                 let mut by_variable = Command::new(&program);
-                by_variable.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &endpoint);
+                by_variable.env_remove("ETCDCTL_API").env("ETCDCTL_ENDPOINTS", &endpoint);
                 let output = by_variable.args(e2e::LONG_TIMEOUTS).args(["get", "greeting"]).output().unwrap();
                 assert_eq!(String::from_utf8_lossy(&output.stdout), "greeting\nhello\n", "{endpoint}");
             }

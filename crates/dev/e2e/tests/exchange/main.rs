@@ -32,7 +32,7 @@ fn ctl(target: Target, member: Option<&Member>, args: &[&str]) -> Output {
         Target::InProcess | Target::Binary => programs().ctl.clone(),
     };
     let mut command = Command::new(program);
-    command.env("ETCDCTL_API", "3").args(e2e::LONG_TIMEOUTS);
+    command.env_remove("ETCDCTL_API").args(e2e::LONG_TIMEOUTS);
     if let Some(member) = member {
         command.args(["--endpoints", member.client_url().trim_start_matches("http://")]);
     }
@@ -43,7 +43,7 @@ fn ctl(target: Target, member: Option<&Member>, args: &[&str]) -> Output {
 fn status(by: Target, snapshot: &Path) -> String {
     let program = if by == Target::Real { real_utl() } else { programs().ctl.clone() };
     let mut command = Command::new(program);
-    command.env("ETCDCTL_API", "3").args(["snapshot", "status"]).arg(snapshot);
+    command.env_remove("ETCDCTL_API").args(["snapshot", "status"]).arg(snapshot);
     succeeded(&command.output().expect("the tool can be run"))
 }
 

@@ -145,7 +145,7 @@ struct Operator<'a> {
 impl Operator<'_> {
     fn ask(&self, line: &str) -> Output {
         let mut command = Command::new(&self.program);
-        command.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.endpoints));
+        command.env_remove("ETCDCTL_API").arg(format!("--endpoints={}", self.endpoints));
         for (flag, file) in [("cacert", "ca.crt"), ("cert", "etcd.crt"), ("key", "etcd.key")] {
             command.arg(format!("--{flag}={}", self.place.path(file)));
         }
@@ -163,8 +163,8 @@ impl Operator<'_> {
     fn table(&self, line: &str) -> Vec<Vec<String>> {
         let output = self.ask(&format!("--write-out=table {line}"));
         let text = String::from_utf8_lossy(&output.stdout);
-        let rows = text.lines().filter(|line| line.starts_with('|')).skip(1);
-        rows.map(|row| row.split('|').map(|cell| cell.trim().to_owned()).collect()).collect()
+        let rows = text.lines().filter(|line| line.starts_with(['|', '│'])).skip(1);
+        rows.map(|row| row.split(['|', '│']).map(|cell| cell.trim().to_owned()).collect()).collect()
     }
 
     /// Runs a membership change, and retries while the cluster is not healthy enough after the previous one.

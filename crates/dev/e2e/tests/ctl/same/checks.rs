@@ -1,6 +1,6 @@
 //! `check perf` and `check datascale`.
 
-use etcd_rs_e2e::{Console, Member, Shell, Target, eventually, range, run};
+use etcd_rs_e2e::{Console, Member, Shell, Target, eventually, range, real_is_before, run};
 
 use super::{Line, Nothing, Old, Seen, Stderr, same_everywhere};
 
@@ -25,14 +25,14 @@ same_everywhere!(LINES);
 async fn datascale(member: &Member, shell: Shell, name: &str) -> (i32, String, String) {
     let mut console = Console::new(shell, member, name);
     let mut said = console.run("check datascale --auto-compact --auto-defrag");
-    // 3.4 prints its progress on stdout.
+    // 3.4 prints its progress on stdout, and newer ones on stderr.
     let lines = said.stdout.split_inclusive(|&byte| byte == b'\n');
     said.stdout = lines.filter(|line| !line.starts_with(b"\r")).flatten().copied().collect();
     let Seen { stdout, stderr, code } = Seen::new(&console, &said);
     let revision = member.revision().await.to_string();
     // The memory may also decrease.
     let words = stdout.replace(&revision, "<revision>").replace("-<size>", "<size>");
-    (code, words, stderr)
+    (code, words, stderr.lines().filter(|line| !line.contains(" / 10000 [")).collect())
 }
 
 async fn datascale_prints_the_same(member: Member) {
@@ -73,7 +73,7 @@ async fn interrupted(member: &Member, shell: Shell, name: &str) -> (Option<i32>,
 fn a_check_that_is_interrupted_cleans_up() {
     run(Target::Binary, async |member: Member| {
         let (code, _, left) = interrupted(&member, Shell::theirs(&member), "theirs").await;
-        assert!(code.is_none() && left > 0, "{code:?}, {left} keys");
+        assert_eq!(code.is_none(), real_is_before("3.5"), "{code:?}, {left} keys");
         let (code, said, left) = interrupted(&member, Shell::ours(&member), "ours").await;
         // After such a short time the check may pass or fail.
         let verdict = if code == Some(0) { "PASS" } else { "FAIL" };

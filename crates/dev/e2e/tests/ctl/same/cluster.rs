@@ -1,6 +1,6 @@
 //! `member`, `endpoint`, `defrag`, `alarm`, `move-leader`, `snapshot save`.
 
-use super::{AtOurs, Line, Nothing, Old, Stderr, Stdout, Words, same_everywhere};
+use super::{AtOurs, ByVersion, Line, Nothing, Old, Stderr, Stdout, Words, same_everywhere};
 
 const COLUMNS: &str = "newer ones show more about a member";
 
@@ -43,7 +43,10 @@ const LINES: &[Line] = &[
     ("endpoint status", Old(&Stdout(COLUMNS))),
     ("endpoint status -w json", Old(&AtOurs(&Stdout(COLUMNS)))),
     ("endpoint status -w fields", Old(&Stdout(COLUMNS))),
-    ("endpoint status -w table", Old(&Stdout(COLUMNS))),
+    (
+        "endpoint status -w table",
+        ByVersion(&Stdout(COLUMNS), &AtOurs(&Stdout("ours adds the version of etcd-rs"))),
+    ),
     ("endpoint status -w protobuf", Nothing),
     ("endpoint hashkv", Old(&Stdout(COLUMNS))),
     ("endpoint hashkv -w json", Old(&AtOurs(&Stdout(COLUMNS)))),

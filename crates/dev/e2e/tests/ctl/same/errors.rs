@@ -1,15 +1,17 @@
 //! Invalid flags and commands, unreachable endpoints, and global flags.
 
-use super::{AtOurs, Everything, Line, Nothing, Old, Stderr, Stdout, Usage, Words, same_everywhere};
+use super::{
+    AtOurs, ByVersion, Everything, Line, Nothing, Old, Stderr, Stdout, Usage, Words, same_everywhere,
+};
 
-const HELP: &str = "newer ones lay their help out otherwise";
-const TWICE: &str = "3.4 says it twice";
+const HELP: &str = "each has its own help";
+const NAME: &str = "each names itself";
 
 const NO_ENDPOINTS: &str = "newer ones visit none";
 
 const LINES: &[Line] = &[
-    ("nonsense", Old(&Stderr(TWICE))),
-    ("gett", Old(&Stderr(TWICE))),
+    ("nonsense", Stderr(NAME)),
+    ("gett", Stderr(NAME)),
     ("get a --nonsense", Usage),
     ("get a -z", Usage),
     ("get a --limit", Usage),
@@ -20,9 +22,9 @@ const LINES: &[Line] = &[
     ("get a --command-timeout=5", Usage),
     ("get a --hex=maybe", Usage),
     ("put k -1", Usage),
-    ("lease nonsense", Old(&Stdout(HELP))),
-    ("lease", Old(&Stdout(HELP))),
-    ("endpoint nonsense", Old(&Stdout(HELP))),
+    ("lease nonsense", Stdout(HELP)),
+    ("lease", Stdout(HELP)),
+    ("endpoint nonsense", Stdout(HELP)),
     ("get a -w nonsense", Nothing),
     ("get a -w ''", Nothing),
     ("get a -wjson", Nothing),
@@ -82,7 +84,7 @@ const LINES: &[Line] = &[
     ("get a --user :pw", Nothing),
     ("get a --user nobody:", Nothing),
     ("get a --insecure-transport=false --command-timeout=100ms", AtOurs(&Stderr("ours says why"))),
-    ("help nonsense", Old(&Words(HELP))),
+    ("help nonsense", ByVersion(&Words(HELP), &Stderr(HELP))),
 ];
 
 same_everywhere!(LINES);

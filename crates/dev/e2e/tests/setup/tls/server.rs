@@ -125,7 +125,7 @@ impl Server {
 
     pub(super) fn ask_at(&self, program: &Path, endpoint: &str, flags: &[String], line: &str) -> Output {
         Command::new(program)
-            .env("ETCDCTL_API", "3")
+            .env_remove("ETCDCTL_API")
             .args(e2e::LONG_TIMEOUTS)
             .args(["--endpoints", endpoint])
             .args(flags)

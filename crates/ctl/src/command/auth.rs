@@ -62,7 +62,7 @@ async fn is_root_password(session: &Session, client: &Client, password: &str) ->
 async fn set_up_root(client: &Client, password: &str) -> client::Result<()> {
     match client.user_add("root", password).await {
         Err(error) if error.is(status::USER_ALREADY_EXIST) => {
-            _ = client.user_change_password("root", password).await?
+            _ = client.user_change_password("root", password).await?;
         }
         added => _ = added?,
     }

@@ -43,7 +43,7 @@ impl Listing {
             };
             match fact.strip_prefix(IMPLEMENTS) {
                 Some(traits) => {
-                    listing.add(path, traits.split(AND).map(|name| format!("{IMPLEMENTS}{name}")))
+                    listing.add(path, traits.split(AND).map(|name| format!("{IMPLEMENTS}{name}")));
                 }
                 None => listing.add(path, [fact.to_owned()]),
             }

@@ -36,7 +36,7 @@ fn add_flags(program: &Path, words: &[&str], found: &mut BTreeSet<String>) {
         match line.len() - line.trim_start().len() {
             0 => heading = line.trim_end_matches(':').to_lowercase(),
             2 if heading.ends_with("commands") => {
-                add_flags(program, &[words, &[parts.next().unwrap()]].concat(), found)
+                add_flags(program, &[words, &[parts.next().unwrap()]].concat(), found);
             }
             2..=6 => {
                 let flags = parts.take_while(|part| part.starts_with('-') && *part != "-h");

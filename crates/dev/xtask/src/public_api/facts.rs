@@ -109,10 +109,10 @@ impl Exports<'_> {
         for item in &block.items {
             match item {
                 ImplItem::Fn(item) if is_public(&item.vis) && !is_hidden(&item.attrs) => {
-                    facts.extend(of_function(&item.sig))
+                    facts.extend(of_function(&item.sig));
                 }
                 ImplItem::Const(item) if is_public(&item.vis) => {
-                    facts.push(format!("const {}: {}", item.ident, text(&item.ty)))
+                    facts.push(format!("const {}: {}", item.ident, text(&item.ty)));
                 }
                 ImplItem::Type(item) => facts.push(format!("type {} = {}", item.ident, text(&item.ty))),
                 _ => {}
@@ -248,7 +248,7 @@ fn text(tokens: &impl ToTokens) -> String {
         match words.last().filter(|_| word == "::") {
             Some(&("impl" | "dyn" | "mut" | "as")) => {}
             Some(last) if last.starts_with(char::is_uppercase) || ["io", ">"].contains(last) => {
-                words.push(word)
+                words.push(word);
             }
             Some(last) if last.starts_with(char::is_lowercase) => _ = words.pop(),
             _ => words.extend((word != "::").then_some(word)),

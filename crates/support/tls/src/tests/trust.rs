@@ -244,7 +244,7 @@ fn the_usage_any_and_critical_policies_are_accepted_and_a_refusal_names_its_caus
             match cause {
                 None => assert_eq!(verdict, Ok(())),
                 Some(cause) => {
-                    assert!(verdict.as_ref().is_err_and(|error| error.contains(cause)), "{verdict:?}")
+                    assert!(verdict.as_ref().is_err_and(|error| error.contains(cause)), "{verdict:?}");
                 }
             }
         }

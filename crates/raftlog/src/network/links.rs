@@ -205,6 +205,7 @@ pub(crate) struct Links {
     member: u64,
     /// The random number of this process.
     pub(crate) process: u64,
+    started: Instant,
     pub(super) connector: Arc<Connector>,
     handler: Arc<dyn RequestHandler>,
     failure: Failure,
@@ -224,6 +225,7 @@ impl Links {
             cluster: config.cluster_id,
             member: config.id,
             process: random.max(UNNUMBERED + 1),
+            started: Instant::now(),
             connector: Connector::new(Arc::clone(&config.dial), config.election_timeout),
             handler: config.handler(),
             failure,
@@ -363,6 +365,10 @@ impl Links {
     /// Updates the metrics of a member. Logs when it becomes unreachable or another program or member
     /// responds, and when it is reachable again.
     fn note(&self, to: u64, took: Duration, failure: Option<&Status>) {
+        if failure.is_some_and(is_misplaced) && self.started.elapsed() < self.connector.timeout {
+            // The first calls leave before the application serves this node, so no member can find it yet.
+            return;
+        }
         let is_active = failure.is_none_or(|status| {
             status.code() != Code::Unavailable && !is_mismatch(status) && !is_foreign(status)
         });
@@ -385,8 +391,9 @@ impl Links {
             Some(status) if is_misplaced(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),
                 error = status.message(),
-                "peer does not find this process at the peer URLs of its member: if the member has moved, run `member update`; \
-                 if this is a copy of its data, restore the copy as a cluster of its own"
+                "peer does not find this process at the peer URLs of its member: if the member has moved, check where it \
+                 listens (--listen-peer-urls), and run `member update` through a majority of the others; if this is a copy of \
+                 its data, restore the copy as a cluster of its own"
             ),
             Some(status) if is_mismatch(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),

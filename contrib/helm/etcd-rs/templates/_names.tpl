@@ -82,7 +82,7 @@ $(MEMBER).{{ include "etcd-rs.name" . }}-members.{{ include "etcd-rs.domain" . }
 {{- range $key, $value := $own }}{{ $_ := set $group $key $value }}{{ end }}
 {{- $set := printf "%s-%s" (include "etcd-rs.name" $) $name }}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $set) }}
-{{- fail (printf "%s cannot name a StatefulSet: choose a release name or a fullnameOverride that begins with a letter, has no dots, and has at most 51 characters together with the group" $set) }}
+{{- fail (printf "%s cannot name a StatefulSet: choose a release name or a fullnameOverride that begins with a letter, has only lowercase letters, digits and hyphens, and has at most 51 characters together with the group" $set) }}
 {{- end }}
 {{- $_ := set $groups $set $group }}
 {{- end }}

@@ -51,6 +51,16 @@ pub trait Simulation: fmt::Debug + Send + Sync {
     /// The value of a limit that is `real` in production: from 1 to `real`, and the same in each call.
     fn limit(&self, name: &'static str, real: usize) -> usize;
 
+    /// How long a synced write of the log takes now.
+    fn sync_delay(&self) -> Duration {
+        self.delay(Work::Disk)
+    }
+
+    /// The free space of the disks, unless the file system shall tell it.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether the member stands in for an etcd, which serves reads and renewals behind a fence.
     fn acts_as_etcd(&self) -> bool {
         false
@@ -122,12 +132,23 @@ impl Host {
 
     /// Marks a place where a worker takes time, while the other threads of the member continue.
     pub async fn stall(self, work: Work) {
-        match self.simulation.map(|simulation| simulation.delay(work)) {
-            None => {}
-            Some(Duration::ZERO) => tokio::task::yield_now().await,
-            // The box keeps the futures of the callers small.
-            Some(delay) => Box::pin(tokio::time::sleep(delay)).await,
-        }
+        pause(self.simulation.map(|simulation| simulation.delay(work))).await;
+    }
+
+    /// Like [`stall`](Self::stall), for a synced write of the log.
+    pub async fn sync(self) {
+        pause(self.simulation.map(Simulation::sync_delay)).await;
+    }
+
+    /// Waits for a future that a thread of another library completes. The time of a simulation stands still meanwhile.
+    pub async fn foreign<T>(self, future: impl Future<Output = T>) -> T {
+        if self.is_simulated() { block_on(future) } else { future.await }
+    }
+
+    /// See [`Simulation::free_bytes`].
+    #[must_use]
+    pub fn free_bytes(self) -> Option<u64> {
+        self.simulation?.free_bytes()
     }
 
     /// Waits for `future` in a [`worker`](Self::worker), for at most `duration`.
@@ -172,6 +193,15 @@ impl Host {
     #[must_use]
     pub fn limit(self, name: &'static str, real: usize) -> usize {
         self.simulation.map_or(real, |simulation| simulation.limit(name, real))
+    }
+}
+
+async fn pause(delay: Option<Duration>) {
+    match delay {
+        None => {}
+        Some(Duration::ZERO) => tokio::task::yield_now().await,
+        // The box keeps the futures of the callers small.
+        Some(delay) => Box::pin(tokio::time::sleep(delay)).await,
     }
 }
 

@@ -38,7 +38,7 @@ pub struct Config {
     /// How long a follower waits for the leader, at least, before it starts an election.
     pub election_timeout: Duration,
     /// Whether a member checks that it could win before it starts an election (pre-vote). This prevents a
-    /// member that was disconnected from disturbing a working leader.
+    /// member that was disconnected from disturbing a working leader. After a failed election it always checks.
     pub pre_vote: bool,
     /// Whether a restarted voter may start an election as soon as it finds no leader. Otherwise it first
     /// waits for one to two election timeouts, which gives a distant leader time to respond.
@@ -170,6 +170,8 @@ impl Config {
             replication_lag_threshold: self.snapshot_entries.saturating_mul(2).max(self.keep_entries + 1),
             max_in_snapshot_log_to_keep: self.keep_entries,
             purge_batch_size: 1024.min(self.snapshot_entries.max(1)),
+            // The policy chooses the successor of a removed leader before. This ends the leadership in any case.
+            removed_leader_step_down: openraft::StepDownPolicy::After(election / 4),
             max_payload_entries: 4096,
             ..Default::default()
         };

@@ -83,6 +83,11 @@ pub trait RequestHandler: Send + Sync + 'static {
         Ok(())
     }
 
+    /// A leader hands over to a voter with a higher number that has kept up for ten seconds. Elections ignore it.
+    fn leader_priority(&self) -> u32 {
+        0
+    }
+
     /// A short description of this member's state for the leader. It is sent with each response to a
     /// heartbeat, so this must be fast.
     fn beacon(&self) -> Bytes {

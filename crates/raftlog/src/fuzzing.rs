@@ -121,8 +121,7 @@ mod tests {
                 vote: Some(VoteRecord::default()),
                 previous: Some(LogIdRecord { term: 1, index }),
                 entries: vec![EntryRecord::default(); entries],
-                committed: None,
-                time: 0,
+                ..AppendRequest::default()
             };
             request.into_raft().is_err()
         };

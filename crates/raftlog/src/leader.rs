@@ -1,7 +1,9 @@
 //! Who leads: how a member knows it, and how it replaces a leader that is dead or of no use.
 
+pub(crate) mod commits;
 pub(crate) mod contact;
 pub(crate) mod failover;
 pub(crate) mod leadership;
+pub(crate) mod policy;
 pub(crate) mod transfer;
 pub(crate) mod unreachable_leader;

@@ -189,9 +189,14 @@ impl Peer {
         let unanswered = Arc::<Unanswered>::default();
         let asked = Arc::clone(&unanswered);
         let (requests, end) = Requests::new(input);
+        // The member may forward proposals before the first heartbeat arrives.
+        let mut clock = Some(Arc::clone(&self.clock));
         let requests = requests.map(move |request| {
             asked.push();
-            AppendRequest::new(&request)
+            AppendRequest {
+                time: clock.take().map_or(0, |clock| clock.now()),
+                ..AppendRequest::new(&request)
+            }
         });
         let requests = link.request(requests);
         let mut grpc = links::client(link.channel);
@@ -233,7 +238,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = AppendRequest::new(&request);
+        let is_stuck = self.reach.is_stuck.load(Ordering::Relaxed);
+        let message = AppendRequest { is_stuck, ..AppendRequest::new(&request) };
         self.links.late_heartbeats.fetch_add(u64::from(self.late_heartbeats.send()), Ordering::Relaxed);
         let heartbeat = || AppendRequest { time: self.clock.now(), ..message.clone() };
         let sent = self.confirmations.now();
@@ -252,7 +258,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             );
         }
         let write_time = Duration::from_millis(answer.write_millis);
-        self.reach.told(self.target, Report { is_cut_off: answer.cut_off, write_time });
+        let AppendResponse { cut_off: is_cut_off, priority, rests, .. } = answer;
+        self.reach.told(self.target, Report { is_cut_off, write_time, priority, rests });
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
         Ok(match answer.into_raft() {
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),

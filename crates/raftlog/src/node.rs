@@ -1,6 +1,6 @@
 //! A member of the cluster: connects the log, the state machine and openraft.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -307,6 +307,17 @@ impl Node {
         self.inner.membership.clone()
     }
 
+    /// The voters of the last membership that this member knows to be committed.
+    pub fn voters(&self) -> BTreeSet<u64> {
+        self.inner.raft.server_metrics().borrow_watched().committed_membership_config.voter_ids().collect()
+    }
+
+    /// Whether entries wait while the leader has committed none for five election timeouts, and at least five seconds.
+    /// Reads may still succeed then, so a health check needs this, too.
+    pub fn is_stuck(&self) -> bool {
+        self.inner.transfer.reach.is_stuck.load(Ordering::Relaxed)
+    }
+
     /// The service for other members. Serve it at the URLs of this member.
     pub fn peer_service(&self) -> PeerService {
         self.inner.peers.clone()
@@ -388,8 +399,8 @@ impl Node {
         self.inner.transfer.progress()
     }
 
-    /// The voter that should lead after this member: it responds, and its log is the most complete. `None`
-    /// unless this member is the leader.
+    /// The voter that should lead after this member. Of those that respond and have nearly all entries, it has the
+    /// soundest disk and links, then the highest priority, then the longest log. `None` unless this member is the leader.
     pub fn successor(&self) -> Option<u64> {
         self.inner.transfer.successor()
     }

@@ -276,11 +276,16 @@ impl PeerHandler {
     ) -> Result<BoxStream<'static, Result<AppendResponse, Status>>, Status> {
         let sender = Arc::new(Sender { leader: AtomicU64::new(0), failover: Arc::clone(&self.failover) });
         let (seen, contact, log) = (Arc::clone(&sender), Arc::clone(&self.contact), self.log.clone());
+        let clock = Arc::clone(&self.clock);
         // An invalid request ends the stream. The leader then asks how far this log goes.
         let requests = requests.map(move |request| {
+            let time = request.as_ref().map_or(0, |request| request.time);
             let request = request.and_then(AppendRequest::into_raft);
             if let Ok(request) = &request {
                 seen.leader.store(request.vote.leader_id.voted_for, Ordering::Relaxed);
+                if time > 0 && log.vote() <= Some(request.vote) {
+                    clock.heard(request.vote.leader_id.voted_for, time);
+                }
             }
             request.ok().filter(|request| log.check_leader(request).is_ok())
         });
@@ -297,7 +302,7 @@ impl PeerHandler {
     }
 
     async fn heartbeat(&self, request: AppendRequest) -> Result<AppendResponse, Status> {
-        let time = request.time;
+        let AppendRequest { time, is_stuck, .. } = request;
         let request = request.into_raft()?;
         self.log.check_leader(&request).map_err(internal)?;
         let leader = request.vote.leader_id.voted_for;
@@ -314,11 +319,20 @@ impl PeerHandler {
         if !is_refused(&appended) {
             self.contact.heard(leader);
             self.clock.heard(leader, time);
+            self.reach.is_stuck.store(is_stuck, Ordering::Relaxed);
             self.drop_outdated_snapshot();
         }
         let (beacon, cut_off) = (self.handler.beacon(), self.reach.has_lost(leader));
         let write_millis = u64::try_from(self.log.pace().write_time().as_millis()).unwrap_or(u64::MAX);
-        Ok(AppendResponse { beacon, cut_off, write_millis, ..AppendResponse::new(&appended) })
+        let (priority, rests) = (self.handler.leader_priority(), self.reach.rests.load(Ordering::Relaxed));
+        Ok(AppendResponse {
+            beacon,
+            cut_off,
+            write_millis,
+            priority,
+            rests,
+            ..AppendResponse::new(&appended)
+        })
     }
 
     /// Returns if a heartbeat only waits for the disk. openraft responds after the sync of all earlier entries, so a

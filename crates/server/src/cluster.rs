@@ -9,7 +9,6 @@ pub(crate) mod http_client;
 pub(crate) mod ids;
 pub(crate) mod join_call;
 pub(crate) mod leader_log;
-pub(crate) mod leader_priority;
 pub(crate) mod leaderless;
 pub(crate) mod membership;
 pub(crate) mod peer;

@@ -1,4 +1,4 @@
-//! When the leader was last heard, and whether a quorum has confirmed this leader.
+//! When the leader was last heard, and whether this leader takes proposals.
 //!
 //! openraft keeps reporting a leader long after it has gone silent, so this module checks whether there is a
 //! working one.
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use crate::raft::Raft;
 
-/// Whether openraft has counted an acknowledgement by a quorum within the last election timeout. This is only a
-/// hint: see [`confirmations`](crate::network::confirmations).
-pub(crate) fn is_confirmed(raft: &Raft, election_timeout: Duration) -> bool {
+/// Whether openraft takes proposals as the leader: it has counted a quorum within the last election timeout. That count
+/// proves nothing; guarantees rest on [`confirmations`](crate::network::confirmations).
+pub(crate) fn takes_proposals(raft: &Raft, election_timeout: Duration) -> bool {
     let metrics = raft.data_metrics();
     let acknowledged = metrics.borrow_watched().last_quorum_acked;
     acknowledged.is_some_and(|at| at.elapsed() < election_timeout)

@@ -38,6 +38,7 @@ pub(crate) struct Follower {
     pub(crate) contact: Arc<Contact>,
     pub(crate) links: Arc<Links>,
     pub(crate) election_timeout: Duration,
+    pub(crate) pre_vote: bool,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) membership: watch::Sender<Membership>,
     /// The number of times that a different leader was seen.
@@ -52,7 +53,7 @@ impl Follower {
         let leader = metrics.current_leader.filter(|&leader| {
             if leads {
                 metrics.membership_config.membership().voter_ids().eq([self.id])
-                    || contact::is_confirmed(&self.raft, self.election_timeout)
+                    || contact::takes_proposals(&self.raft, self.election_timeout)
             } else {
                 self.contact.age(leader).is_some_and(|age| age < self.election_timeout * 3 / 2)
             }
@@ -71,6 +72,8 @@ impl Follower {
             let (leadership, stored, leads) = {
                 let metrics = metrics.borrow_watched();
                 let leads = metrics.state == ServerState::Leader;
+                // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
+                self.raft.runtime_config().pre_vote(self.pre_vote || !metrics.vote.committed);
                 (self.judge(&metrics), Arc::clone(&metrics.membership_config), leads)
             };
             self.leadership.send_if_modified(|current| {

@@ -1,25 +1,34 @@
-//! Leader transfer: on request, when the leader's disk stalls, and when a majority of the voters cannot reach
-//! the leader.
+//! Leader transfer: on request, and when the [policy](super::policy) decides it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use openraft::rt::Instant as _;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::application::LogId;
+use crate::dial::RequestHandler;
 use crate::leader::leadership::Leadership;
+use crate::leader::policy::{Decision, Facts, Policy, Reason, Voter};
 use crate::log_store::LogStore;
-use crate::network::reachability::Reachability;
+use crate::network::reachability::{Reachability, Report};
 use crate::raft::Raft;
 use crate::types::membership::Membership;
 use crate::types::{self, Vote};
 
-/// The maximum number of entries that the next leader may be behind.
-const LAG_MAX: u64 = 500;
+/// How long a voter with a higher priority must have kept up.
+const PROBATION_MILLIS: usize = 10_000;
+
+pub(crate) fn new_policy(host: host::Host, election_timeout: Duration) -> Arc<Mutex<Policy>> {
+    // A simulation lowers the time, so that transfers meet its faults.
+    let millis = host.limit("kept up millis", PROBATION_MILLIS).max(PROBATION_MILLIS / 10);
+    Arc::new(Mutex::new(Policy::new(election_timeout, Duration::from_millis(millis as u64))))
+}
 
 /// Why a leader transfer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +72,8 @@ pub(crate) struct Transfer {
     pub(crate) membership: watch::Receiver<Membership>,
     pub(crate) reach: Arc<Reachability>,
     pub(crate) election_timeout: Duration,
+    pub(crate) policy: Arc<Mutex<Policy>>,
+    pub(crate) handler: Arc<dyn RequestHandler>,
 }
 
 impl Transfer {
@@ -93,9 +104,10 @@ impl Transfer {
         if to == self.id {
             return Ok(());
         }
-        // openraft neither checks the target nor cancels a transfer, so only start one that is likely to
-        // succeed.
-        self.is_fit(to, self.progress().get(&to).copied().unwrap_or_default())?;
+        let facts = self.facts();
+        if let Some(reason) = self.policy().objection(&facts, to) {
+            return Err(TransferError::Unfit { to, reason });
+        }
         // The transfer must end even if the caller leaves.
         tokio::spawn(self.clone().run(to)).await.unwrap_or(Err(TransferError::Stopped))
     }
@@ -118,87 +130,73 @@ impl Transfer {
         Err(TransferError::TimedOut)
     }
 
-    fn is_heard(&self, progress: Progress) -> bool {
-        progress.acknowledged.is_some_and(|age| age <= self.election_timeout / 2)
+    fn policy(&self) -> MutexGuard<'_, Policy> {
+        self.policy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_fit(&self, to: u64, progress: Progress) -> Result<(), TransferError> {
-        let unfit = |reason| Err(TransferError::Unfit { to, reason });
-        if !self.membership.borrow().voters.contains(&to) {
-            return unfit("it is not a voter");
+    /// The facts without the time.
+    fn facts(&self) -> Facts {
+        let (metrics, progress) = (self.raft.server_metrics().borrow_watched().clone(), self.progress());
+        let voter = |id| {
+            let Progress { matched, acknowledged } = progress.get(&id).copied().unwrap_or_default();
+            let matched = matched.map(|matched| matched.index);
+            (id, Voter { silence: acknowledged, matched, report: self.reach.report_of(id) })
+        };
+        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+        let writing_for = self.log.pace().writing_for().unwrap_or_default();
+        let write_time = self.log.pace().write_time();
+        Facts {
+            now: Duration::ZERO,
+            term: metrics.vote.leader_id.term,
+            last: self.log.positions().last.map_or(0, |last| last.index),
+            is_removed: memberships.iter().all(|membership| membership.voter_ids().all(|id| id != self.id)),
+            writing_for,
+            own: Report { write_time, priority: self.handler.leader_priority(), ..Report::default() },
+            voters: metrics.membership_config.voter_ids().filter(|id| *id != self.id).map(voter).collect(),
         }
-        if !self.is_heard(progress) {
-            return unfit("it did not respond recently");
-        }
-        let last = self.log.positions().last.map_or(0, |last| last.index);
-        if progress.matched.is_none_or(|matched| matched.index + LAG_MAX < last) {
-            return unfit("it is too far behind");
-        }
-        Ok(())
     }
 
-    /// The voter with the most entries that can take over; see [`Node::successor`](crate::Node::successor).
+    /// See [`Node::successor`](crate::Node::successor).
     pub(crate) fn successor(&self) -> Option<u64> {
-        self.successor_of(|_| true)
+        let facts = self.facts();
+        self.policy().successor(&facts)
     }
 
-    /// Like [`successor`](Self::successor), but only considers members for which `may_lead` is true.
-    fn successor_of(&self, may_lead: impl Fn(u64) -> bool) -> Option<u64> {
-        let progress = self.progress().into_iter();
-        let fit = progress
-            .filter(|&(id, progress)| id != self.id && may_lead(id) && self.is_fit(id, progress).is_ok());
-        fit.max_by_key(|(_, progress)| progress.matched.map(|matched| matched.index)).map(|(id, _)| id)
-    }
-
-    /// Transfers the leadership when the others can continue without this member, but not with it as the
-    /// leader. Runs until openraft stops.
-    pub(crate) async fn when_unfit(self) {
+    /// Carries out the decisions of the policy. Runs until openraft stops.
+    pub(crate) async fn follow_policy(self) {
         let mut tick = tokio::time::interval((self.election_timeout / 10).max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let started = Instant::now();
         while self.leadership.has_changed().is_ok() {
+            self.reach.rests.store(self.policy().rests(started.elapsed()), Ordering::Relaxed);
             tick.tick().await;
             if !self.leadership.borrow().is_leader {
                 self.reach.forget();
                 continue;
             }
-            let Some((successor, why)) = self.better_leader() else { continue };
-            tracing::warn!(to = %format!("{successor:x}"), why, "transferring the leadership");
-            if let Err(error) = self.to(successor).await {
+            let facts = Facts { now: started.elapsed(), ..self.facts() };
+            let Some(decision) = self.policy().decide(&facts) else { continue };
+            announce(decision);
+            let moved = self.clone().run(decision.to).await;
+            // A removed member does not hear its successor.
+            if let (Err(error), false) = (&moved, facts.is_removed) {
                 tracing::warn!(%error, "cannot transfer the leadership");
             }
+            self.policy().ended(decision, moved.is_ok(), started.elapsed());
             // This member may be the leader again by now, in another term.
             self.reach.forget();
         }
     }
+}
 
-    /// The member that should be the leader instead of this one, and the reason.
-    fn better_leader(&self) -> Option<(u64, &'static str)> {
-        // A write has taken half an election timeout; meanwhile clients get no responses.
-        let stalled = self.log.pace().writing_for().filter(|time| *time > self.election_timeout / 2);
-        let cut_off = self.reach.reporting(|report| report.is_cut_off);
-        if stalled.is_none() && cut_off.is_empty() {
-            return None;
-        }
-        let (voters, progress) = (self.membership.borrow().voters.clone(), self.progress());
-        let is_heard = |id: &u64| progress.get(id).is_some_and(|progress| self.is_heard(*progress));
-        if let Some(stalled) = stalled {
-            // Another leader is better only if a majority is faster. The write of a follower may have lasted since its
-            // report.
-            let age = |id| progress.get(&id).and_then(|progress| progress.acknowledged).unwrap_or(stalled);
-            let mut faster = self.reach.reporting(|report| report.write_time < stalled / 4);
-            faster.retain(|id| voters.contains(id) && is_heard(id) && age(*id) < stalled / 2);
-            if faster.len() > voters.len() / 2 {
-                return Some((self.successor_of(|id| faster.contains(&id))?, "the disk has stalled"));
-            }
-        }
-        let reaching = voters.iter().filter(|id| **id == self.id || is_heard(id) && !cut_off.contains(id));
-        if reaching.count() > voters.len() / 2 {
-            return None;
-        }
-        Some((
-            self.successor_of(|id| cut_off.contains(&id))?,
-            "a majority of the voters cannot reach this member",
-        ))
+fn announce(Decision { to, reason }: Decision) {
+    let to = format!("{to:x}");
+    let warn = |why: &str| tracing::warn!(%to, why, "transferring the leadership");
+    match reason {
+        Reason::Removed => tracing::info!(%to, "transferring the leadership of a removed member"),
+        Reason::Unreachable => warn("a majority of the voters cannot reach this member"),
+        Reason::StalledDisk => warn("the disk has stalled"),
+        Reason::Priority => tracing::info!(%to, "transferring the leadership to a higher priority"),
     }
 }
 

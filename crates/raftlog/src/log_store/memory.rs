@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::disk::{Disk, DiskChange, Meta};
 use crate::application::LogId;
 use crate::error::{Error, Result};
-use crate::types::LogEntry;
+use crate::types::{LogEntry, record};
 
 /// The simulated disk of a log. It contains what the node has synced, and outlives the node. Clones are handles
 /// to the same disk.
@@ -40,6 +40,21 @@ impl MemoryLog {
     pub fn last(&self) -> Option<LogId> {
         let last = self.contents().entries.values().next_back().map(LogEntry::position);
         last.max(super::position(self, Meta::Purged).ok().flatten())
+    }
+
+    /// The term and the encoded form of an entry on the disk.
+    #[must_use]
+    pub fn entry(&self, index: u64) -> Option<(u64, Vec<u8>)> {
+        let contents = self.contents();
+        let entry = contents.entries.get(&index)?;
+        Some((entry.position().term, prost::Message::encode_to_vec(&record::EntryRecord::new(entry))))
+    }
+
+    /// The vote on the disk: its term, its candidate, and whether that candidate has won.
+    #[must_use]
+    pub fn vote(&self) -> Option<(u64, u64, bool)> {
+        let vote = record::decode_vote(self.contents().meta.get(&Meta::Vote)?).ok()?;
+        Some((vote.leader_id.term, vote.leader_id.voted_for, vote.committed))
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {

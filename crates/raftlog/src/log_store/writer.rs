@@ -97,7 +97,7 @@ impl Writer {
         let changes = changes(steps, deferred, self.written);
         let watch = Stopwatch::start();
         self.shared.pace().begin_write();
-        self.shared.host.stall(Work::Disk).await;
+        self.shared.host.sync().await;
         let written = self.shared.disk.write(&changes);
         self.shared.host.stall(Work::Processor).await;
         self.shared.pace().end_write();

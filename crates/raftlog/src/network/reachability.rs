@@ -1,8 +1,8 @@
-//! What members report to their leader: that it is [unreachable](crate::leader::unreachable_leader), and how slow their
-//! disks are.
+//! What heartbeats and their responses report besides raft: the facts for the [policy](crate::leader::policy), and whether
+//! the leader [commits](crate::leader::commits).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,16 +11,23 @@ use std::time::Duration;
 pub(crate) struct Report {
     /// Whether the member cannot reach the leader.
     pub(crate) is_cut_off: bool,
-    /// Zero for a member of version 0.1.0.
+    /// This and the following are zero for a member of version 0.1.0.
     pub(crate) write_time: Duration,
+    pub(crate) priority: u32,
+    /// Whether the member has lately given up the leadership for a fault of its own.
+    pub(crate) rests: bool,
 }
 
-/// Which members cannot reach the leader.
+/// What this member reports, and what the others have reported to it.
 #[derive(Debug, Default)]
 pub(crate) struct Reachability {
     /// The leader that this member cannot reach although it reaches a majority of the voters; 0 if there is
     /// none.
     pub(crate) lost_leader: AtomicU64,
+    /// Whether this member [rests](Report::rests).
+    pub(crate) rests: AtomicBool,
+    /// Whether the leader has stopped committing.
+    pub(crate) is_stuck: AtomicBool,
     reports: Mutex<BTreeMap<u64, Report>>,
 }
 
@@ -39,9 +46,8 @@ impl Reachability {
         self.reports().clear();
     }
 
-    /// The members whose last report meets the condition.
-    pub(crate) fn reporting(&self, condition: impl Fn(&Report) -> bool) -> Vec<u64> {
-        self.reports().iter().filter(|(_, report)| condition(report)).map(|(id, _)| *id).collect()
+    pub(crate) fn report_of(&self, member: u64) -> Option<Report> {
+        self.reports().get(&member).copied()
     }
 
     fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Report>> {

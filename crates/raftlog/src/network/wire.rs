@@ -40,9 +40,12 @@ pub(crate) struct AppendRequest {
     pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "4")]
     pub(crate) committed: Option<LogIdRecord>,
-    /// In a heartbeat: the [time](crate::network::leader_clock) by the leader's clock.
+    /// In a heartbeat and at the start of a stream: the [time](crate::network::leader_clock) by the leader's clock.
     #[prost(uint64, tag = "5")]
     pub(crate) time: u64,
+    /// In a heartbeat: the leader has [stopped committing](crate::leader::commits).
+    #[prost(bool, tag = "6")]
+    pub(crate) is_stuck: bool,
 }
 
 /// The position up to which the logs of sender and receiver match, or the reason why the entries were
@@ -67,6 +70,11 @@ pub(crate) struct AppendResponse {
     /// In an answer to a heartbeat: how long the receiver takes for a write to its log.
     #[prost(uint64, tag = "6")]
     pub(crate) write_millis: u64,
+    /// In an answer to a heartbeat: the receiver's priority for the [policy](crate::leader::policy), and whether it rests.
+    #[prost(uint32, tag = "7")]
+    pub(crate) priority: u32,
+    #[prost(bool, tag = "8")]
+    pub(crate) rests: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -261,7 +269,7 @@ impl AppendRequest {
             previous: request.prev_log_id.as_ref().map(LogIdRecord::of_raft),
             entries: request.entries.iter().map(EntryRecord::new).collect(),
             committed: known_to(&request.vote, request.leader_commit).as_ref().map(LogIdRecord::of_raft),
-            time: 0,
+            ..Self::default()
         }
     }
 

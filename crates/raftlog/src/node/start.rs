@@ -19,10 +19,11 @@ use crate::dial::RequestHandler;
 use crate::disk_space::{INCOMING, clear_snapshots};
 use crate::error::{Error, Result};
 use crate::failure::Failure;
+use crate::leader::commits;
 use crate::leader::contact::Contact;
 use crate::leader::failover::Failover;
 use crate::leader::leadership::{Follower, Leadership};
-use crate::leader::transfer::Transfer;
+use crate::leader::transfer::{self, Transfer};
 use crate::leader::unreachable_leader::Probe;
 use crate::log_store::lag::Lag;
 use crate::log_store::sole_voter::SoleVoter;
@@ -80,6 +81,7 @@ pub(super) async fn start(
         contact: Arc::clone(&context.contact),
         links: Arc::clone(&context.links),
         election_timeout: config.election_timeout,
+        pre_vote: config.pre_vote,
         leadership: publish_leadership,
         membership: publish_membership,
         changes: Arc::clone(&leader_changes),
@@ -89,15 +91,7 @@ pub(super) async fn start(
     let callers = Arc::clone(&context.callers);
     parts.spawn("greetings", greet(callers, membership.clone(), leadership.clone(), config.election_timeout));
 
-    let transfer = Transfer {
-        id: config.id,
-        raft: raft.clone(),
-        log: log.clone(),
-        leadership: leadership.clone(),
-        membership: membership.clone(),
-        reach: Arc::clone(&context.reach),
-        election_timeout: config.election_timeout,
-    };
+    let transfer = context.transfer(&config, &raft, &log, &leadership, &membership);
     let failover = context.watch_leader(parts, &config, &transfer);
     let (links, confirmations) = (Arc::clone(&context.links), Arc::clone(&context.confirmations));
     let (read_index, rounds) =
@@ -244,10 +238,33 @@ impl NodeContext {
         Ok((raft, snapshots_installed))
     }
 
+    fn transfer(
+        &self,
+        config: &Config,
+        raft: &Raft,
+        log: &LogStore,
+        leadership: &watch::Receiver<Leadership>,
+        membership: &watch::Receiver<Membership>,
+    ) -> Transfer {
+        Transfer {
+            id: config.id,
+            raft: raft.clone(),
+            log: log.clone(),
+            leadership: leadership.clone(),
+            membership: membership.clone(),
+            reach: Arc::clone(&self.reach),
+            election_timeout: config.election_timeout,
+            policy: transfer::new_policy(self.host, config.election_timeout),
+            handler: Arc::clone(&self.handler),
+        }
+    }
+
     /// Starts the tasks that replace a leader that is dead, or alive but of no use.
     fn watch_leader(&self, parts: &mut Parts, config: &Config, transfer: &Transfer) -> Arc<Failover> {
         let Transfer { raft, log, leadership, membership, .. } = transfer;
-        parts.spawn("transfer", transfer.clone().when_unfit());
+        parts.spawn("transfer", transfer.clone().follow_policy());
+        let (reach, limit) = (Arc::clone(&self.reach), config.confirm_timeout());
+        parts.spawn("commits", commits::watch(log.clone(), leadership.clone(), reach, limit));
         let probe = Probe {
             id: config.id,
             reach: Arc::clone(&self.reach),

@@ -134,7 +134,7 @@ async fn reports_of_an_unreachable_leader_are_forgotten_if_others_replace_it() {
     let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let reach = &members.nodes[&follower].inner.transfer.reach;
     reach.told(other, Report { is_cut_off: true, ..Report::default() });
-    until("forgetting", || reach.reporting(|report| report.is_cut_off).is_empty().then_some(())).await;
+    until("forgetting", || reach.report_of(other).is_none().then_some(())).await;
     members.close().await;
 }
 

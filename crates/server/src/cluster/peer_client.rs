@@ -46,12 +46,8 @@ impl PeerClient {
 
     /// The status of a member; `None` if it does not respond.
     pub(crate) async fn status(&self, member: &Member) -> Option<MemberStatus> {
-        self.status_within(member.id, if member.is_learner { LEARNER_TIMEOUT } else { self.timeout }).await
-    }
-
-    /// Like [`status`](Self::status), with this timeout.
-    pub(crate) async fn status_within(&self, member: u64, timeout: Duration) -> Option<MemberStatus> {
-        let asked = self.ask(member, Request::MemberStatus(MemberStatusRequest {}));
+        let timeout = if member.is_learner { LEARNER_TIMEOUT } else { self.timeout };
+        let asked = self.ask(member.id, Request::MemberStatus(MemberStatusRequest {}));
         match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(Response::MemberStatus(status))) => Some(status),
             _ => None,

@@ -26,7 +26,7 @@ enum CheckKind {
     DataCorruption,
     /// The member can serve a serializable read.
     SerializableRead,
-    /// The member can serve a linearizable read.
+    /// The member can serve a linearizable read, and its leader commits. In etcd a disk that hangs stops both.
     LinearizableRead,
     /// The member is a voter or an observer.
     NonLearner,
@@ -68,6 +68,7 @@ impl Check {
                 .then(|| "alarm activated: CORRUPT".to_owned()),
             // The index is in memory, so this cannot fail while the member runs.
             CheckKind::SerializableRead => None,
+            CheckKind::LinearizableRead if server.node.is_stuck() => Some(super::health::STUCK.to_owned()),
             CheckKind::LinearizableRead => {
                 server.read(ReadScope::Keys).await.err().map(|failure| failure.text.into_owned())
             }

@@ -1,4 +1,4 @@
-//! `/health`: checks the alarms, the leader, and a linearizable read.
+//! `/health`: checks the alarms, the leader and its commits, and a linearizable read.
 
 use std::sync::Arc;
 
@@ -8,6 +8,9 @@ use http::{Response, StatusCode};
 use super::text;
 use crate::grpc::Body;
 use crate::services::{GrpcServer, ReadScope};
+
+/// The reason if reads may work, but writes do not.
+pub(super) const STUCK: &str = "the leader commits no entries";
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
     let reason = unhealthy(server, query).await;
@@ -46,6 +49,9 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     }
     if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
+    }
+    if server.node.is_stuck() {
+        return STUCK.to_owned();
     }
     match server.read(ReadScope::Keys).await {
         Ok(()) => String::new(),

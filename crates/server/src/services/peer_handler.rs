@@ -98,6 +98,10 @@ impl raftlog::RequestHandler for PeerHandler {
         member.life.admit(&member.members, from, introduction)
     }
 
+    fn leader_priority(&self) -> u32 {
+        self.life_of.upgrade().map_or(0, |member| member.leader_priority)
+    }
+
     fn beacon(&self) -> Bytes {
         self.source().map_or_else(Bytes::new, |source| source.member.applied.beacon().encode())
     }

@@ -24,7 +24,6 @@ use crate::cluster::clock_drift;
 use crate::cluster::divergence::Checker;
 use crate::cluster::downgrade;
 use crate::cluster::leader_log;
-use crate::cluster::leader_priority;
 use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::membership::joining::JoinHandler;
@@ -165,7 +164,7 @@ pub(super) async fn start(
 fn open_state(config: &Config, data_dir: &DataDir, size: Size) -> Result<Arc<dyn Backend>> {
     let options =
         backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
-    let is_full = Disk::new(config).pauses_compactions(size);
+    let is_full = Disk::new(host::Host::REAL, config).pauses_compactions(size);
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     Ok(Arc::new(open(&data_dir.state, options)?))
 }
@@ -484,11 +483,6 @@ impl Joined {
         tasks.spawn_finite("publication", publish::repeat_after_upgrades(Arc::clone(member)));
         tasks
             .spawn("cluster version", versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
-        let (timeout, client) = (config.election_timeout, peer_client.clone());
-        tasks.spawn(
-            "leader priority",
-            leader_priority::watch(Arc::clone(member), node.clone(), client, timeout),
-        );
         if let Some(retention) = config.auto_compaction.retention()? {
             tasks.spawn("auto-compaction", auto_compaction::run(Arc::clone(member), node.clone(), retention));
         } else if config.enable_v2 && config.compact_v2_history {

@@ -96,7 +96,7 @@ impl Authenticator {
         let _place = self.places.try_acquire().map_err(|_| status::REQUEST_TOO_MANY_REQUESTS)?;
         let run = async {
             let _thread = self.threads.acquire(connection, 1).await;
-            work.await
+            self.clock.host.foreign(work).await
         };
         // The box keeps the futures of the callers small.
         Ok(Box::pin(tokio::time::timeout(self.request_timeout, run)).await.map_err(|_| status::TIMEOUT)??)

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use backend::{Backend, Size};
+use host::Host;
 use rustix::fs::statvfs;
 use tokio::sync::{Mutex, Notify};
 
@@ -37,6 +38,7 @@ const UNLIMITED: u64 = u64::MAX;
 /// Whether the disk is nearly full.
 #[derive(Debug)]
 pub(crate) struct Disk {
+    host: Host,
     data_dir: PathBuf,
     wal_dir: Option<PathBuf>,
     /// The space that must remain free; 0 disables the check.
@@ -77,9 +79,10 @@ pub(crate) struct Ticket<'a> {
 }
 
 impl Disk {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(host: Host, config: &Config) -> Self {
         let reserved = config.disk_reserve_bytes;
         Self {
+            host,
             data_dir: config.data_dir.clone(),
             wal_dir: config.wal_dir.clone(),
             reserved,
@@ -120,6 +123,10 @@ impl Disk {
         Ok(self.room(ended, state, unfinished, has_peers))
     }
 
+    fn free(&self, dir: &Path) -> u64 {
+        self.host.free_bytes().unwrap_or_else(|| free(dir))
+    }
+
     /// How much of a snapshot has arrived, if one is being received.
     fn received(&self) -> Option<u64> {
         raftlog::received_snapshot_bytes(&self.data_dir.join("member"))
@@ -132,7 +139,7 @@ impl Disk {
         let workspace = if has_peers { state.total_bytes } else { state.workspace_bytes() };
         let needed = state.unflushed_bytes.saturating_add(workspace).saturating_sub(unfinished);
         let (beside_state, beside_log) =
-            (free(&self.data_dir), self.wal_dir.as_deref().map_or(UNLIMITED, free));
+            (self.free(&self.data_dir), self.wal_dir.as_deref().map_or(UNLIMITED, |dir| self.free(dir)));
         let spare =
             beside_state.checked_sub(needed).and_then(|free| free.min(beside_log).checked_sub(self.reserved));
         let can_flush = beside_state.saturating_sub(state.unflushed_bytes) >= MARGIN_BYTES;
@@ -147,12 +154,12 @@ impl Disk {
         self.short.store(room.spare < Some(reserved), Ordering::Relaxed);
         if is && !was {
             tracing::warn!(
-                free = free(&self.data_dir),
+                free = self.free(&self.data_dir),
                 reserved,
                 "disk is nearly full; delete keys and compact, or free disk space"
             );
         } else if was && !is {
-            tracing::info!(free = free(&self.data_dir), "disk space is sufficient again");
+            tracing::info!(free = self.free(&self.data_dir), "disk space is sufficient again");
         }
     }
 
@@ -190,7 +197,7 @@ impl Disk {
     pub(crate) fn can_rewrite(&self, state: Size, kept: u64) -> bool {
         // A snapshot has about the size of the state.
         let expected = self.received().map_or(0, |received| state.total_bytes.saturating_sub(received));
-        free(&self.data_dir)
+        self.free(&self.data_dir)
             >= expected + state.unflushed_bytes + state.workspace_bytes().min(kept) + MARGIN_BYTES
     }
 }
@@ -235,7 +242,10 @@ mod tests {
     use super::*;
 
     fn disk(dir: &Path, reserved: u64) -> Disk {
-        Disk::new(&Config { data_dir: dir.to_owned(), disk_reserve_bytes: reserved, ..Config::default() })
+        Disk::new(
+            Host::REAL,
+            &Config { data_dir: dir.to_owned(), disk_reserve_bytes: reserved, ..Config::default() },
+        )
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl Parts {
             checkpointing: watch::Sender::default(),
             authenticator: Authenticator::new(config, clock)?,
             raising_alarm: tokio::sync::Mutex::new(()),
-            disk: Disk::new(config),
+            disk: Disk::new(host, config),
             proposals,
             watches: Watches::new(host),
             compactions,

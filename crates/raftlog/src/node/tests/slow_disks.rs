@@ -92,3 +92,25 @@ async fn members_with_slow_disks_replace_their_leader() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn members_are_stuck_while_their_disks_hang() {
+    for count in [1, 3] {
+        let members = Members::open_of(count, |_| {}).await;
+        let (leader, _) = members.settled().await;
+        let set_syncs =
+            |time| members.machines.values().for_each(|machine| *machine.sync.lock().unwrap() = time);
+        members.write(leader).await;
+        sleep(10 * ELECTION).await;
+        assert!(members.nodes.values().all(|node| !node.is_stuck()), "an idle cluster is sound");
+        set_syncs(20 * ELECTION);
+        drop(members.nodes[&leader].propose("write".into()));
+        sleep(8 * ELECTION).await;
+        assert!(members.nodes[&leader].is_stuck());
+        set_syncs(Duration::ZERO);
+        members.write(leader).await;
+        sleep(ELECTION).await;
+        assert!(members.nodes.values().all(|node| !node.is_stuck()));
+        members.close().await;
+    }
+}

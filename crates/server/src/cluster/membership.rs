@@ -168,7 +168,7 @@ impl Membership {
         ClusterView {
             members: self.records(),
             removed: self.member.members.removed(),
-            voting: self.node.membership().borrow().voters.clone(),
+            voting: self.node.voters(),
             leader,
             connected,
             strict: self.strict,
@@ -305,8 +305,7 @@ impl Membership {
         moved
     }
 
-    /// Transfers the leadership before this member stops: to the reachable voter with the most entries, if
-    /// there is one.
+    /// Transfers the leadership before this member stops, if another voter can take over.
     pub(crate) async fn hand_over(&self) {
         if !self.node.leadership().borrow().is_leader {
             return;

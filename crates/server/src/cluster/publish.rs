@@ -61,18 +61,10 @@ async fn register_member(
         versions::agree(member, &[Some(versions::own())]).await;
     }
     // Operators take a member that serves for one that counts, and stop the next one.
-    while !own_record(member).await?.is_learner && !has_vote(node) {
+    while !own_record(member).await?.is_learner && !node.voters().contains(&member.member_id.get()) {
         tokio::time::sleep(RETRY / 10).await;
     }
     Ok(())
-}
-
-/// Whether this member is a voter in a committed membership of raft.
-fn has_vote(node: &Node) -> bool {
-    let status = node.status();
-    // In this order, the position is not older than the voters.
-    let is_voter = node.membership().borrow().voters.contains(&status.id);
-    is_voter && node.membership_position() <= status.applied
 }
 
 async fn publish_record(member: &Arc<MemberState>, own: Member) -> Result<()> {

@@ -117,12 +117,12 @@ impl Space {
     /// Whether the members with enough disk space are no majority without this one. A member that does not
     /// respond does not count.
     async fn is_indispensable(&self) -> bool {
-        if self.member.members.is_learner() {
+        let (own, voting) = (self.member.member_id.get(), self.node.voters());
+        if !voting.contains(&own) {
             return false;
         }
-        let voters: Vec<_> =
-            self.member.members.list().into_iter().filter(|voter| !voter.is_learner).collect();
-        let own = self.member.member_id.get();
+        let mut voters = self.member.members.list();
+        voters.retain(|voter| voting.contains(&voter.id));
         let asked = voters.iter().filter(|voter| voter.id != own).map(|voter| async {
             self.peer_client.status(voter).await.is_some_and(|status| !status.disk_scarce)
         });

@@ -14,7 +14,7 @@ use api::status::{self, Status};
 pub(super) struct ClusterView {
     pub(super) members: BTreeMap<u64, Member>,
     pub(super) removed: BTreeSet<u64>,
-    /// The voters of raft. A new member is not among them until it has caught up, whatever its record says.
+    /// The committed voters of raft. A new member is not among them until it has caught up, whatever its record says.
     pub(super) voting: BTreeSet<u64>,
     /// The leader, which makes the checks.
     pub(super) leader: u64,
@@ -113,7 +113,7 @@ impl ClusterView {
             return Ok(());
         }
         let connected = self.connected_voters();
-        if connected.saturating_sub(1) < quorum(voters.saturating_sub(1)) || !self.commits_without(id) {
+        if connected.saturating_sub(1) < quorum(voters.saturating_sub(1)) || !self.commits_if(id, false) {
             tracing::warn!(
                 requested_member_remove_id = id,
                 active_peers = connected,
@@ -124,10 +124,10 @@ impl ClusterView {
         Ok(())
     }
 
-    /// Whether a majority of raft's other voters is connected.
-    fn commits_without(&self, id: u64) -> bool {
-        let rest = || self.voting.iter().filter(|voter| **voter != id);
-        rest().filter(|voter| self.connected.contains(voter)).count() >= quorum(rest().count())
+    /// Whether a majority of raft's voters is connected, once this member has got or lost its vote.
+    fn commits_if(&self, id: u64, votes: bool) -> bool {
+        let voters = || self.voting.iter().filter(|voter| **voter != id).chain(votes.then_some(&id));
+        voters().filter(|voter| self.connected.contains(voter)).count() >= quorum(voters().count())
     }
 
     pub(super) fn may_update(&self, id: u64, peer_urls: &[String]) -> Result<(), Status> {
@@ -154,6 +154,7 @@ impl ClusterView {
         match self.members.get(&id) {
             None => Err(status::MEMBER_NOT_FOUND),
             Some(member) if !member.is_learner => Err(status::MEMBER_NOT_LEARNER),
+            Some(_) if self.strict && !self.commits_if(id, true) => Err(status::LEARNER_NOT_READY),
             Some(_) => Ok(()),
         }
     }
@@ -278,6 +279,8 @@ mod tests {
         ] {
             assert_eq!(cluster.may_promote(id, matched, 100), expected, "{id} at {matched:?}");
         }
+        let silent = ClusterView { connected: [1].into(), ..self::cluster("VL") };
+        assert_eq!(silent.may_promote(2, Some(100), 100), Err(status::LEARNER_NOT_READY));
         assert_eq!(few.may_promote(5, Some(100), 100), Err(status::MEMBER_NOT_ENOUGH_STARTED));
     }
 }

@@ -125,6 +125,11 @@ impl Admission {
         }
     }
 
+    /// The memory that requests and responses hold.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.requests.used() + self.medium.memory.used() + self.large.memory.used()
+    }
+
     /// The size to reserve for a response that cannot be estimated.
     pub(crate) fn guess(&self) -> usize {
         self.response_bytes / 8

@@ -148,6 +148,11 @@ impl Proposals {
         self.waiting().waiters.is_awaited(id)
     }
 
+    /// The number of proposed entries that this member has not applied yet.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.waiting().in_flight
+    }
+
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }

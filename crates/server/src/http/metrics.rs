@@ -27,6 +27,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     let mut page = Page::default();
     let log = server.node.metrics();
     server_state(&mut page, server, &log);
+    in_flight(&mut page, server);
     applied(&mut page, server);
     health(&mut page, server);
     store(&mut page, server, watches);
@@ -38,7 +39,9 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     disk(&mut page, server, &log);
     network(&mut page, server.member.member_id.get(), &log);
     calls::write(&mut page, &server.metrics, server.config.extensive_metrics);
-    process::write(&mut page);
+    if !server.member.host.is_simulated() {
+        process::write(&mut page);
+    }
     respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.text)
 }
 
@@ -103,6 +106,13 @@ fn server_state(page: &mut Page, server: &GrpcServer, log: &raftlog::Metrics) {
     page.counter("etcd_rs_applied_batches_total", "Applied batches of entries.", log.batches_applied);
     let hash = format!("{:016x}", member.applied.hash());
     page.labelled("etcd_rs_applied_hash", "Rolling hash of all applied entries.", "hash", &hash);
+}
+
+/// These are zero on an idle member.
+fn in_flight(page: &mut Page, server: &GrpcServer) {
+    let (entries, bytes) = (server.member.proposals.in_flight(), server.admission.used_bytes());
+    page.gauge("etcd_rs_entries_in_flight", "Entries of this member that are not applied yet.", entries);
+    page.gauge("etcd_rs_admitted_bytes", "Memory reserved for requests and responses.", bytes);
 }
 
 /// The number of learners that were promoted, and that could not be.

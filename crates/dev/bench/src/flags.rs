@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use crate::load::faults::Fault;
 use crate::messages;
 
 /// Compares the performance of etcd-rs with that of a real etcd on this machine.
@@ -50,6 +51,12 @@ pub(crate) struct Flags {
     /// The clients that come and go each second in that time.
     #[arg(long, value_name = "RATE", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) soak_rate: u32,
+    /// Run only these faults in the load `faults`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) faults: Vec<Fault>,
+    /// Run one trial of the load `faults`, which sets this flag.
+    #[arg(long, value_enum, hide = true)]
+    pub(crate) trial: Option<Fault>,
     /// How often short loads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
@@ -108,6 +115,8 @@ pub(crate) enum LoadName {
     Kubernetes,
     /// The time from `kill -9` of the leader of three members until the next successful put.
     Failover,
+    /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.
+    Faults,
     /// Puts and reads with authentication enabled and disabled.
     Auth,
     /// A million keys: save a snapshot, restore it, start a member from it.

@@ -6,6 +6,7 @@ pub(crate) mod cloud;
 pub(crate) mod cluster;
 pub(crate) mod failover;
 pub(crate) mod fairness;
+pub(crate) mod faults;
 mod guarded;
 pub(crate) mod keys;
 pub(crate) mod kubernetes;

@@ -40,8 +40,8 @@ use tokio::sync::Mutex;
 use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
-    Auth, Backup, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Get, KeepAlive, Keys, Kubernetes, List,
-    Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
+    Auth, Backup, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Faults, Get, KeepAlive, Keys,
+    Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
@@ -52,6 +52,9 @@ fn main() -> Result<()> {
     let flags = Flags::parse().settled();
     // A single thread leaves the other cores to the server, and needs no locks.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Some(fault) = flags.trial {
+        return runtime.block_on(load::faults::trial(&flags, fault));
+    }
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         // Dropping the future kills the servers.
@@ -108,7 +111,7 @@ fn real_etcd() -> Result<PathBuf> {
 
 /// Runs the selected groups in this order. A group has the name of its first load.
 async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>) -> Result<()> {
-    let groups: [(&[LoadName], usize); 17] = [
+    let groups: [(&[LoadName], usize); 18] = [
         (&[Cluster], flags.rounds),
         (&[Cloud], flags.rounds),
         (&[Kubernetes], 1),
@@ -117,6 +120,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[KeepAlive, Expiry], 1),
         (&[Keys], 1),
         (&[Failover], 1),
+        (&[Faults], 1),
         (&[Auth], flags.rounds),
         (&[Proxy], flags.rounds),
         (&[Snapshot], 1),
@@ -154,7 +158,12 @@ async fn measure(
     let (baton, pace) = (Baton::take(turns).await, machine::pace());
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
-    let members = if matches!(group, Cluster | Cloud | Kubernetes | Failover | Soak) { 3 } else { 1 };
+    let members = match group {
+        Cluster | Cloud | Kubernetes | Failover | Soak => 3,
+        // Each trial starts its own members.
+        Faults => 0,
+        _ => 1,
+    };
     let conditions = (group == Cloud).then(Conditions::default);
     let further = if group == Soak { load::soak::FLAGS.map(str::to_owned).into() } else { Vec::new() };
     let mut server = Server::start(product, members, &flags.data, further, conditions).await?;
@@ -168,6 +177,7 @@ async fn measure(
         KeepAlive | Expiry => load::lease::all(bench).await,
         Keys => load::keys::all(bench).await,
         Failover => load::failover::all(bench).await,
+        Faults => load::faults::all(bench).await,
         Auth => load::auth::all(bench).await,
         Proxy => load::proxy::all(bench).await,
         Snapshot => load::snapshot::all(bench).await,

@@ -107,6 +107,9 @@ fn notes(results: &Results, products: &[Product]) -> String {
             }
         }
     }
+    for omission in &results.omissions {
+        write_to(&mut text, format_args!("- {omission}.\n"));
+    }
     text
 }
 

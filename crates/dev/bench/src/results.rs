@@ -113,6 +113,8 @@ impl Row {
 pub(crate) struct Results {
     pub(crate) products: usize,
     pub(crate) rows: Vec<Row>,
+    /// What could not be measured, and why.
+    pub(crate) omissions: Vec<String>,
     /// The pace of the machine before each server's turn.
     pub(crate) paces: Vec<Duration>,
 }

@@ -29,6 +29,12 @@ const WORDS: [(&str, &str); 7] = [
     ("sec", "s"),
 ];
 
+const MONTHS: &str = "JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";
+const WEEKDAYS: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY";
+/// The names of zones that have one meaning. CST, CDT, IST and PST have several.
+const ZONES: &str = "Z+00 UTC+00 GMT+00 WET+00 WEST+01 BST+01 CET+01 CEST+02 EET+02 EEST+03 MSK+03 SAST+02 HKT+08 \
+                     JST+09 KST+09 AEST+10 AEDT+11 NZST+12 NZDT+13 EST-05 EDT-04 MST-07 MDT-06 PDT-07";
+
 /// Reads a duration of Go, such as `1h30m`. It may begin with weeks and days, as in `7d`, and have words for units.
 ///
 /// # Errors
@@ -57,7 +63,7 @@ fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Reads a time: RFC 3339, in which the zone, the seconds, the clock or the date may be missing, or a duration before
-/// `now`. The default zone is UTC.
+/// `now`, or what `date`, systemd and Go print. The default zone is UTC.
 ///
 /// # Errors
 /// The text is no time.
@@ -67,7 +73,8 @@ pub fn parse(text: &str, now: i64) -> Result<i64> {
         "now" => Some(Duration::ZERO),
         _ => duration(words.trim_start_matches('-').trim_end_matches("ago")),
     };
-    before.map(|before| now.saturating_sub(millis(before))).or_else(|| absolute(words, now)).ok_or_else(|| {
+    let time = before.map(|before| now.saturating_sub(millis(before))).or_else(|| unix(words));
+    time.or_else(|| absolute(words, now)).or_else(|| printed(words, now)).ok_or_else(|| {
         Error::Invalid(format!(
             "{text:?} is not a time; write for example 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" for UTC, or \
              10m for ten minutes ago"
@@ -75,8 +82,69 @@ pub fn parse(text: &str, now: i64) -> Result<i64> {
     })
 }
 
+/// Reads seconds since 1970. Without `@` they have ten digits, so that a duration without its unit is no time.
+fn unix(text: &str) -> Option<i64> {
+    let seconds = text.strip_prefix('@').or_else(|| (text.split('.').next()?.len() == 10).then_some(text))?;
+    seconds.parse::<f64>().ok().and_then(|_| duration(&format!("{seconds}s"))).map(millis)
+}
+
+/// Reads a time whose parts are words in any order, such as `Thu Dec 24 10:15:00 CET 2026`.
+fn printed(text: &str, now: i64) -> Option<i64> {
+    let text = text.to_ascii_uppercase().replace(", ", " ");
+    let number =
+        |names: &str, word: &str| names.split(' ').position(|it| word.len() >= 3 && it.starts_with(word));
+    let mut parts = [None; 9];
+    // Go appends the monotonic clock.
+    for word in text.split_whitespace().filter(|word| !word.starts_with("M=")) {
+        let index = match word {
+            "AM" | "PM" => 0,
+            // For a zone without a name, Go prints the offset twice.
+            _ if word.starts_with(['+', '-']) => {
+                if parts[1].is_none() {
+                    1
+                } else {
+                    2
+                }
+            }
+            _ if word.contains(':') => 3,
+            _ if word.contains(['-', '/']) => 4,
+            _ if word.parse::<u16>().is_ok() => {
+                if word.len() == 4 {
+                    5
+                } else {
+                    6
+                }
+            }
+            _ if number(MONTHS, word).is_some() => 7,
+            _ if number(WEEKDAYS, word).is_some() => 8,
+            _ => 2,
+        };
+        parts[index].replace(word).is_none().then_some(())?;
+    }
+    let [half, offset, zone, clock, date, year, day, month, _] = parts;
+    let named = |name| ZONES.split(' ').find_map(|it| it.strip_prefix(name).filter(|rest| rest.len() == 3));
+    let offset = offset.or_else(|| zone.map_or(Some(""), named))?;
+    let (hour, rest) = clock?.split_once(':')?;
+    let hour = match (hour.parse::<u8>().ok()?, half) {
+        (hour, None) => hour,
+        (hour @ 1..=12, Some(half)) => hour % 12 + if half == "PM" { 12 } else { 0 },
+        _ => return None,
+    };
+    let on = |date: String| absolute(&format!("{date}T{hour:02}:{rest}{offset}"), now);
+    let in_year = |year: i32| on(format!("{year}-{:02}-{:0>2}", number(MONTHS, month?)? + 1, day?));
+    match (date, year) {
+        (Some(date), _) => on(date.replace('/', "-")).filter(|_| year.or(day).or(month).is_none()),
+        (None, Some(year)) => in_year(year.parse().ok()?),
+        // The journal prints no year. A time of tomorrow rather has a wrong zone than the last year.
+        (None, None) => {
+            let year: i32 = format(now).get(..4)?.parse().ok()?;
+            in_year(year).filter(|time| *time < now.saturating_add(86_400_000)).or_else(|| in_year(year - 1))
+        }
+    }
+}
+
 fn absolute(text: &str, now: i64) -> Option<i64> {
-    let (text, today) = (text.to_ascii_uppercase().replace("UTC", "Z"), format(now));
+    let (text, today) = (text.to_ascii_uppercase().replace("UTC", "Z").replace(',', "."), format(now));
     let (date, rest) = match text.find([':', '-']).filter(|at| text[*at..].starts_with('-')) {
         Some(_) => text.split_once(['T', ' ']).unwrap_or((&text, "00:00")),
         None => (today.get(..10)?, text.as_str()),
@@ -126,6 +194,20 @@ mod tests {
             "2026-12-24T09:15:00",
             " 2026-12-24 09:15 ",
             "2026-12-24 9:15 UTC",
+            "Thu Dec 24 09:15:00 UTC 2026",
+            "Thu Dec 24 10:15:00 AM CET 2026",
+            "Thu 24 Dec 2026 06:15:00 PM JST",
+            "Thu Dec 24 12:15:00 AM -09 2026",
+            "Thu, 24 Dec 2026 10:15:00 +0100",
+            "2026-12-24T10:15:00,000000000+01:00",
+            "Thu 2026-12-24 04:15:00 EST",
+            "Dec 24 09:15:00",
+            "2026-12-24 09:15:00 +0000 UTC",
+            "2026-12-24 14:45:00.000000001 +0530 IST m=+0.000012",
+            "2026-12-24 06:15:00 -0300 -03",
+            "2026/12/24 09:15:00",
+            "@1798103700.000",
+            "1798103700",
             "09:15",
             "04:15-05:00",
             "10m",
@@ -137,10 +219,20 @@ mod tests {
         }
         assert_eq!(read("2026-12-24").as_deref(), Some("2026-12-24T00:00:00.000Z"));
         assert_eq!(read("2026-12-24T09:15:00.1239Z").as_deref(), Some("2026-12-24T09:15:00.123Z"));
+        assert_eq!(read("Dec 31 23:00").as_deref(), Some("2025-12-31T23:00:00.000Z"));
         assert_eq!(parse("now", now).unwrap(), now);
-        for text in
-            ["", "10", "10M", "yesterday", "2026-13-01", "24.12.2026", "2026-12-24 09:15 CET", "25:00"]
-        {
+        for text in [
+            "",
+            "10",
+            "10M",
+            "yesterday",
+            "2026-13-01",
+            "24.12.2026",
+            "2026-12-24 09:15 CST",
+            "25:00",
+            "Thu 09:15",
+            "12/11/2026 09:15",
+        ] {
             assert_eq!(read(text), None, "{text}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The write is a transaction that fails if the key was changed since it was read.
 
-mod deletion;
+pub(super) mod deletion;
 mod prefix;
 
 use api::etcdserverpb::PutResponse;

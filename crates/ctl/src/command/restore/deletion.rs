@@ -1,6 +1,6 @@
 //! Finds the deletion that `undelete --prefix` undoes, in the past events of a watch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Client, Error, FilterType};
 
@@ -10,6 +10,9 @@ use crate::failure::{Failure, Outcome};
 use crate::go::quote;
 use crate::output::err_line;
 
+/// The number of keys that are listed at a time.
+const PAGE_KEYS: u32 = 10_000;
+
 /// The keys with the prefix that one revision has deleted.
 #[derive(Debug, Default)]
 pub(super) struct Deletion {
@@ -17,6 +20,24 @@ pub(super) struct Deletion {
     pub(super) keys: BTreeSet<Vec<u8>>,
     /// Those of the keys that a later revision has deleted again.
     pub(super) deleted_again: BTreeSet<Vec<u8>>,
+    /// The keys that other revisions have deleted, each with the last such revision.
+    pub(super) others: BTreeMap<Vec<u8>, i64>,
+}
+
+impl Deletion {
+    /// Keeps only the other keys that will still be missing when this deletion is undone.
+    pub(super) async fn narrow_others(
+        &mut self,
+        session: &Session,
+        client: &Client,
+        prefix: &[u8],
+    ) -> Outcome {
+        self.others.retain(|key, _| !self.keys.contains(key));
+        if !self.others.is_empty() {
+            each_key(session, client, prefix, 0, |key| _ = self.others.remove(key)).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The deletions that may be meant.
@@ -29,12 +50,15 @@ struct Candidates {
 
 impl Candidates {
     fn add(&mut self, revision: i64, key: Vec<u8>) {
-        if let Some(ended) = self.latest.take_if(|latest| latest.revision != revision)
-            && ended.keys.len() > 1
-        {
-            self.earlier = Some((ended.revision, ended.keys.len()));
+        let latest = self.latest.get_or_insert_default();
+        if latest.revision != revision {
+            let ended = std::mem::replace(&mut latest.revision, revision);
+            if latest.keys.len() > 1 {
+                self.earlier = Some((ended, latest.keys.len()));
+            }
+            latest.others.extend(std::mem::take(&mut latest.keys).into_iter().map(|key| (key, ended)));
         }
-        self.latest.get_or_insert(Deletion { revision, ..Default::default() }).keys.insert(key);
+        latest.keys.insert(key);
     }
 }
 
@@ -74,17 +98,23 @@ pub(super) async fn at(
     prefix: &[u8],
     revision: i64,
 ) -> Outcome<Deletion> {
-    let mut deletion = Deletion { revision, ..Default::default() };
-    let add = |at, key| {
-        if at == revision {
-            deletion.keys.insert(key);
-        } else if deletion.keys.contains(&key) {
-            deletion.deleted_again.insert(key);
-        }
-    };
     let explained = |error| failure(error, revision);
     let until = current_revision(session, client, prefix, revision - 1).await.map_err(explained)?;
-    scan(session, client, prefix, revision, until, add).await.map_err(explained)?;
+    let read = async |compacted| {
+        let mut deletion = Deletion { revision, ..Default::default() };
+        let add = |at, key| {
+            if at == revision {
+                deletion.keys.insert(key);
+            } else if deletion.keys.contains(&key) {
+                deletion.deleted_again.insert(key);
+            } else {
+                deletion.others.insert(key, at);
+            }
+        };
+        scan(session, client, prefix, compacted + 1, until, add).await?;
+        Ok((compacted < revision).then_some(deletion))
+    };
+    let deletion = since_compaction(read).await?.ok_or_else(|| compacted(revision))?;
     if deletion.keys.is_empty() {
         return Err(Failure::error(format!(
             "revision {revision} deleted no key with prefix {}",
@@ -97,13 +127,32 @@ pub(super) async fn at(
 /// Explains the error of a request for the values that `revision` has deleted.
 pub(super) fn failure(error: Error, revision: i64) -> Failure {
     if error.is(api::status::COMPACTED) || error.compact_revision().is_some() {
-        return Failure::error(format!("the values before revision {revision} are compacted"));
+        return compacted(revision);
     }
     error.into()
 }
 
+fn compacted(revision: i64) -> Failure {
+    Failure::error(format!("the values before revision {revision} are compacted"))
+}
+
+/// Calls `each` with the keys that have the prefix at a revision; 0 stands for the current one.
+pub(in crate::command) async fn each_key(
+    session: &Session,
+    client: &Client,
+    prefix: &[u8],
+    revision: i64,
+    mut each: impl FnMut(&[u8]),
+) -> client::Result<()> {
+    let mut pages = client.get(prefix.to_vec()).prefix().keys_only().revision(revision).pages(PAGE_KEYS);
+    while let Some(page) = session.within(pages.next()).await? {
+        page.kvs.iter().for_each(|kv| each(&kv.key));
+    }
+    Ok(())
+}
+
 /// The current revision of the store. The request fails if the user cannot read the prefix at `revision`.
-async fn current_revision(
+pub(in crate::command) async fn current_revision(
     session: &Session,
     client: &Client,
     prefix: &[u8],
@@ -114,7 +163,7 @@ async fn current_revision(
 }
 
 /// Calls `each` with the revision and the key of each delete from the revision `from` up to and including `until`.
-async fn scan(
+pub(in crate::command) async fn scan(
     session: &Session,
     client: &Client,
     prefix: &[u8],

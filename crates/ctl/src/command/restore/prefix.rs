@@ -63,10 +63,11 @@ pub(super) async fn undelete(session: &Session, prefix: &[u8], revision: i64) ->
         ));
     }
     let client = session.connect().await?;
-    let deletion = match revision {
+    let mut deletion = match revision {
         0 => deletion::latest(session, &client, prefix).await?,
         revision => deletion::at(session, &client, prefix, revision).await?,
     };
+    deletion.narrow_others(session, &client, prefix).await?;
     let (report, error) = create_all(session, &client, &deletion).await;
     report.print(session.format())?;
     let revision = deletion.revision;
@@ -143,11 +144,18 @@ impl UndeleteReport<'_> {
 
     fn print(&self, format: Format) -> Outcome {
         let (revision, deleted, restored) = (self.deletion.revision, self.deletion.keys.len(), self.restored);
+        let mut others: Vec<_> = self.deletion.others.iter().collect();
+        others.sort_by_key(|(_, revision)| -**revision);
         if format == Format::Json {
             let mut json =
                 serde_json::json!({ "revision": revision, "deleted": deleted, "restored": restored });
             for (reason, field, _) in REASONS {
                 json[field] = self.keys(reason).map(|key| BASE64.encode(key)).collect();
+            }
+            if !others.is_empty() {
+                let other =
+                    |(key, revision)| serde_json::json!({ "key": BASE64.encode(key), "revision": revision });
+                json["other_deletions"] = others.into_iter().map(other).collect();
             }
             return say(json.to_string());
         }
@@ -160,6 +168,12 @@ impl UndeleteReport<'_> {
                 0 => {}
                 more => err_line(format!("Left out {more} more for the same reason")),
             }
+        }
+        for (key, revision) in others.iter().take(NAMED_MAX) {
+            err_line(format!("Left out {}: belongs to the deletion --rev={revision}", quote(key)));
+        }
+        if others.len() > NAMED_MAX {
+            err_line(format!("Left out {} more of other deletions", others.len() - NAMED_MAX));
         }
         let keys = if deleted == 1 { "key" } else { "keys" };
         say(format!("Restored {restored} of {deleted} {keys} that revision {revision} deleted"))

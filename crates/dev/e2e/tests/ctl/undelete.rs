@@ -32,7 +32,10 @@ each_target! {
         member.put("p/c\x1b", "new").await;
         let said = ctl.run(&["undelete", "p/", "--prefix"]);
         assert_eq!(said.out, "Restored 2 of 3 keys that revision 11 deleted\n");
-        assert_eq!((said.err.as_str(), said.code), ("Left out \"p/c\\x1b\": exists again\n", Some(0)));
+        let left_out = "Left out \"p/c\\x1b\": exists again\n\
+                        Left out \"p/old1\": belongs to the deletion --rev=10\n\
+                        Left out \"p/old2\": belongs to the deletion --rev=10\n";
+        assert_eq!((said.err.as_str(), said.code), (left_out, Some(0)));
         assert_eq!(below(&member).await, ["p/a=second", "p/b=first", "p/c\x1b=new"]);
         assert_eq!((member.get("o").await, member.get("q").await), (None, None));
 
@@ -41,8 +44,22 @@ each_target! {
         assert_eq!(
             again,
             json!({"revision": 11, "deleted": 5, "restored": 2, "exists": exists,
+                   "other_deletions": [{"key": "cC9vbGQx", "revision": 10}, {"key": "cC9vbGQy", "revision": 10}],
                    "deleted_again": [], "no_value": [], "lease_ended": [], "too_large": []})
         );
+    }
+
+    /// Regression: of keys that were deleted one by one, the last came back as "1 of 1", and no other was named.
+    async fn the_missing_keys_of_other_deletions_are_named(member) {
+        let ctl = Shell::ours(&member);
+        for key in ["p/a", "p/b", "p/c"] {
+            member.put(key, "v").await;
+            member.delete(key).await;
+        }
+        let [a, b] = [("a", 3), ("b", 5)].map(|(key, at)| format!("Left out \"p/{key}\": belongs to the deletion --rev={at}\n"));
+        for (flag, named) in [("--rev=0", b + &a), ("--rev=5", a), ("--rev=3", String::new())] {
+            assert_eq!(ctl.run(&["undelete", "p/", "--prefix", flag]).err, named);
+        }
     }
 
     /// A key gets its lease back. A key whose lease has ended would never end, so it stays deleted.

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::name::{ChainId, Kind, Name, Object};
+use crate::store::Listed;
 use crate::{Error, Result, times};
+
+/// The number of segments for each entry of [`Chain::reach`].
+const BLOCK_SEGMENTS: usize = 64;
 
 /// A state that a backup has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +20,17 @@ pub struct Point {
     pub revision: i64,
     /// The last time record up to this point, in milliseconds since 1970.
     pub time: i64,
+}
+
+impl Point {
+    /// The higher revision with the higher time.
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self { revision: self.revision.max(other.revision), time: self.time.max(other.time), ..self }
+    }
+
+    pub(crate) const fn reaches(self, other: Self) -> bool {
+        self.revision >= other.revision && self.time >= other.time
+    }
 }
 
 impl fmt::Display for Point {
@@ -65,6 +80,66 @@ pub(crate) struct Chain {
     pub(crate) id: ChainId,
     pub(crate) snapshots: Vec<Object>,
     pub(crate) segments: Vec<Object>,
+    /// When the last object was written, by the clock of the store. A copy of the backup has other times.
+    pub(crate) written: i64,
+    /// The highest revision and time up to the end of each block of segments. A route finds its start with them.
+    reach: Vec<(i64, i64)>,
+}
+
+/// Sorts a listing into chains.
+#[derive(Debug, Default)]
+pub(crate) struct CatalogBuilder {
+    chains: BTreeMap<ChainId, Chain>,
+    strays: Vec<String>,
+}
+
+impl CatalogBuilder {
+    pub(crate) fn add(&mut self, listed: Listed) {
+        match listed {
+            Listed::Object { object, written, .. } => _ = self.add_object(object, written),
+            Listed::Stray(name) => self.strays.push(name),
+        }
+    }
+
+    /// Keeps only the first segment of a chain, and the last ones by revision and by time.
+    pub(crate) fn add_to_outline(&mut self, listed: Listed) {
+        let Listed::Object { object, written, .. } = listed else { return };
+        let segments = &mut self.add_object(object, written).segments;
+        if segments.len() > BLOCK_SEGMENTS {
+            let all = || segments.iter().copied();
+            let ends =
+                [all().min(), all().max_by_key(|it| it.name.last), all().max_by_key(|it| it.name.until)];
+            segments.retain(|segment| ends.contains(&Some(*segment)));
+        }
+    }
+
+    fn add_object(&mut self, object: Object, written: i64) -> &mut Chain {
+        let id = object.name.chain;
+        let empty = || Chain { id, snapshots: Vec::new(), segments: Vec::new(), written, reach: Vec::new() };
+        let chain = self.chains.entry(id).or_insert_with(empty);
+        chain.written = chain.written.max(written);
+        if object.name.kind == Kind::Snapshot { &mut chain.snapshots } else { &mut chain.segments }
+            .push(object);
+        chain
+    }
+
+    pub(crate) fn finish(mut self) -> Catalog {
+        let mut chains: Vec<Chain> = self.chains.into_values().collect();
+        for chain in &mut chains {
+            chain.snapshots.sort_unstable();
+            chain.segments.sort_unstable();
+            let mut reach = (0, 0);
+            for block in chain.segments.chunks(BLOCK_SEGMENTS) {
+                reach = block
+                    .iter()
+                    .fold(reach, |(last, until), it| (it.name.last.max(last), it.name.until.max(until)));
+                chain.reach.push(reach);
+            }
+        }
+        chains.sort_by_cached_key(Chain::last_time);
+        self.strays.sort_unstable();
+        Catalog { chains, strays: self.strays }
+    }
 }
 
 /// A snapshot and the segments that follow it without a gap.
@@ -91,7 +166,7 @@ impl Route {
 }
 
 impl Chain {
-    fn names(&self) -> impl Iterator<Item = &Name> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
         self.snapshots.iter().chain(&self.segments).map(|object| &object.name)
     }
 
@@ -100,34 +175,83 @@ impl Chain {
     }
 
     pub(crate) fn last_time(&self) -> i64 {
-        self.names().map(|name| name.until).max().unwrap_or_default()
+        self.end().time
     }
 
-    fn has_revision(&self, revision: i64) -> bool {
-        let first =
-            self.snapshots.first().into_iter().chain(self.orphan()).map(|object| object.name.start).min();
-        first.is_some_and(|first| first <= revision) && self.names().any(|name| revision <= name.last)
+    /// The highest revision and the highest time.
+    pub(crate) fn end(&self) -> Point {
+        let (revision, time) = self.reach.last().copied().unwrap_or_default();
+        self.snapshots.iter().fold(Point { chain: self.id, revision, time }, |end, it| end.max(it.name.end()))
+    }
+
+    /// A chain begins with its first snapshot, unless that is missing.
+    pub(crate) fn begin_time(&self) -> i64 {
+        match (self.orphan(), self.snapshots.first()) {
+            (None, Some(snapshot)) => snapshot.name.until,
+            _ => self.first_time(),
+        }
+    }
+
+    pub(crate) fn last_segment(&self) -> Option<&Object> {
+        self.segments.iter().max_by_key(|segment| segment.name.until)
+    }
+
+    pub(crate) fn has_revision(&self, revision: i64) -> bool {
+        (self.first_revision()..=self.end().revision).contains(&revision)
+    }
+
+    pub(crate) fn first_revision(&self) -> i64 {
+        let firsts = self.snapshots.first().into_iter().chain(self.orphan());
+        firsts.map(|object| object.name.start).min().unwrap_or_default()
     }
 
     /// Follows the segments from a snapshot. Two writers may have saved the same revisions, so segments may overlap.
     pub(crate) fn route(&self, snapshot: &Object) -> Route {
-        let (mut end, mut segments, mut skipped) = (snapshot.name.end(), Vec::new(), Vec::new());
-        for segment in self.segments.iter().filter(|segment| segment.name.goes_beyond(&snapshot.name)) {
+        self.leg(snapshot, None)
+    }
+
+    /// The route from a snapshot, up to the next one. A gap that lies behind the next snapshot belongs to a later leg.
+    fn leg(&self, snapshot: &Object, next: Option<Name>) -> Route {
+        let base = snapshot.name;
+        let blocks = self.reach.partition_point(|(last, until)| *last <= base.last && *until <= base.since);
+        let later =
+            self.segments.iter().skip(blocks * BLOCK_SEGMENTS).filter(|it| it.name.goes_beyond(&base));
+        let (mut end, mut segments, mut skipped) = (base.end(), Vec::new(), Vec::new());
+        for segment in later {
             let name = segment.name;
+            if next.is_some_and(|next| {
+                end.reaches(next.end()) && (name.start, name.since) > (next.last, next.since)
+            }) {
+                break;
+            }
             if name.start <= end.revision && name.since <= end.time {
-                (end.revision, end.time) = (end.revision.max(name.last), end.time.max(name.until));
-                segments.push(*segment);
+                end = end.max(name.end());
+                if next.is_none_or(|next| name.start < next.last || !name.goes_beyond(&next)) {
+                    segments.push(*segment);
+                }
             } else {
                 skipped.push(name);
+                if name.start > end.revision {
+                    break;
+                }
             }
         }
-        let stranded = skipped.into_iter().find(|name| name.last > end.revision || name.until > end.time);
+        let (end, stranded) = match next.filter(|next| end.reaches(next.end())) {
+            Some(next) => (next.end(), None),
+            None => (end, skipped.into_iter().find(|name| !end.reaches(name.end()))),
+        };
         Route { snapshot: *snapshot, segments, end, stranded }
     }
 
-    /// Whether the chain's end can be restored.
-    pub(crate) fn is_whole_at_end(&self) -> bool {
-        self.snapshots.last().is_some_and(|snapshot| self.route(snapshot).stranded.is_none())
+    /// The route on which a target lies. It may end before the target.
+    pub(crate) fn route_to(&self, target: Target) -> Result<Route> {
+        let snapshot = self.snapshots.iter().rfind(|snapshot| match target {
+            Target::Latest => true,
+            Target::Time(time) => snapshot.name.until <= time,
+            Target::Revision(revision) => snapshot.name.last <= revision,
+        });
+        let lacking = || Error::broken(format!("chain {} has no snapshot before this point", self.id));
+        Ok(self.route(snapshot.ok_or_else(|| self.missing_snapshot().unwrap_or_else(lacking))?))
     }
 
     /// The first segment, if it belongs to a snapshot that is missing.
@@ -141,21 +265,10 @@ impl Chain {
         self.orphan().map(|segment| Error::broken(format!("the snapshot before {} is missing", segment.name)))
     }
 
-    /// The route from each snapshot. A gap that lies behind the next snapshot belongs to a later route.
-    pub(crate) fn legs(&self) -> Vec<Route> {
-        let legs = self.snapshots.iter().enumerate().map(|(index, snapshot)| {
-            let mut route = self.route(snapshot);
-            if let Some(next) = self.snapshots.get(index + 1).map(|next| next.name) {
-                route
-                    .segments
-                    .retain(|segment| segment.name.start < next.last || !segment.name.goes_beyond(&next));
-                if route.end.revision >= next.last && route.end.time >= next.until {
-                    (route.end, route.stranded) = (next.end(), None);
-                }
-            }
-            route
-        });
-        legs.collect()
+    /// The leg from each snapshot.
+    pub(crate) fn legs(&self) -> impl Iterator<Item = Route> + Send {
+        let next = |index: usize| self.snapshots.get(index + 1).map(|next| next.name);
+        (0..self.snapshots.len()).map(move |index| self.leg(&self.snapshots[index], next(index)))
     }
 
     fn ranges(&self) -> Vec<Range> {
@@ -182,28 +295,13 @@ impl Chain {
 }
 
 impl Catalog {
-    /// Sorts the names and sizes of a listing into chains.
+    /// The catalog of these names and sizes.
+    #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn new(listing: Vec<(String, u64)>) -> Self {
-        let (mut objects, mut strays) = (Vec::new(), Vec::new());
-        for (text, bytes) in listing {
-            match Name::parse(&text) {
-                Some(name) => objects.push(Object { name, bytes }),
-                None => strays.push(text),
-            }
-        }
-        objects.sort_unstable();
-        strays.sort_unstable();
-        let mut chains = BTreeMap::new();
-        for object in objects {
-            let id = object.name.chain;
-            let chain =
-                chains.entry(id).or_insert_with(|| Chain { id, snapshots: Vec::new(), segments: Vec::new() });
-            if object.name.kind == Kind::Snapshot { &mut chain.snapshots } else { &mut chain.segments }
-                .push(object);
-        }
-        let mut chains: Vec<Chain> = chains.into_values().collect();
-        chains.sort_by_cached_key(Chain::last_time);
-        Self { chains, strays }
+        let mut builder = CatalogBuilder::default();
+        let listed = |(name, bytes)| Listed::new(name, bytes, 0, crate::store::Stamp::default());
+        listing.into_iter().filter_map(listed).for_each(|listed| builder.add(listed));
+        builder.finish()
     }
 
     /// What can be restored if no object is damaged, by the time of the first point.
@@ -218,7 +316,7 @@ impl Catalog {
     #[must_use]
     pub fn problems(&self) -> Vec<Error> {
         let of_chain = |chain: &Chain| {
-            let gaps: Vec<_> = chain.legs().iter().filter_map(Route::gap).collect();
+            let gaps: Vec<_> = chain.legs().filter_map(|leg| leg.gap()).collect();
             chain.missing_snapshot().into_iter().chain(gaps)
         };
         self.chains.iter().flat_map(of_chain).collect()
@@ -247,81 +345,4 @@ impl Catalog {
             false => Ok(()),
         }
     }
-
-    /// The chain in which a target lies.
-    pub(crate) fn chain_of(&self, target: Target) -> Result<&Chain> {
-        match target {
-            Target::Latest => self.chain_at(i64::MAX),
-            Target::Time(time) => self.chain_at(time),
-            Target::Revision(revision) => self.chain_with(revision),
-        }
-    }
-
-    /// The route on which a target lies. It may end before the target.
-    pub(crate) fn route_to(&self, target: Target) -> Result<Route> {
-        let chain = self.chain_of(target)?;
-        let snapshot = chain.snapshots.iter().rfind(|snapshot| match target {
-            Target::Latest => true,
-            Target::Time(time) => snapshot.name.until <= time,
-            Target::Revision(revision) => snapshot.name.last <= revision,
-        });
-        match snapshot {
-            Some(snapshot) => Ok(chain.route(snapshot)),
-            None => Err(chain.missing_snapshot().unwrap_or_else(|| self.outside("such point"))),
-        }
-    }
-
-    fn chain_with(&self, revision: i64) -> Result<&Chain> {
-        let found: Vec<&Chain> = self.chains.iter().filter(|chain| chain.has_revision(revision)).collect();
-        match found[..] {
-            [] => Err(self.outside(&format!("revision {revision}"))),
-            [chain] => Ok(chain),
-            _ => Err(ambiguous(&format!("several chains have a revision {revision}"), &found)),
-        }
-    }
-
-    /// The chain that reaches closest to a time.
-    fn chain_at(&self, time: i64) -> Result<&Chain> {
-        // A chain begins with its first snapshot, unless that is missing.
-        let begin = |chain: &Chain| match (chain.orphan(), chain.snapshots.first()) {
-            (None, Some(snapshot)) => snapshot.name.until,
-            _ => chain.first_time(),
-        };
-        let begun = || self.chains.iter().filter(|chain| begin(chain) <= time);
-        let best = begun().max_by_key(|chain| (chain.last_time().min(time), begin(chain)));
-        let best =
-            best.ok_or_else(|| self.outside(&format!("state of {} or earlier", times::format(time))))?;
-        if times::is_future(best.last_time())
-            && let Some(other) = begun().rfind(|other| other.id != best.id)
-        {
-            return Err(ambiguous("a chain ends in the future, so a clock is or was wrong", &[other, best]));
-        }
-        match begun().find(|other| other.id.cluster != best.id.cluster && other.last_time() > begin(best)) {
-            Some(other) => Err(ambiguous("two clusters were saved here at the same time", &[other, best])),
-            None => Ok(best),
-        }
-    }
-
-    fn outside(&self, what: &str) -> Error {
-        let ranges = self.ranges();
-        let first = ranges.first().map(|range| format!(": it begins with {}", range.from));
-        let last = ranges
-            .iter()
-            .map(|range| range.to)
-            .max_by_key(|to| to.time)
-            .map(|to| format!(" and ends with {to}"));
-        Error::Invalid(format!(
-            "the backup has no {what}{}{}; `backup list` shows what it has",
-            first.unwrap_or_default(),
-            last.unwrap_or_default()
-        ))
-    }
-}
-
-fn ambiguous(what: &str, chains: &[&Chain]) -> Error {
-    let describe = |chain: &&Chain| {
-        format!("{} (cluster {:x}, until {})", chain.id, chain.id.cluster, times::format(chain.last_time()))
-    };
-    let list: Vec<String> = chains.iter().map(describe).collect();
-    Error::Invalid(format!("{what}; choose one with --chain: {}", list.join(", ")))
 }

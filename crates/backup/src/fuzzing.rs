@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::name::Name;
+use crate::name::{Kind, Name};
 use crate::seal::{Opener, Sealer};
 use crate::segment::Segment;
 use crate::{Catalog, Keys, Target, times};
@@ -38,7 +38,7 @@ pub fn listing(bytes: &[u8]) {
         drop(catalog.route_to(Target::Revision(range.to.revision)));
     }
     let snapshots: usize = catalog.chains.iter().map(|chain| chain.snapshots.len()).sum();
-    assert!(snapshots == 0 || catalog.expired(i64::MAX).0.len() < snapshots);
+    assert!(snapshots == 0 || catalog.retained(i64::MAX).iter().any(|name| name.kind == Kind::Snapshot));
 }
 
 /// Reads the bytes as a key file, a duration and a time. A time since 1970 must be read as it is written.

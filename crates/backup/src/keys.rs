@@ -1,7 +1,7 @@
 //! The key file: one key a line, in hexadecimal. The first key encrypts, and all keys decrypt.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 use ring::rand::{SystemRandom, generate};
@@ -10,7 +10,11 @@ use crate::{Error, Result};
 
 /// The keys of a backup.
 #[derive(Debug)]
-pub struct Keys(Vec<Key>);
+pub struct Keys {
+    all: Vec<Key>,
+    /// The key file, if it can be read again. A pipe cannot.
+    file: Option<PathBuf>,
+}
 
 /// One key. `Debug` does not print the secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +42,7 @@ impl Keys {
     /// The keys of a backup that is not encrypted.
     #[must_use]
     pub fn none() -> Self {
-        Self(vec![Key::NONE])
+        Self { all: vec![Key::NONE], file: None }
     }
 
     /// Reads a key file.
@@ -48,7 +52,17 @@ impl Keys {
     pub fn read(path: &Path) -> Result<Self> {
         let name = path.display();
         let bytes = std::fs::read(path).map_err(Error::io(format!("cannot read the key file {name}")))?;
-        Self::parse(&bytes).map_err(|error| Error::Invalid(format!("{name}: {error}")))
+        let keys = Self::parse(&bytes).map_err(|error| Error::Invalid(format!("{name}: {error}")))?;
+        Ok(Self { file: std::path::absolute(path).ok().filter(|path| path.is_file()), ..keys })
+    }
+
+    /// The keys that the key file has now, if they have changed. The key that encrypts stays while the file has it,
+    /// because the copies of the file may still lack a new key.
+    pub(crate) fn changed(&self) -> Result<Option<Self>> {
+        let Some(file) = &self.file else { return Ok(None) };
+        let mut keys = Self::read(file)?;
+        keys.all.sort_by_key(|key| *key != self.first());
+        Ok((keys.all != self.all).then_some(keys))
     }
 
     /// Reads the text of a key file. `#` begins a comment.
@@ -68,7 +82,11 @@ impl Keys {
                 })?);
             }
         }
-        if keys.is_empty() { Err(invalid("there is no key".to_owned())) } else { Ok(Self(keys)) }
+        if keys.is_empty() {
+            Err(invalid("there is no key".to_owned()))
+        } else {
+            Ok(Self { all: keys, file: None })
+        }
     }
 
     /// The line of a new random key for a key file.
@@ -82,16 +100,16 @@ impl Keys {
     /// The ids of the keys, which are not secret.
     #[must_use]
     pub fn ids(&self) -> Vec<u64> {
-        self.0.iter().map(Key::id).collect()
+        self.all.iter().map(Key::id).collect()
     }
 
     /// The key for new objects.
     pub(crate) fn first(&self) -> Key {
-        self.0[0]
+        self.all[0]
     }
 
     pub(crate) fn find(&self, id: u64) -> Option<Key> {
-        self.0.iter().copied().find(|key| key.id() == id)
+        self.all.iter().copied().find(|key| key.id() == id)
     }
 }
 

@@ -24,6 +24,7 @@
 //! point, and [`Restored::point`] names that point.
 
 mod catalog;
+mod choice;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
@@ -37,6 +38,7 @@ mod retention;
 mod run;
 mod seal;
 mod segment;
+mod sighting;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,10 @@ use std::fmt;
 use crate::Point;
 use crate::keys::random;
 
-/// Identifies a chain. It is displayed as its random number, which is what users type.
+/// Identifies a chain. It is displayed as its number, which is what users type.
+///
+/// The first four digits of the number are the *lineage*, and the others are random. The chains of one cluster and one
+/// lineage are parts of one history. A source that was restored, wiped or replaced gets the next free lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ChainId {
@@ -17,6 +20,25 @@ pub struct ChainId {
 impl ChainId {
     pub(crate) fn random(cluster: u64) -> Self {
         Self { cluster, number: u64::from_be_bytes(random()) >> 16 }
+    }
+
+    pub(crate) fn in_lineage(cluster: u64, lineage: u16) -> Self {
+        Self { cluster, number: u64::from(lineage) << 32 | u64::from(u32::from_be_bytes(random())) }
+    }
+
+    pub(crate) const fn lineage(self) -> u16 {
+        (self.number >> 32 & 0xffff) as u16
+    }
+
+    pub(crate) const fn has_lineage_of(self, other: Self) -> bool {
+        self.cluster == other.cluster && self.lineage() == other.lineage()
+    }
+
+    /// Reads exactly what [`directory`](Self::directory) writes.
+    pub(crate) fn parse(directory: &str) -> Option<Self> {
+        let (cluster, number) = directory.split_once('-')?;
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        Some(Self { cluster: hex(cluster)?, number: hex(number)? }).filter(|id| id.directory() == directory)
     }
 
     /// The directory of the chain's objects.

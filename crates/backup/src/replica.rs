@@ -20,6 +20,8 @@ use crate::{Error, Point, Result};
 
 /// The number of changes that a compaction deletes in one batch.
 const COMPACTION_CHUNK: usize = 10_000;
+/// The number of keys that are compared at a time. Each may have a large value.
+const COMPARED_KEYS: i64 = 16;
 
 /// Where a replay stops. Later revisions and observations are left out.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +78,8 @@ impl Observed {
 pub(crate) struct Hashes {
     pub(crate) are_checked: bool,
     pub(crate) equal: usize,
+    /// The hashes that cover etcd's record of `--bump-revision`, which a replica does not have.
+    pub(crate) incomparable: usize,
     /// The last point that is known to be right.
     confirmed: Point,
     is_bumped: bool,
@@ -96,6 +100,7 @@ impl Hashes {
             }
             return Ok(());
         }
+        self.incomparable += usize::from(self.is_bumped);
         // Without a live key, etcd's hash depends on how far its compaction has come.
         let mut live = RangeOptions::prefix("");
         (live.revision, live.count_only) = (revision, true);
@@ -139,7 +144,8 @@ impl Replica {
             users: (until, users),
             snapshot_users: users,
         };
-        let hashes = Hashes { are_checked: true, equal: 0, confirmed: snapshot.end(), is_bumped };
+        let hashes =
+            Hashes { are_checked: true, equal: 0, incomparable: 0, confirmed: snapshot.end(), is_bumped };
         Ok(Self { store, lessor, backend, position, observed, hashes, _directory: directory })
     }
 
@@ -158,6 +164,20 @@ impl Replica {
 
     pub(crate) fn reader(&self) -> mvcc::Reader {
         self.store.reader()
+    }
+
+    /// Whether another state has the same keys, with the same values, revisions and leases.
+    pub(crate) fn has_keys_of(&self, other: &mvcc::Reader) -> Result<bool> {
+        let (reader, mut range) = (self.reader(), RangeOptions::prefix(""));
+        range.limit = COMPARED_KEYS;
+        loop {
+            let page = reader.range(&range)?.key_values()?;
+            if page != other.range(&range)?.key_values()? {
+                return Ok(false);
+            }
+            let Some(last) = page.last() else { return Ok(true) };
+            range.key = [&last.key[..], &[0]].concat().into();
+        }
     }
 
     /// Applies the records of a segment that are new and within the limit. After an error the replica is useless.

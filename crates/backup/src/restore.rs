@@ -2,11 +2,11 @@
 
 use std::fs::File;
 
-use changes::Record;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use crate::catalog::Route;
+use crate::catalog::{Chain, Route};
+use crate::choice::{ambiguous, furthest};
 use crate::name::{Name, Object};
 use crate::replica::{Limit, Replica};
 use crate::{Backup, Catalog, Error, Point, Result, Target, blocking, joined};
@@ -20,7 +20,7 @@ const READ_AHEAD: usize = 12;
 pub struct RestoreOptions {
     /// The point.
     pub target: Target,
-    /// The chain, as it is displayed. It is needed only if several chains have the point.
+    /// The chain, as it is displayed. It is needed only if several chains have different states at the point.
     pub chain: Option<String>,
     /// Whether to accept a history that does not have the `HashKV` that the source reported.
     pub skip_hash_check: bool,
@@ -81,13 +81,12 @@ impl Backup {
         let mut catalog = self.catalog().await?;
         let highest_revision = catalog.objects().map(|object| object.name.last).max().unwrap_or(0);
         options.chain.as_deref().map(|chain| catalog.select(chain)).transpose()?;
-        let (result, before) = match catalog.route_to(options.target) {
-            Ok(route) => (self.reach(&route, options).await, route.snapshot.name.until),
-            Err(error) => (Err(error), catalog.chain_of(options.target)?.first_time()),
-        };
-        match result {
+        let chains = catalog.candidates(options.target)?;
+        match self.reach(&chains, options).await {
             Ok(replica) => Ok(Restored { backup: self.clone(), replica, highest_revision }),
             Err(error @ Error::Broken { restorable: None, .. }) => {
+                let route = chains[0].route_to(options.target);
+                let before = route.map_or_else(|_| chains[0].first_time(), |route| route.snapshot.name.until);
                 Err(error.after(self.last_point(&catalog, before).await?))
             }
             Err(error) => Err(error),
@@ -104,63 +103,92 @@ impl Backup {
         }
     }
 
-    /// Replays a route up to the target. An error that only the names show is returned after the replay, so that the
-    /// point which it calls restorable has been restored once.
-    async fn reach(&self, route: &Route, options: &RestoreOptions) -> Result<Replica> {
-        let (limit, obstacle) = match options.target {
-            Target::Latest => (Limit::NONE, route.gap()),
-            Target::Revision(revision) => {
+    /// Restores the target from the best of its candidates.
+    async fn reach(&self, chains: &[&Chain], options: &RestoreOptions) -> Result<Replica> {
+        if let Target::Revision(revision) = options.target {
+            return self.reach_revision(chains, revision, options).await;
+        }
+        self.compare_histories(chains, options).await?;
+        if let Target::Time(time) = options.target {
+            let sighting = self.sighting(chains, time).await?;
+            let (route, limit) =
+                (sighting.chain.route_to(options.target)?, Limit { revision: sighting.revision, time });
+            return self.follow(&route, limit, sighting.obstacle, options).await;
+        }
+        let route = furthest(chains)?.route_to(Target::Latest)?;
+        self.follow(&route, Limit::NONE, route.gap(), options).await
+    }
+
+    /// Fails unless the chains of other lineages agree with the first chain in their last common revision.
+    async fn compare_histories(&self, chains: &[&Chain], options: &RestoreOptions) -> Result<()> {
+        let first = chains[0];
+        for other in chains {
+            if other.id.has_lineage_of(first.id) {
+                continue;
+            }
+            let (pair, common) = ([first, *other], first.end().revision.min(other.end().revision));
+            self.reach_revision(&pair, common, options).await.map_err(|error| match error {
+                Error::Invalid(_) | Error::Broken { .. } => {
+                    ambiguous("two chains of this time may have different histories", &pair)
+                }
+                error => error,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Restores a revision from each chain, because only the keys show that the choice does not matter. A broken chain is
+    /// passed over if another chain of its lineage has the revision.
+    async fn reach_revision(
+        &self,
+        chains: &[&Chain],
+        revision: i64,
+        options: &RestoreOptions,
+    ) -> Result<Replica> {
+        let differ = || ambiguous(&format!("several chains have a revision {revision}"), chains);
+        let (mut kept, mut whole, mut broken) = (None::<Replica>, Vec::new(), None);
+        for chain in chains {
+            let replay = async {
+                let route = chain.route_to(Target::Revision(revision))?;
                 let lacking =
                     || Error::broken(format!("the objects that lead to revision {revision} are missing"));
-                let gap = || route.gap().unwrap_or_else(lacking);
-                (Limit { revision, ..Limit::NONE }, (revision > route.end.revision).then(gap))
+                let obstacle = (revision > route.end.revision).then(|| route.gap().unwrap_or_else(lacking));
+                self.follow(&route, Limit { revision, ..Limit::NONE }, obstacle, options).await
+            };
+            match replay.await {
+                Ok(replica) => {
+                    whole.push(chain.id);
+                    match kept.as_ref().map(Replica::reader) {
+                        Some(first) => blocking(move || replica.has_keys_of(&first))
+                            .await?
+                            .then_some(())
+                            .ok_or_else(differ)?,
+                        None => kept = Some(replica),
+                    }
+                }
+                Err(error @ Error::Broken { .. }) => broken = broken.or(Some(error)),
+                Err(error) => return Err(error),
             }
-            Target::Time(time) => {
-                let (revision, unreadable) = self.revision_at(route, time).await?;
-                (
-                    Limit { revision, time },
-                    unreadable.or_else(|| route.gap().filter(|_| time > route.end.time)),
-                )
-            }
-        };
+        }
+        let replica = kept.ok_or_else(|| broken.unwrap_or_else(differ))?;
+        let is_known = |chain: &&Chain| whole.iter().any(|id| id.has_lineage_of(chain.id));
+        if chains.iter().all(is_known) { Ok(replica) } else { Err(differ()) }
+    }
+
+    /// Replays a route up to a limit. An obstacle is returned after the replay, so that the point which it calls
+    /// restorable has been restored once.
+    async fn follow(
+        &self,
+        route: &Route,
+        limit: Limit,
+        obstacle: Option<Error>,
+        options: &RestoreOptions,
+    ) -> Result<Replica> {
         let mut replica = self.load(&route.snapshot).await?;
         replica.hashes.are_checked = !options.skip_hash_check;
         let replica = self.replay(replica, &within(route, limit), limit).await?;
         obstacle.map_or(Ok(()), |error| Err(error.after(Some(replica.point()))))?;
         Ok(replica)
-    }
-
-    /// The revision of the last observation up to a time. If the segment with that observation is broken, returns the
-    /// revision before the segment, and the error.
-    async fn revision_at(&self, route: &Route, time: i64) -> Result<(i64, Option<Error>)> {
-        let base = route.snapshot.name;
-        let may_have_it = |name: &Name| name.since < time && name.since.max(base.until) < name.until;
-        let mut candidates: Vec<&Object> = route.segments.iter().filter(|it| may_have_it(&it.name)).collect();
-        candidates.sort_by_key(|object| object.name.until);
-        let (mut found_time, mut found_revision) = (base.until, base.last);
-        while let Some(object) = candidates.pop().filter(|object| object.name.until > found_time) {
-            let scan = async {
-                let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
-                while let Some(record) = segment.next_record()? {
-                    match record {
-                        Record::Revision(next) => revision = next.revision,
-                        Record::Observation(next) if next.time > time => break,
-                        Record::Observation(next) if next.time > found_time => {
-                            (found_time, found_revision) = (next.time, revision.max(base.last));
-                        }
-                        _ => {}
-                    }
-                }
-                Ok(())
-            };
-            match scan.await {
-                Err(error @ Error::Broken { .. }) => {
-                    return Ok((object.name.start.max(base.last), Some(error)));
-                }
-                result => result?,
-            }
-        }
-        Ok((found_revision, None))
     }
 
     /// Downloads and imports a snapshot.

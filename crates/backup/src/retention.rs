@@ -1,7 +1,46 @@
 //! Which objects are no longer needed.
 
-use crate::Catalog;
-use crate::name::{Name, Object};
+use crate::catalog::Chain;
+use crate::name::{Kind, Name};
+use crate::{Catalog, times};
+
+/// How far back a restore must be possible.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Retention {
+    /// The window in milliseconds; `i64::MAX` keeps everything.
+    #[prost(int64, tag = "1")]
+    pub(crate) millis: i64,
+    /// When a user has chosen the window; 0 for the default.
+    #[prost(int64, tag = "2")]
+    pub(crate) chosen: i64,
+}
+
+/// The objects of a chain that have expired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Expiry {
+    /// Those that no restore from this snapshot or a later one needs.
+    Before(Name),
+    All,
+}
+
+impl Expiry {
+    pub(crate) fn covers(&self, name: &Name) -> bool {
+        match self {
+            Self::Before(base) if name.kind == Kind::Snapshot => name < base,
+            Self::Before(base) => !name.goes_beyond(base),
+            Self::All => true,
+        }
+    }
+}
+
+impl Chain {
+    /// The snapshot from which a restore to `cutoff` starts. A writer whose clock is behind gives old times to new
+    /// snapshots, so the search ends at the first snapshot in the window.
+    fn base(&self, cutoff: i64) -> Option<Name> {
+        let names = self.snapshots.iter().map(|it| it.name).filter(|name| !times::is_future(name.until));
+        names.take_while(|name| name.until <= cutoff).last()
+    }
+}
 
 impl Catalog {
     /// The start of the window that ends `now`. A time without snapshots counts as at most `gap_max`, so neither an outage
@@ -21,23 +60,29 @@ impl Catalog {
         reached.saturating_sub(left)
     }
 
-    /// The snapshots and the segments that no restore to `cutoff` or later needs. The newest snapshot before the cutoff
-    /// stays, with everything behind it. So the last chain stays, however old it is.
-    pub(crate) fn expired(&self, cutoff: i64) -> (Vec<Name>, Vec<Name>) {
-        let names = |objects: &[Object]| objects.iter().map(|object| object.name).collect::<Vec<_>>();
-        let base = |snapshots: &[Object]| names(snapshots).into_iter().rfind(|name| name.until <= cutoff);
-        let newest =
-            self.chains.iter().filter_map(|chain| base(&chain.snapshots)).map(|name| name.until).max();
-        let (mut snapshots, mut segments) = (Vec::new(), Vec::new());
-        for chain in &self.chains {
-            if Some(chain.last_time()) < newest {
-                snapshots.extend(names(&chain.snapshots));
-                segments.extend(names(&chain.segments));
-            } else if let Some(base) = base(&chain.snapshots) {
-                snapshots.extend(names(&chain.snapshots).into_iter().filter(|name| *name < base));
-                segments.extend(names(&chain.segments).into_iter().filter(|name| !name.goes_beyond(&base)));
-            }
-        }
-        (snapshots, segments)
+    /// The chains with objects that no restore to `cutoff` or later needs. The newest snapshot before the cutoff stays,
+    /// with everything behind it. Only a later state of the same lineage replaces a whole chain, so the last state of a
+    /// cluster that has lost its data stays, however old it is.
+    pub(crate) fn expired(&self, cutoff: i64) -> Vec<(&Chain, Expiry)> {
+        let bases: Vec<Name> = self.chains.iter().filter_map(|chain| chain.base(cutoff)).collect();
+        let expiries = self.chains.iter().filter_map(|chain| {
+            let end = chain.end();
+            let descends = |base: &Name| base.chain.has_lineage_of(chain.id) && base.last >= end.revision;
+            let replaces =
+                |base: &Name| base.until > end.time && (descends(base) || chain.snapshots.is_empty());
+            let expiry =
+                if bases.iter().any(replaces) { Expiry::All } else { Expiry::Before(chain.base(cutoff)?) };
+            chain.names().any(|name| expiry.covers(name)).then_some((chain, expiry))
+        });
+        expiries.collect()
+    }
+
+    /// The names that stay.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(crate) fn retained(&self, cutoff: i64) -> Vec<Name> {
+        let expired = self.expired(cutoff);
+        let stays =
+            |name: &Name| !expired.iter().any(|(chain, it)| chain.id == name.chain && it.covers(name));
+        self.objects().map(|object| object.name).filter(stays).collect()
     }
 }

@@ -7,10 +7,16 @@
 //! follower ──records──► open chain ──sealed segments──► spool ──► job: save a segment ──► store
 //!     └──────snapshot, in a temporary file──────────────────────► job: save a snapshot ─────┘
 //! ```
+//!
+//! A state is reported as saved only while audits find the open chain whole, and the source is not fenced. A chain that
+//! fails its audit ends, and a new one begins.
 
+mod audit;
 mod jobs;
+mod link;
 mod monitor;
 mod open_chain;
+mod policy;
 mod spool;
 
 use std::pin::pin;
@@ -18,25 +24,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status;
-use changes::{Follower, Record, Snapshot, Update};
+use changes::{Discontinuity, Record, Snapshot, Update, UsersVersion};
 use client::Client;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at};
 
+use self::audit::Audit;
 use self::jobs::{Done, Jobs};
+use self::link::{Link, Origin, Predecessor};
 use self::monitor::Side;
 pub use self::monitor::{Level, Monitor};
-use self::open_chain::OpenChain;
+use self::open_chain::{Countdown, OpenChain};
+use self::policy::{Policy, check_encryption};
 use self::spool::Spool;
 use crate::name::{ChainId, Kind, Name};
-use crate::{Backup, Error, Result, joined, times};
+use crate::{Backup, Error, Point, Result, joined, times};
 
 /// How often the source's `HashKV` is recorded, and old objects are deleted.
 const HOUR: Duration = Duration::from_secs(3600);
 /// How long a stop waits for the source and the store.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// The observations that a stop waits for. The polls of the first two may have begun before the request to stop.
-const STOP_OBSERVATIONS: u8 = 3;
+/// The part of that time which is left for the store alone, and the longest wait for the source's users.
+const STOP_RESERVE: Duration = Duration::from_secs(4);
 /// The pause after a snapshot is this many times its duration, so that the source spends at most a tenth on snapshots.
 const SNAPSHOT_PAUSE_FACTOR: u32 = 9;
 
@@ -50,6 +59,9 @@ pub struct RunOptions {
     pub snapshot_interval: Duration,
     /// How far back a restore must be possible; `None` deletes nothing.
     pub retention: Option<Duration>,
+    /// Whether `retention` holds only for a new backup. An existing backup then keeps the retention that it records. If
+    /// it records none, nothing is deleted.
+    pub inherit_retention: bool,
     /// The temporary space for segments that wait for the store. While it is full, the source is not followed.
     pub spool_bytes: u64,
 }
@@ -60,6 +72,7 @@ impl Default for RunOptions {
             interval: Duration::from_secs(5),
             snapshot_interval: 24 * HOUR,
             retention: None,
+            inherit_retention: false,
             spool_bytes: 1 << 30,
         }
     }
@@ -69,6 +82,11 @@ impl RunOptions {
     /// The time between two polls of the source.
     fn tick(&self) -> Duration {
         (self.interval / 2).clamp(Duration::from_millis(1), Duration::from_secs(1))
+    }
+
+    /// The time between two audits. Each lists up to a day of segments, and clouds charge for that.
+    fn audit_interval(&self) -> Duration {
+        self.interval.saturating_mul(6).min(Duration::from_secs(30))
     }
 }
 
@@ -83,28 +101,42 @@ enum SnapshotState {
     Saving(ChainId, Instant),
 }
 
+/// What a stop still waits for.
+#[derive(Clone, Copy, Debug)]
+struct Stopping {
+    countdown: Countdown,
+    /// The users at the stop, until an observation records them. Most polls do not ask for the users.
+    users: Option<UsersVersion>,
+    /// Whether the stop has requested its one snapshot.
+    has_requested: bool,
+}
+
 struct Run {
-    backup: Backup,
     options: RunOptions,
     monitor: Arc<Monitor>,
     jobs: Jobs,
     running: JoinSet<Done>,
-    follower: Option<Follower>,
-    /// The number of followers that were opened. Each takes the next endpoint.
+    link: Option<Link>,
+    /// The number of links that were opened. Each takes the next endpoint.
     opened: usize,
     is_opening: bool,
     is_saving: bool,
     is_tidying: bool,
+    is_auditing: bool,
     /// Whether this process has saved a snapshot or a segment.
     has_saved: bool,
     chain: Option<OpenChain>,
+    predecessor: Option<Predecessor>,
+    /// Why the last chain cannot be restored, until a new chain has a snapshot.
+    damage: Option<Error>,
     spool: Spool,
     snapshot: SnapshotState,
     next_hash: Instant,
     next_tidy: Instant,
-    /// After the request to stop: the number of later observations to wait for.
-    stopping: Option<u8>,
-    stop_time: i64,
+    /// The earliest time at which a failed write starts the retention.
+    next_rescue: Instant,
+    next_audit: Instant,
+    stopping: Option<Stopping>,
 }
 
 impl Backup {
@@ -113,8 +145,8 @@ impl Backup {
     /// monitor, and the calls are repeated.
     ///
     /// # Errors
-    /// At the start, the store cannot be listed or the source refuses the user. The temporary directory failed. At the
-    /// stop, the store did not take the last changes.
+    /// At the start, the store cannot be listed or the source refuses the user. The backup is encrypted, and there is
+    /// no key. The temporary directory failed. At the stop, the store did not take the last changes, or has lost objects.
     pub async fn run(
         &self,
         client: &Client,
@@ -124,58 +156,88 @@ impl Backup {
     ) -> Result<()> {
         let (mut stop, now) = (pin!(stop), Instant::now());
         let spool = Spool::new(self.temp_file()?);
-        let chain = tokio::select! {
-            chain = OpenChain::newest(self, &monitor) => chain?,
+        let survey = async {
+            let outline = self.store.outline().await?;
+            check_encryption(self, &outline).await?;
+            let chain = match outline.chains.iter().rfind(|chain| !times::is_future(chain.last_time())) {
+                Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
+                None => None,
+            };
+            let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, revision: None });
+            Result::<_>::Ok((Policy::new(self, &outline, &options).await?, chain, predecessor))
+        };
+        let (policy, chain, predecessor) = tokio::select! {
+            found = survey => found?,
             () = &mut stop => return Ok(()),
         };
+        policy.log(&monitor);
         let mut run = Run {
-            backup: self.clone(),
             jobs: Jobs {
                 backup: self.clone(),
                 client: client.clone(),
                 monitor: monitor.clone(),
                 tick: options.tick(),
+                policy: Arc::new(policy),
+                readable: Arc::default(),
             },
             options,
             monitor,
             running: JoinSet::new(),
-            follower: None,
+            link: None,
             opened: 0,
             is_opening: false,
             is_saving: false,
             is_tidying: false,
+            is_auditing: false,
             has_saved: false,
             chain,
+            predecessor,
+            damage: None,
             spool,
             snapshot: SnapshotState::Idle(now),
             next_hash: now,
             next_tidy: now,
+            next_rescue: now,
+            next_audit: now,
             stopping: None,
-            stop_time: i64::MAX,
         };
         run.until(stop).await?;
-        (run.stopping, run.stop_time) = (Some(STOP_OBSERVATIONS), times::now());
-        run.until(tokio::time::sleep(STOP_TIMEOUT)).await?;
-        run.warn_of_omissions();
-        match run.is_drained() && run.chain.as_ref().is_none_or(|chain| !chain.is_changed()) {
-            true => Ok(()),
-            false => {
-                Err(Error::Store(format!("the last changes were not saved to {}", self.store.location())))
-            }
-        }
+        Box::pin(run.stop()).await
     }
 }
 
 impl Run {
+    /// Saves what has happened up to now, and checks that it can be restored.
+    async fn stop(&mut self) -> Result<()> {
+        let (deadline, countdown) = (Instant::now() + STOP_TIMEOUT, Countdown::start());
+        let source = self.link.as_ref().map(|link| link.source.clone());
+        let users = timeout(STOP_RESERVE, async { source?.users().await.ok()? }).await.ok().flatten();
+        self.stopping = Some(Stopping { countdown, users, has_requested: false });
+        self.until(sleep_until(deadline - STOP_RESERVE)).await?;
+        self.unfollow().await?;
+        self.until(sleep_until(deadline)).await?;
+        self.warn_of_omissions();
+        if !self.is_drained() {
+            let location = self.jobs.backup.store.location();
+            return Err(Error::Store(format!("the last changes were not saved to {location}")));
+        }
+        if let Some(tail) = self.chain.as_ref().and_then(|chain| chain.tail)
+            && let Ok(done) = timeout_at(deadline, self.jobs.clone().audit(tail)).await
+        {
+            self.finish(done).await?;
+        }
+        self.damage.take().map_or(Ok(()), Err)
+    }
+
     /// Works until `end` is ready, or until a stop is complete.
     async fn until(&mut self, end: impl Future<Output = ()>) -> Result<()> {
         let (mut end, mut ticks) = (pin!(end), tokio::time::interval(self.options.interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !(self.stopping.is_some() && self.follower.is_none() && self.is_drained() && !self.is_tidying) {
+        while !(self.stopping.is_some() && self.link.is_none() && self.is_drained() && !self.is_tidying) {
             self.start_jobs()?;
             tokio::select! {
                 () = &mut end => break,
-                update = next(&mut self.follower) => self.take(update).await?,
+                update = next(&mut self.link) => self.take(update).await?,
                 Some(done) = self.running.join_next() => self.finish(joined(done)).await?,
                 _ = ticks.tick() => self.seal(OpenChain::is_due).await?,
             }
@@ -186,7 +248,7 @@ impl Run {
     /// Says what a stop has left out. That is no error: the source may have stopped first, or be lost.
     fn warn_of_omissions(&self) {
         let Some(chain) = &self.chain else { return };
-        if self.stopping != Some(0) {
+        if !self.stopping.is_some_and(|stopping| stopping.countdown.is_over()) {
             let (revision, time) = (chain.position.revision, times::format(chain.position.time));
             self.monitor.warn(&format!(
                 "the source was not followed up to the stop; changes after revision {revision} ({time}) are not saved"
@@ -205,71 +267,103 @@ impl Run {
         let now = Instant::now();
         self.monitor.update(|status| status.spooled_bytes = self.spool.bytes());
         if !self.is_saving
-            && let Some((name, object)) = self.spool.first().map_err(self.backup.temp_error())?
+            && let Some((name, object)) = self.spool.first().map_err(self.jobs.backup.temp_error())?
         {
             self.is_saving = true;
             self.running.spawn(self.jobs.clone().save_segment(name, object));
         }
-        if self.stopping.is_some() {
-            return Ok(());
-        }
-        if self.follower.is_none() && !self.is_opening && self.spool.bytes() < self.options.spool_bytes {
-            self.is_opening = true;
-            let position = self.chain.as_ref().map(|chain| chain.position.clone());
-            self.running.spawn(self.jobs.clone().open(self.opened, position));
-            self.opened += 1;
-        }
-        let (Some(follower), Some(chain)) = (&self.follower, &self.chain) else { return Ok(()) };
-        if matches!(self.snapshot, SnapshotState::Idle(earliest) if earliest <= now)
+        if let (Some(link), Some(chain), SnapshotState::Idle(earliest)) =
+            (&self.link, &self.chain, self.snapshot)
+            && (self.stop_needs_snapshot() || self.stopping.is_none() && earliest <= now)
             && let Some(reason) = chain.needs_snapshot(self.options.snapshot_interval)
         {
             self.monitor.info(&format!("taking a snapshot, because {reason}"));
-            follower.request_snapshot(self.backup.temp_file()?);
+            link.follower.request_snapshot(self.jobs.backup.temp_file()?);
             self.snapshot = SnapshotState::Receiving(now);
+            self.stopping = self.stopping.map(|stopping| Stopping { has_requested: true, ..stopping });
         }
-        if chain.has_snapshot() && self.next_hash <= now {
-            follower.request_hash();
+        if self.stopping.is_some() {
+            return Ok(());
+        }
+        let tail = self.chain.as_ref().and_then(|chain| chain.tail);
+        if self.link.is_none() && !self.is_opening && self.spool.bytes() < self.options.spool_bytes {
+            self.is_opening = true;
+            let origin = match &self.chain {
+                Some(chain) => Origin::Chain(chain.position.clone(), tail.filter(|_| self.opened > 0)),
+                None => Origin::After(self.predecessor),
+            };
+            self.running.spawn(self.jobs.clone().open(self.opened, origin));
+            self.opened += 1;
+        }
+        if let Some(tail) = tail.filter(|_| self.next_audit <= now && !self.is_auditing) {
+            self.is_auditing = true;
+            self.running.spawn(self.jobs.clone().audit(tail));
+        }
+        if let Some(link) = self.link.as_ref().filter(|_| tail.is_some() && self.next_hash <= now) {
+            link.follower.request_hash();
             self.next_hash = now + HOUR;
         }
-        if chain.has_snapshot() && self.next_tidy <= now && !self.is_tidying {
-            (self.next_tidy, self.is_tidying) = (now + HOUR, true);
-            self.running.spawn(self.jobs.clone().tidy(chain.id, self.options.clone()));
-        }
+        self.start_tidying(now);
         Ok(())
     }
 
-    async fn take(&mut self, update: changes::Result<Update>) -> Result<()> {
+    /// Starts the retention if it is due, or if the store refuses writes and so may be full.
+    fn start_tidying(&mut self, now: Instant) {
+        let is_audited = self.chain.as_ref().is_some_and(|chain| chain.is_confirmed && chain.is_audited());
+        let is_due = is_audited && self.link.is_some() && self.next_tidy <= now;
+        let may_be_full = || self.monitor.update(|status| std::mem::take(&mut status.has_refused_write));
+        if !self.is_tidying && (is_due || self.next_rescue <= now && may_be_full()) {
+            (self.next_tidy, self.is_tidying) = (now + HOUR, true);
+            self.running.spawn(self.jobs.clone().tidy(self.options.snapshot_interval, is_audited));
+        }
+    }
+
+    fn stop_needs_snapshot(&self) -> bool {
+        self.stopping.is_some_and(|stopping| !stopping.has_requested)
+            && self.chain.as_ref().is_some_and(|chain| !chain.has_snapshot() || chain.lacks_users())
+    }
+
+    async fn take(&mut self, update: Result<Update>) -> Result<()> {
         match update {
-            Ok(Update::Records(records)) => self.add(&records).await,
+            Ok(Update::Records(records)) => self.add(records).await,
             Ok(Update::Snapshot(snapshot)) => self.received(snapshot).await,
             Ok(_) => Ok(()),
             Err(error) => self.lost(error).await,
         }
     }
 
-    async fn add(&mut self, records: &[Record]) -> Result<()> {
-        for record in records {
+    async fn add(&mut self, records: Vec<Record>) -> Result<()> {
+        for mut record in records {
             let is_drained = self.is_drained();
             let Some(chain) = &mut self.chain else { break };
-            chain.add(record);
-            if let Record::Observation(observation) = record {
-                if is_drained && chain.has_snapshot() && !chain.is_changed() {
-                    self.monitor.saved(chain.position.revision, observation.time);
-                }
-                self.stopping =
-                    self.stopping.map(|left| left.saturating_sub((observation.time > self.stop_time).into()));
+            if let (Record::Observation(observation), Some(stopping)) = (&mut record, &mut self.stopping) {
+                stopping.countdown.observe(observation.time);
+                let polled = observation.users.or(chain.observed_users);
+                let users = stopping.users.take_if(|_| stopping.countdown.is_over());
+                let is_newer =
+                    |it: &UsersVersion| polled.is_none_or(|old| old != *it && old.revision <= it.revision);
+                observation.users = users.filter(is_newer).or(observation.users);
+            }
+            chain.add(&record);
+            if chain.has_diverged() {
+                self.monitor.reset(0, 0);
+                return self.end_chain("another process has saved another history in this one", false).await;
+            }
+            if is_drained && !chain.is_changed() && chain.is_trusted() {
+                self.monitor.saved(chain.position.revision, chain.position.time);
             }
             self.seal(OpenChain::is_full).await?;
         }
         if self.chain.as_ref().is_some_and(|chain| times::is_future(chain.position.time)) {
-            self.monitor.warn("a new chain begins, because the clock was set back");
-            self.unfollow().await?;
-            self.chain = None;
+            self.end_chain("the clock was set back", true).await?;
         } else if self.spool.bytes() >= self.options.spool_bytes {
             self.monitor
                 .warn("the spool is full; the source is followed again when the store has taken the spool");
             self.unfollow().await?;
-        } else if self.stopping == Some(0) && !matches!(self.snapshot, SnapshotState::Receiving(_)) {
+        } else if self.stopping.is_some_and(|it| it.countdown.is_over())
+            && !self.stop_needs_snapshot()
+            && !matches!(self.snapshot, SnapshotState::Receiving(_))
+        {
             self.unfollow().await?;
         }
         Ok(())
@@ -278,9 +372,9 @@ impl Run {
     /// Moves the open segment to the spool if a condition holds.
     async fn seal(&mut self, when: fn(&OpenChain) -> bool) -> Result<()> {
         let Some(chain) = self.chain.as_mut().filter(|chain| when(chain)) else { return Ok(()) };
-        let (name, object) = chain.seal(&self.backup).await;
+        let (name, object) = chain.seal(&self.jobs.backup, self.jobs.policy.retention()).await;
         // A segment without its snapshot would look as if the snapshot were lost.
-        self.spool.push(name, &object, !chain.has_snapshot()).map_err(self.backup.temp_error())
+        self.spool.push(name, &object, !chain.has_snapshot()).map_err(self.jobs.backup.temp_error())
     }
 
     async fn received(&mut self, snapshot: changes::Result<Snapshot>) -> Result<()> {
@@ -307,25 +401,36 @@ impl Run {
             }
             Err(error) => {
                 self.snapshot = SnapshotState::Idle(earliest);
-                self.source_failed("cannot take a snapshot", error)
+                self.source_failed("cannot take a snapshot", &error.into())
             }
         }
     }
 
-    /// Handles the end of a follower, or the failure to open one.
-    async fn lost(&mut self, error: changes::Error) -> Result<()> {
+    /// Handles the end of a link, or the failure to open one.
+    async fn lost(&mut self, error: Error) -> Result<()> {
+        if let Error::Changes(changes::Error::Discontinued(reason)) = error {
+            let goes_on = matches!(reason, Discontinuity::Compacted(_) | Discontinuity::FarBehind(_));
+            return self.end_chain(&reason.to_string(), goes_on).await;
+        }
         self.unfollow().await?;
-        let changes::Error::Discontinued(reason) = error else {
-            return self.source_failed("cannot follow the source", error);
-        };
+        self.source_failed("cannot follow the source", &error)
+    }
+
+    /// Ends the open chain. `goes_on` says whether the source still has the same history.
+    async fn end_chain(&mut self, reason: &str, goes_on: bool) -> Result<()> {
         self.monitor.warn(&format!("a new chain begins, because {reason}"));
-        self.chain = None;
+        self.unfollow().await?;
+        let ended =
+            self.chain.take().map(|it| Predecessor { chain: it.id, revision: Some(it.position.revision) });
+        self.predecessor = ended
+            .or(self.predecessor)
+            .map(|it| Predecessor { revision: it.revision.filter(|_| goes_on), ..it });
         Ok(())
     }
 
-    fn source_failed(&self, what: &str, error: changes::Error) -> Result<()> {
+    fn source_failed(&self, what: &str, error: &Error) -> Result<()> {
         let refusals = [status::PERMISSION_DENIED, status::USER_EMPTY, status::AUTH_FAILED];
-        if let changes::Error::Source(error) = &error
+        if let Error::Changes(changes::Error::Source(error)) = error
             && !self.has_saved
             && refusals.into_iter().any(|refusal| error.is(refusal))
         {
@@ -335,34 +440,34 @@ impl Run {
         Ok(())
     }
 
-    /// Drops the follower, and with it a snapshot that is being received. A chain that has no other snapshot ends.
+    /// Drops the link, and with it a snapshot that is being received. A chain that has no other snapshot ends.
     async fn unfollow(&mut self) -> Result<()> {
-        self.follower = None;
+        self.link = None;
         self.seal(OpenChain::is_changed).await?;
         if let SnapshotState::Receiving(_) = self.snapshot {
             self.snapshot = SnapshotState::Idle(Instant::now());
         }
         let is_saving = |id| matches!(self.snapshot, SnapshotState::Saving(saving, _) if saving == id);
         if let Some(chain) = self.chain.take_if(|chain| !chain.has_snapshot() && !is_saving(chain.id)) {
-            self.spool.release(chain.id, |_| false).map_err(self.backup.temp_error())?;
+            self.spool.release(chain.id, |_| false).map_err(self.jobs.backup.temp_error())?;
         }
         Ok(())
     }
 
     async fn finish(&mut self, done: Done) -> Result<()> {
         match done {
-            Done::Opened(endpoint, result) => {
+            Done::Opened(result) => {
                 self.is_opening = false;
                 match result {
                     Ok(_) if self.stopping.is_some() => {}
-                    Ok(follower) => self.follow(&endpoint, *follower),
+                    Ok(link) => self.follow(*link),
                     Err(error) => return self.lost(error).await,
                 }
             }
             Done::Segment(name) => {
                 (self.is_saving, self.has_saved) = (false, true);
-                self.monitor.saved(name.last, name.until);
-                self.spool.pop().map_err(self.backup.temp_error())?;
+                self.stored(name.end());
+                self.spool.pop().map_err(self.jobs.backup.temp_error())?;
             }
             Done::Snapshot(object, users) => {
                 let name = object.name;
@@ -371,42 +476,92 @@ impl Run {
                 }
                 (self.has_saved, self.next_tidy) = (true, Instant::now());
                 self.monitor.info(&format!("saved a snapshot of {} bytes: {}", object.bytes, name.end()));
-                self.monitor.saved(name.last, name.until);
                 self.monitor.update(|status| status.snapshot_time = name.until);
                 self.spool
                     .release(name.chain, |held| held.goes_beyond(&name))
-                    .map_err(self.backup.temp_error())?;
+                    .map_err(self.jobs.backup.temp_error())?;
                 if let Some(chain) = self.chain.as_mut().filter(|chain| chain.id == name.chain) {
+                    if !chain.has_snapshot() {
+                        (self.damage, self.next_audit) =
+                            (None, Instant::now() + self.options.audit_interval());
+                        self.monitor.reset(name.last, name.until);
+                    }
                     chain.snapshot_saved(object, users);
                 }
+                self.stored(name.end());
             }
-            Done::Tidied(broken) => {
-                self.is_tidying = false;
-                self.chain
-                    .iter_mut()
-                    .filter(|chain| Some(chain.id) == broken)
-                    .for_each(OpenChain::mark_broken);
+            Done::Audited(chain, jobs, audit) => {
+                (self.is_auditing, self.next_audit) = (false, Instant::now() + self.options.audit_interval());
+                self.jobs = *jobs;
+                return self.audited(chain, audit).await;
+            }
+            Done::Tidied(result) => {
+                (self.is_tidying, self.next_rescue) =
+                    (false, Instant::now() + 2 * self.options.audit_interval());
+                match result {
+                    Ok(()) | Err(Error::Invalid(_)) => return result,
+                    Err(error) => self.monitor.failed(Side::Store, &error.to_string()),
+                }
             }
         }
         Ok(())
     }
 
-    fn follow(&mut self, endpoint: &str, follower: Follower) {
-        let chain = self.chain.get_or_insert_with(|| {
+    /// Notes that the store has taken a point.
+    fn stored(&mut self, point: Point) {
+        let Some(chain) = self.chain.as_mut().filter(|chain| chain.id == point.chain) else { return };
+        let (is_trusted, Some(tail)) = (chain.is_trusted(), &mut chain.tail) else { return };
+        tail.end = tail.end.max(point);
+        if is_trusted {
+            self.monitor.saved(tail.end.revision, tail.end.time);
+        }
+    }
+
+    async fn audited(&mut self, id: ChainId, audit: Result<Audit>) -> Result<()> {
+        let Some(chain) = self.chain.as_mut().filter(|chain| chain.id == id) else { return Ok(()) };
+        match audit {
+            Ok(audit) => {
+                chain.take_audit(audit);
+                if let Some(tail) = chain.tail {
+                    self.stored(tail.end);
+                }
+            }
+            Err(error) => {
+                chain.audited = None;
+                let Error::Broken { problem, restorable } = &error else {
+                    self.monitor.failed(Side::Store, &error.to_string());
+                    return Ok(());
+                };
+                let (revision, time) = restorable.map_or((0, 0), |point| (point.revision, point.time));
+                self.monitor.reset(revision, time);
+                let goes_on = chain.is_confirmed && self.link.is_some();
+                self.end_chain(problem, goes_on).await?;
+                self.damage = Some(Error::Store(format!("the last changes cannot be restored: {problem}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn follow(&mut self, link: Link) {
+        if let Some(id) = link.new_chain {
             self.monitor.update(|status| status.chains += 1);
-            OpenChain::new(follower.start().clone())
-        });
-        let (revision, time) = (chain.position.revision, times::format(chain.position.time));
+            self.chain = Some(OpenChain::new(id, link.follower.start().clone()));
+        }
+        // An audit may have ended the chain that the link was opened for.
+        let Some(chain) = &mut self.chain else { return };
+        chain.skip_to(link.follower.start());
+        let (endpoint, revision, time) =
+            (&link.endpoint, chain.position.revision, times::format(chain.position.time));
         self.monitor
             .info(&format!("following {endpoint} after revision {revision} ({time}) in chain {}", chain.id));
-        self.follower = Some(follower);
+        self.link = Some(link);
     }
 }
 
-/// The next update; never without a follower.
-async fn next(follower: &mut Option<Follower>) -> changes::Result<Update> {
-    match follower {
-        Some(follower) => follower.next().await,
+/// The next update; never without a link.
+async fn next(link: &mut Option<Link>) -> Result<Update> {
+    match link {
+        Some(link) => link.next().await,
         None => std::future::pending().await,
     }
 }

@@ -13,9 +13,14 @@ use crate::{Error, Result};
 const MAGIC: &[u8] = b"etcd-rs backup\n";
 const VERSION: u8 = 1;
 /// The magic, the version, the id of the key and the salt.
-const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + 32;
+pub(crate) const HEADER_BYTES: usize = MAGIC.len() + 1 + 8 + 32;
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
+
+/// The id of the key that a header names.
+pub(crate) fn key_id(header: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(*header.strip_prefix(MAGIC)?.get(1..)?.first_chunk()?))
+}
 
 /// The cipher of one object.
 struct Cipher {
@@ -100,11 +105,11 @@ impl<W: Write> Opener<W> {
             .split_at_checked(HEADER_BYTES)
             .filter(|(header, _)| header.starts_with(MAGIC))
             .ok_or_else(|| broken("is damaged, or is not an object of a backup"))?;
-        let (version, id) = (header[MAGIC.len()], &header[MAGIC.len() + 1..]);
+        let version = header[MAGIC.len()];
         if version != VERSION {
             return Err(broken(&format!("has format {version}; it is damaged, or needs a newer etcd-rs")));
         }
-        let id = u64::from_be_bytes(*id.first_chunk().expect("the header has the id"));
+        let id = key_id(header).expect("the header has the id");
         let key = keys.find(id).ok_or_else(|| match (id == Key::NONE.id(), keys.first() == Key::NONE) {
             // Anyone could have written this object, so it must not count as authenticated.
             (true, _) => broken("is not encrypted, so it is read only without a key file"),

@@ -5,6 +5,7 @@ use changes::{Position, Record, UsersVersion};
 use prost::Message as _;
 
 use crate::name::Name;
+use crate::retention::Retention;
 use crate::{Error, Result};
 
 /// The first message of a segment.
@@ -16,6 +17,9 @@ pub(crate) struct SegmentHeader {
     /// The users in the last snapshot that the writer had saved. A later `run` takes a snapshot if they have changed.
     #[prost(message, optional, tag = "2")]
     pub(crate) users: Option<UsersVersion>,
+    /// The retention of the backup, if the writer knew it.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) retention: Option<Retention>,
 }
 
 impl SegmentHeader {

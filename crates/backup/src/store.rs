@@ -1,29 +1,34 @@
 //! The place of a backup: a directory, or a prefix in S3, Google Cloud Storage or Azure Blob Storage.
 
+mod cloud;
+mod listing;
+mod place;
+
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use futures_util::{StreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, PutResult};
 
+pub(crate) use self::listing::{Listed, Stamp};
+use self::place::Place;
 use crate::name::{Name, Object};
-use crate::seal::{Opener, Sealer};
+use crate::seal::{self, Opener, Sealer};
 use crate::segment::Segment;
-use crate::{Backup, Catalog, Error, Result, blocking};
+use crate::{Backup, Error, Result, blocking};
 
 /// Large objects are read and written in parts of this size, so that each request ends within its timeout.
 const PART_BYTES: usize = 8 << 20;
+/// A request to a cloud may take this long, and the time that its bytes need on the slowest link.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SLOWEST_BYTES_PER_SECOND: u64 = 16_000;
 /// A file that a directory store has not finished after this time belongs to a killed process.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
@@ -31,6 +36,8 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
+    /// The client for writes, once the bucket has demanded checksums. Some servers refuse them.
+    with_checksums: Arc<OnceLock<Arc<dyn ObjectStore>>>,
     location: Arc<str>,
     directory: Option<PathBuf>,
 }
@@ -51,18 +58,9 @@ impl Store {
                 let files = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(&error))?;
                 (Arc::new(files.with_fsync(true).with_automatic_cleanup(true)), Some(path.into()))
             }
-            Place::Cloud { scheme, bucket, prefix } => {
-                let prefix = Path::parse(prefix).map_err(|error| invalid(&error))?;
-                (
-                    Arc::new(PrefixStore::new(
-                        cloud(scheme, bucket).map_err(|error| invalid(&error))?,
-                        prefix,
-                    )),
-                    None,
-                )
-            }
+            Place::Cloud(bucket) => (bucket.open(false).map_err(|error| invalid(&*error))?, None),
         };
-        Ok(Self { objects, location: location.into(), directory })
+        Ok(Self { objects, with_checksums: Arc::default(), location: location.into(), directory })
     }
 
     /// Like [`open`](Self::open), but creates a missing directory, which only its owner can read.
@@ -70,7 +68,7 @@ impl Store {
     /// # Errors
     /// The location is invalid, or the directory cannot be created.
     pub fn create(location: &str) -> Result<Self> {
-        if let Place::Directory(path) = Place::parse(location)? {
+        if let Place::Directory(path) = Place::parse_strictly(location)? {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
             let synced = created.and_then(|()| File::open(format!("{path}/.."))?.sync_all());
             // The parent of an existing directory may be closed to this user.
@@ -83,41 +81,63 @@ impl Store {
         Self::open(location)
     }
 
-    /// Lists the backup. No object is read, so this needs no key.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn catalog(&self) -> Result<Catalog> {
-        let first = Catalog::new(self.list().await?);
-        if first.problems().is_empty() {
-            return Ok(first);
-        }
-        // A listing is not atomic: it may have a new object and lack the one before. The next listing has that one.
-        let newest = first.objects().map(|object| object.name.until).max().unwrap_or(i64::MAX);
-        let mut listing = self.list().await?;
-        listing.retain(|(name, _)| Name::parse(name).is_none_or(|name| name.until <= newest));
-        Ok(Catalog::new(listing))
-    }
-
-    async fn list(&self) -> Result<Vec<(String, u64)>> {
-        let listing = self.objects.list(None).map_ok(|meta| (meta.location.to_string(), meta.size));
-        listing.try_collect().await.map_err(|error| self.failed("list", &error))
+    /// The absolute path of the directory; `None` for a cloud.
+    #[must_use]
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.directory.as_ref()?.canonicalize().ok()
     }
 
     pub(crate) fn location(&self) -> &str {
         &self.location
     }
 
-    pub(crate) async fn put(&self, name: &Name, object: Bytes) -> Result<()> {
-        let put = self.objects.put(&path(name), object.into()).await;
-        put.map(drop).map_err(|error| self.failed("write to", &error))
+    /// Limits the time of a request that carries this many bytes.
+    async fn within<T>(&self, bytes: usize, request: impl Future<Output = T>) -> Result<T> {
+        if self.directory.is_some() {
+            return Ok(request.await);
+        }
+        let limit = REQUEST_TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_BYTES_PER_SECOND);
+        let late = |_| Error::Store(format!("{} has not responded within {limit:?}", self.location));
+        tokio::time::timeout(limit, request).await.map_err(late)
+    }
+
+    fn writer(&self) -> &Arc<dyn ObjectStore> {
+        self.with_checksums.get().unwrap_or(&self.objects)
+    }
+
+    async fn send<T>(
+        &self,
+        bytes: usize,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T> {
+        self.within(bytes, request).await?.map_err(|error| self.failed("write to", &error))
+    }
+
+    /// Turns checksums on if a write has failed without one, as in a bucket with Object Lock. Returns whether it did.
+    pub(crate) fn adapt_to(&self, error: &Error) -> bool {
+        let Ok(Place::Cloud(bucket)) = Place::parse(&self.location) else { return false };
+        error.to_string().to_lowercase().contains("content-md5")
+            && bucket.open(true).is_ok_and(|objects| self.with_checksums.set(objects).is_ok())
+    }
+
+    pub(crate) async fn put(&self, name: &Name, object: Bytes) -> Result<Stamp> {
+        let bytes = object.len();
+        let result = self.send(bytes, self.writer().put(&path(name), object.into())).await?;
+        Ok(self.stamp(name, bytes as u64, &result).await)
+    }
+
+    /// The stamp that listings will have for an object that was just written.
+    async fn stamp(&self, name: &Name, bytes: u64, result: &PutResult) -> Stamp {
+        let file = self.directory.as_ref().map(|directory| directory.join(name.to_string()));
+        let metadata = blocking(|| fs::metadata(file?).ok()).await;
+        metadata
+            .map_or_else(|| Stamp::of_tag(bytes, result.e_tag.as_deref()), |it| Stamp::of_file(bytes, &it))
     }
 
     /// Deletes objects. Another `run` may have deleted them already.
-    pub(crate) async fn delete(&self, names: &[Name]) -> Result<()> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(path(name))).collect();
-        let mut results = self.objects.delete_stream(stream::iter(paths).boxed());
-        while let Some(result) = results.next().await {
+    pub(crate) async fn delete(&self, names: Vec<Name>) -> Result<()> {
+        let mut results = self.objects.delete_stream(stream::iter(names).map(|name| Ok(path(&name))).boxed());
+        while let Some(result) = self.within(listing::PAGE_BYTES, results.next()).await? {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(self.failed("delete in", &error)),
@@ -140,12 +160,27 @@ impl Store {
         }
     }
 
-    async fn get(&self, object: &Object, offset: u64) -> Result<Bytes> {
-        let (name, end) = (object.name, object.bytes.min(offset + PART_BYTES as u64));
+    /// The id of the key that the header of an object names. A damaged or deleted object names none.
+    pub(crate) async fn key_of(&self, object: &Object) -> Result<Option<u64>> {
+        match self.get(object, 0, seal::HEADER_BYTES).await {
+            Err(Error::Broken { .. }) => Ok(None),
+            header => Ok(seal::key_id(&header?)),
+        }
+    }
+
+    async fn get(&self, object: &Object, offset: u64, bytes_max: usize) -> Result<Bytes> {
+        let (name, end) = (object.name, object.bytes.min(offset + bytes_max as u64));
         if offset == end {
             return Ok(Bytes::new());
         }
-        self.objects.get_range(&path(&name), offset..end).await.map_err(|error| match error {
+        let (path, bytes) = (path(&name), usize::try_from(end - offset).unwrap_or(bytes_max));
+        let request = || self.within(bytes, self.objects.get_range(&path, offset..end));
+        // A restore has thousands of requests, so one connection that hangs must not end it.
+        let response = match request().await {
+            Ok(response) => response,
+            Err(_) => request().await?,
+        };
+        response.map_err(|error| match error {
             object_store::Error::NotFound { .. } => {
                 Error::broken(format!("{name} was deleted while it was read"))
             }
@@ -153,7 +188,7 @@ impl Store {
         })
     }
 
-    fn failed(&self, verb: &str, error: &object_store::Error) -> Error {
+    fn failed(&self, verb: &str, error: &dyn std::error::Error) -> Error {
         Error::Store(format!("cannot {verb} {}: {}", self.location, causes(error)))
     }
 }
@@ -166,11 +201,11 @@ impl Backup {
         sink: W,
         show: impl Fn(u64),
     ) -> Result<W> {
-        let first = self.store.get(object, 0).await?;
+        let first = self.store.get(object, 0, PART_BYTES).await?;
         let mut opener = Opener::new(&self.keys, &object.name.to_string(), &first, sink)?;
         for offset in (0..object.bytes).step_by(PART_BYTES).skip(1) {
             show(offset);
-            let part = self.store.get(object, offset).await?;
+            let part = self.store.get(object, offset, PART_BYTES).await?;
             opener = blocking(move || opener.push(&part).map(|()| opener)).await?;
         }
         blocking(|| opener.finish()).await
@@ -180,9 +215,9 @@ impl Backup {
         Segment::new(object.name, self.download(object, Vec::new(), |_| {}).await?.into())
     }
 
-    /// Saves a file as an object, and returns the object's size. The object appears only when it is complete.
-    pub(crate) async fn upload(&self, name: &Name, file: &Arc<File>) -> Result<u64> {
-        let failed = |error| self.store.failed("write to", &error);
+    /// Saves a file as an object, and returns its size and stamp. The object appears only when it is complete.
+    pub(crate) async fn upload(&self, name: &Name, file: &Arc<File>) -> Result<(u64, Stamp)> {
+        let store = &self.store;
         let length = file.metadata().map_err(self.temp_error())?.len();
         let mut sealer = Sealer::new(&self.keys, &name.to_string());
         let (mut pending, mut offset, mut size) = (Vec::new(), 0, 0);
@@ -205,23 +240,24 @@ impl Backup {
                 while pending.len() > PART_BYTES {
                     let upload = match &mut parts {
                         Some(upload) => upload,
-                        None => {
-                            parts.insert(self.store.objects.put_multipart(&path(name)).await.map_err(failed)?)
-                        }
+                        None => parts.insert(store.send(0, store.writer().put_multipart(&path(name))).await?),
                     };
                     let rest = pending.split_off(PART_BYTES);
-                    upload.put_part(std::mem::replace(&mut pending, rest).into()).await.map_err(failed)?;
+                    store
+                        .send(PART_BYTES, upload.put_part(std::mem::replace(&mut pending, rest).into()))
+                        .await?;
                 }
             }
             let Some(upload) = &mut parts else { return self.store.put(name, pending.into()).await };
-            upload.put_part(pending.into()).await.map_err(failed)?;
-            upload.complete().await.map(drop).map_err(failed)
+            store.send(pending.len(), upload.put_part(pending.into())).await?;
+            let result = store.send(PART_BYTES, upload.complete()).await?;
+            Ok(store.stamp(name, size, &result).await)
         }
         .await;
         if let (Err(_), Some(upload)) = (&result, &mut parts) {
-            drop(upload.abort().await);
+            drop(store.send(0, upload.abort()).await);
         }
-        result.map(|()| size)
+        result.map(|stamp| (size, stamp))
     }
 }
 
@@ -241,76 +277,17 @@ fn causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Place<'a> {
-    Directory(&'a str),
-    Cloud { scheme: &'a str, bucket: &'a str, prefix: &'a str },
-}
-
-impl<'a> Place<'a> {
-    fn parse(location: &'a str) -> Result<Self> {
-        // A mistyped URL must not become a directory.
-        let is_scheme =
-            |word: &str| !word.is_empty() && word.chars().all(|letter| letter.is_ascii_alphanumeric());
-        let place = match location.split_once(':').filter(|(scheme, _)| is_scheme(scheme)) {
-            None => Some(Self::Directory(location)),
-            Some(("file", rest)) => rest.strip_prefix("//").map(Self::Directory),
-            Some((scheme @ ("s3" | "gs" | "az"), rest)) => rest.strip_prefix("//").map(|rest| {
-                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-                Self::Cloud { scheme, bucket, prefix }
-            }),
-            Some(_) => None,
-        };
-        place.filter(|place| !matches!(place, Self::Directory("") | Self::Cloud { bucket: "", .. })).ok_or_else(|| {
-            Error::Invalid(format!(
-                "{location:?} is not a location; write a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
-                 az://CONTAINER/PREFIX, and the address of an S3 server into AWS_ENDPOINT_URL"
-            ))
-        })
-    }
-}
-
-fn cloud(scheme: &str, bucket: &str) -> object_store::Result<Arc<dyn ObjectStore>> {
-    // reqwest needs a default. If the process has one, it stays.
-    drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
-    // `run` repeats requests itself and reports each failure, and the other commands should not hang.
-    let retry =
-        RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(60), ..RetryConfig::default() };
-    Ok(match scheme {
-        "s3" => {
-            let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
-            let endpoints = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint];
-            if endpoints
-                .iter()
-                .filter_map(|key| builder.get_config_value(key))
-                .any(|url| url.starts_with("http://"))
-            {
-                builder = builder.with_allow_http(true);
-            }
-            Arc::new(builder.build()?)
-        }
-        "gs" => Arc::new(
-            GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).with_retry(retry).build()?,
-        ),
-        _ => {
-            Arc::new(MicrosoftAzureBuilder::from_env().with_container_name(bucket).with_retry(retry).build()?)
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_location_is_a_directory_or_a_known_url() {
-        let read = |text| Place::parse(text).ok();
-        assert_eq!(read("backups/a:b"), Some(Place::Directory("backups/a:b")));
-        assert_eq!(read("file:///var/b"), Some(Place::Directory("/var/b")));
-        assert_eq!(read("s3://b/x/y"), Some(Place::Cloud { scheme: "s3", bucket: "b", prefix: "x/y" }));
-        assert_eq!(read("az://b"), Some(Place::Cloud { scheme: "az", bucket: "b", prefix: "" }));
-        for text in ["", "s3://", "s3:/b", "s3:b", "S3://b", "https://host/b", "gs:///x", "file://"] {
-            assert_eq!(read(text), None, "{text}");
-        }
+    /// Regression: each request had 30 s, so a slow link never carried a part.
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_of_a_request_grows_with_its_size() {
+        let objects = Arc::new(object_store::memory::InMemory::new());
+        let store =
+            Store { objects, with_checksums: Arc::default(), location: "memory".into(), directory: None };
+        let slow = || tokio::time::sleep(Duration::from_secs(300));
+        assert!(store.within(PART_BYTES, slow()).await.is_ok() && store.within(1000, slow()).await.is_err());
     }
 }

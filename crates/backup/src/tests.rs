@@ -1,5 +1,7 @@
 //! Restores from backups that are written here from a known history, with every fault of every object.
 
+mod chains;
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -93,7 +95,7 @@ impl History {
             let (last, until, kind) = (end.revision, end.time, Kind::Segment);
             let name =
                 Name { chain: self.chain, start: start.revision, since: start.time, last, until, kind };
-            (name, SegmentHeader { start, users: None }.with(&records))
+            (name, SegmentHeader { start, users: None, retention: None }.with(&records))
         };
         cuts.windows(2).map(segment).collect()
     }
@@ -305,14 +307,14 @@ async fn compactions_quotas_and_changed_users_count_from_their_observation_on() 
 }
 
 #[test]
-fn a_point_that_two_chains_have_needs_a_choice() {
+fn a_time_that_two_clusters_have_needs_a_choice() {
     let names =
         |cluster| History::new(ChainId::random(cluster), 0).objects().into_iter().map(|(name, _)| name);
     let is_ambiguous = |catalog: &Catalog, target| {
         catalog.route_to(target).is_err_and(|error| error.to_string().contains("choose one with --chain"))
     };
     let (one_cluster, mut two) = (catalog(names(7).chain(names(7))), catalog(names(7).chain(names(8))));
-    assert!(is_ambiguous(&one_cluster, Target::Revision(5)) && one_cluster.route_to(Target::Latest).is_ok());
+    assert!(one_cluster.route_to(Target::Latest).is_ok());
     assert!(is_ambiguous(&two, Target::Latest) && is_ambiguous(&two, Target::Time(5000)));
     let chosen = two.chains[0].id;
     two.select(&chosen.to_string()).unwrap();
@@ -322,14 +324,19 @@ fn a_point_that_two_chains_have_needs_a_choice() {
 #[test]
 fn the_retention_keeps_what_every_later_time_needs() {
     let old: Vec<Name> = history().objects().into_iter().map(|(name, _)| name).collect();
-    let chain = ChainId::random(7);
-    let later = |name: &Name| Name { chain, since: name.since + 20_000, until: name.until + 20_000, ..*name };
+    let chain = ChainId::in_lineage(7, old[0].chain.lineage());
+    let later = |name: &Name| Name {
+        chain,
+        start: name.start + LAST,
+        last: name.last + LAST,
+        since: name.since + 20_000,
+        until: name.until + 20_000,
+        ..*name
+    };
     let all: Vec<Name> = old.iter().copied().chain(old.iter().map(later)).collect();
     let (whole, mut counts) = (catalog(all.clone()), Vec::new());
     for cutoff in (1250..40_000).step_by(250) {
-        let (snapshots, segments) = whole.expired(cutoff);
-        let rest =
-            catalog(all.iter().copied().filter(|name| !snapshots.contains(name) && !segments.contains(name)));
+        let rest = catalog(whole.retained(cutoff));
         assert!(rest.problems().is_empty(), "{cutoff}");
         for time in (cutoff..40_000).step_by(250) {
             let [before, after] =

@@ -3,8 +3,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use crate::name::Name;
 use crate::replica::Limit;
-use crate::{Backup, Error, Point, Result};
+use crate::retention::Expiry;
+use crate::{Backup, Catalog, Error, Point, Result};
+
+/// How often a verification begins again, because the retention has deleted all snapshots that it had listed.
+const REPEATS_MAX: usize = 3;
 
 /// The result of [`Backup::verify`].
 #[derive(Debug, Default)]
@@ -16,6 +21,8 @@ pub struct Verified {
     pub bytes: u64,
     /// How often a replay had the `HashKV` that the source had reported.
     pub hashes: usize,
+    /// The hashes that no replay can have, because they come from an etcd that was restored with `--bump-revision`.
+    pub incomparable_hashes: usize,
     /// The newest point that was restored.
     pub newest: Option<Point>,
     /// A message for each object that is damaged, missing or foreign, or needs another key.
@@ -28,6 +35,8 @@ struct Findings {
     verified: Verified,
     /// The problems without their points. Two routes may need the same object.
     known: BTreeSet<String>,
+    /// Each problem, with the object whose expiry ends it.
+    problems: Vec<(Name, String)>,
 }
 
 impl Findings {
@@ -37,12 +46,14 @@ impl Findings {
     }
 
     /// Records a broken object, and returns any other error.
-    fn add(&mut self, error: Error, before: Option<Point>) -> Result<()> {
+    fn add(&mut self, name: Name, error: Error, before: Option<Point>) -> Result<()> {
         let error = error.after(before);
         let Error::Broken { problem, restorable } = &error else { return Err(error) };
         self.reached(*restorable);
         if self.known.insert(problem.clone()) {
-            self.verified.problems.push(error.to_string());
+            self.problems.push((name, error.to_string()));
+        } else if let Some((known, _)) = self.problems.iter_mut().rfind(|it| it.1.starts_with(problem)) {
+            *known = name;
         }
         Ok(())
     }
@@ -55,14 +66,53 @@ impl Backup {
     /// # Errors
     /// There is no backup, or the store or the temporary directory failed. Broken objects are part of the result.
     pub async fn verify(&self, chain: Option<&str>) -> Result<Verified> {
-        let mut catalog = self.catalog().await?;
-        chain.map(|chain| catalog.select(chain)).transpose()?;
+        let mut repeats = 0;
+        loop {
+            let mut catalog = self.catalog().await?;
+            chain.map(|chain| catalog.select(chain)).transpose()?;
+            let verified = self.verify_listed(&catalog).await?;
+            if verified.newest.is_some() || !verified.problems.is_empty() {
+                return Ok(verified);
+            } else if repeats == REPEATS_MAX {
+                return Err(Error::Store(
+                    "the snapshots are deleted faster than they can be verified".to_owned(),
+                ));
+            }
+            repeats += 1;
+        }
+    }
+
+    /// Checks the objects of a catalog. Those that the retention deletes meanwhile are no problem.
+    pub(crate) async fn verify_listed(&self, catalog: &Catalog) -> Result<Verified> {
+        let Findings { mut verified, mut problems, .. } = self.examine(catalog).await?;
+        if !problems.is_empty() {
+            let now = self.store.outline().await?;
+            for old in &catalog.chains {
+                let new = now.chains.iter().find(|new| new.id == old.id);
+                let base = new.and_then(|new| new.snapshots.first());
+                let has_shrunk = new.is_none_or(|new| {
+                    base != old.snapshots.first() || new.segments.first() != old.segments.first()
+                });
+                let is_replaced =
+                    now.chains.iter().any(|it| !it.snapshots.is_empty() && it.last_time() > old.last_time());
+                let expiry =
+                    base.map(|base| Expiry::Before(base.name)).or(is_replaced.then_some(Expiry::All));
+                if let Some(expiry) = expiry.filter(|_| has_shrunk) {
+                    problems.retain(|(name, _)| name.chain != old.id || !expiry.covers(name));
+                }
+            }
+        }
+        let strays = catalog.strays().iter().map(|name| format!("{name:?} is not an object of a backup"));
+        verified.problems = problems.into_iter().map(|(_, problem)| problem).chain(strays).collect();
+        Ok(verified)
+    }
+
+    async fn examine(&self, catalog: &Catalog) -> Result<Findings> {
         let (mut findings, mut read) = (Findings::default(), BTreeSet::new());
         for chain in &catalog.chains {
-            chain
-                .missing_snapshot()
-                .map(|error| findings.add(error, findings.verified.newest))
-                .transpose()?;
+            if let Some(error) = chain.missing_snapshot() {
+                findings.add(chain.segments[0].name, error, findings.verified.newest)?;
+            }
             let mut before = findings.verified.newest;
             for leg in chain.legs() {
                 read.insert(leg.snapshot.name);
@@ -72,6 +122,7 @@ impl Backup {
                     Ok(replica) => {
                         read.extend(leg.segments.iter().map(|segment| segment.name));
                         findings.verified.hashes += replica.hashes.equal;
+                        findings.verified.incomparable_hashes += replica.hashes.incomparable;
                         // The revision of the next snapshot is restored from that snapshot, which may be broken.
                         let next = chain.snapshots.iter().find(|next| next.name > leg.snapshot.name);
                         let revision = leg.end.revision.min(next.map_or(i64::MAX, |next| next.name.last - 1));
@@ -79,13 +130,13 @@ impl Backup {
                             before = Some(Point { revision, ..leg.end });
                         }
                         findings.reached(before);
-                        leg.gap().map(|gap| findings.add(gap, None)).transpose()?;
+                        leg.gap().map(|gap| findings.add(leg.snapshot.name, gap, None)).transpose()?;
                     }
                     Err(error) => {
                         if let Error::Broken { restorable: Some(point), .. } = &error {
                             before = Some(*point);
                         }
-                        findings.add(error, before)?;
+                        findings.add(leg.snapshot.name, error, before)?;
                     }
                 }
             }
@@ -98,15 +149,13 @@ impl Backup {
                 self.show("reading the other objects", 0, 0);
                 match self.download(object, io::sink(), |_| {}).await {
                     Err(Error::Broken { problem, .. }) if !findings.known.contains(&problem) => {
-                        findings.verified.problems.push(problem);
+                        findings.problems.push((object.name, problem));
                     }
                     Ok(_) | Err(Error::Broken { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
         }
-        let strays = catalog.strays().iter().map(|name| format!("{name:?} is not an object of a backup"));
-        findings.verified.problems.extend(strays);
-        Ok(findings.verified)
+        Ok(findings)
     }
 }

@@ -1,29 +1,38 @@
 //! The work of `run` that waits for the source or the store.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use changes::{Follower, Position, UsersVersion};
+use changes::UsersVersion;
 use client::Client;
 
-use super::RunOptions;
+use super::audit::{Audit, Readable};
+use super::link::Link;
 use super::monitor::{Monitor, Side};
-use crate::name::{ChainId, Name, Object};
-use crate::{Backup, Result, times};
+use super::policy::{Policy, check_encryption};
+use crate::catalog::Chain;
+use crate::name::{ChainId, Kind, Name, Object};
+use crate::retention::Expiry;
+use crate::store::Listed;
+use crate::{Backup, Result, blocking, times};
 
+/// The number of expired segments that one listing collects.
+const EXPIRED_MAX: usize = 1 << 17;
 /// The pause after a failure of the store starts at a tick, and doubles up to this many ticks.
 const PAUSE_TICKS_MAX: u32 = 8;
 
 /// The result of a job.
 #[derive(Debug)]
 pub(super) enum Done {
-    Opened(String, changes::Result<Box<Follower>>),
+    Opened(Result<Box<Link>>),
     Segment(Name),
     Snapshot(Object, UsersVersion),
-    /// The chain that was checked, if its end cannot be restored.
-    Tidied(Option<ChainId>),
+    /// The jobs have the keys that the key file has now.
+    Audited(ChainId, Box<Jobs>, Result<Audit>),
+    Tidied(Result<()>),
 }
 
 /// What the jobs need.
@@ -33,28 +42,21 @@ pub(super) struct Jobs {
     pub(super) client: Client,
     pub(super) monitor: Arc<Monitor>,
     pub(super) tick: Duration,
+    pub(super) policy: Arc<Policy>,
+    pub(super) readable: Arc<Readable>,
 }
 
 impl Jobs {
-    /// Opens the follower with this number, at the next endpoint.
-    pub(super) async fn open(self, number: usize, position: Option<Position>) -> Done {
-        if number > 0 {
-            tokio::time::sleep(self.tick).await;
-        }
-        let endpoints = self.client.endpoints();
-        let endpoint = endpoints[number % endpoints.len()].clone();
-        let follower = Follower::open(&self.client, &endpoint, position, self.tick).await;
-        Done::Opened(endpoint, follower.map(Box::new))
-    }
-
     pub(super) async fn save_segment(self, name: Name, object: Bytes) -> Done {
-        self.persist(|| self.backup.store.put(&name, object.clone())).await;
+        let stamp = self.persist(|| self.backup.store.put(&name, object.clone())).await;
+        self.readable.lock().insert(name, stamp);
         Done::Segment(name)
     }
 
     pub(super) async fn save_snapshot(self, name: Name, file: File, users: UsersVersion) -> Done {
         let file = Arc::new(file);
-        let bytes = self.persist(|| self.backup.upload(&name, &file)).await;
+        let (bytes, stamp) = self.persist(|| self.backup.upload(&name, &file)).await;
+        self.readable.lock().insert(name, stamp);
         Done::Snapshot(Object { name, bytes }, users)
     }
 
@@ -69,37 +71,74 @@ impl Jobs {
                     }
                     return result;
                 }
-                Err(error) => self.monitor.failed(Side::Store, &error.to_string()),
+                Err(error) if self.backup.store.adapt_to(&error) => continue,
+                Err(error) => {
+                    self.monitor.update(|status| status.has_refused_write = true);
+                    self.monitor.failed(Side::Store, &error.to_string());
+                }
             }
             tokio::time::sleep(self.tick * ticks).await;
             ticks = (ticks * 2).min(PAUSE_TICKS_MAX);
         }
     }
 
-    /// Checks that the store still has the open chain, and deletes what the retention no longer needs.
-    pub(super) async fn tidy(self, open: ChainId, options: RunOptions) -> Done {
-        let store = &self.backup.store;
+    /// Deletes what the retention no longer needs. A state that can be restored must stay, so without an audit of
+    /// the open chain, the last snapshot of the lineage is read first.
+    pub(super) async fn tidy(self, snapshot_interval: Duration, is_audited: bool) -> Done {
         let tidy = async {
-            let catalog = store.catalog().await?;
-            if !catalog.chains.iter().any(|chain| chain.id == open && chain.is_whole_at_end()) {
-                return Ok(Some(open));
+            let store = self.backup.store.clone();
+            let outline = store.outline().await?;
+            check_encryption(&self.backup, &outline).await?;
+            blocking(move || store.delete_abandoned()).await;
+            self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
+            let Some(retention) = self.policy.retention() else { return Ok(()) };
+            let gap_max = times::millis(snapshot_interval).saturating_mul(2);
+            for (chain, expiry) in outline.expired(outline.cutoff(times::now(), retention.millis, gap_max)) {
+                let lineage = outline.chains.iter().filter(|it| it.id.has_lineage_of(chain.id));
+                let last = lineage
+                    .filter_map(|it| it.snapshots.last())
+                    .max_by_key(|it| (it.name.last, it.name.until));
+                if let Some(last) = last.filter(|_| !is_audited)
+                    && let Err(error) = self.read(*last).await
+                {
+                    self.monitor
+                        .warn(&format!("the old objects of chain {} stay, because {error}", chain.id));
+                    continue;
+                }
+                self.delete(chain, expiry).await?;
             }
-            store.delete_abandoned();
-            let Some(retention) = options.retention else { return Ok(None) };
-            let gap_max = times::millis(options.snapshot_interval).saturating_mul(2);
-            let cutoff = catalog.cutoff(times::now(), times::millis(retention), gap_max);
-            let (snapshots, segments) = catalog.expired(cutoff);
-            // No snapshot may stay without its segments, because a restore could take their absence for idleness.
-            store.delete(&snapshots).await?;
-            store.delete(&segments).await?;
-            if snapshots.len() + segments.len() > 0 {
-                self.monitor.info(&format!("deleted {} old objects", snapshots.len() + segments.len()));
-            }
-            Result::Ok(None)
+            Ok(())
         };
-        Done::Tidied(tidy.await.unwrap_or_else(|error: crate::Error| {
-            self.monitor.failed(Side::Store, &error.to_string());
-            None
-        }))
+        Done::Tidied(tidy.await)
+    }
+
+    async fn delete(&self, chain: &Chain, expiry: Expiry) -> Result<()> {
+        // No snapshot may stay without its segments, because a restore could take their absence for idleness.
+        let mut snapshots: Vec<Name> =
+            chain.snapshots.iter().map(|it| it.name).filter(|it| expiry.covers(it)).collect();
+        let (store, end) = (&self.backup.store, chain.end());
+        loop {
+            let mut segments = BTreeSet::new();
+            let add = |listed| {
+                if let Listed::Object { object: Object { name, .. }, .. } = listed
+                    && name.kind == Kind::Segment
+                    && expiry.covers(&name)
+                    && end.reaches(name.end())
+                    && segments.insert(name)
+                    && segments.len() > EXPIRED_MAX
+                {
+                    segments.pop_last();
+                }
+            };
+            store.list(Some((chain.id, 0)), add).await?;
+            let (count, is_last) = (snapshots.len() + segments.len(), segments.len() < EXPIRED_MAX);
+            store.delete(std::mem::take(&mut snapshots)).await?;
+            // `verify` recognises the retention by the first segment, which goes first.
+            store.delete(segments.into_iter().collect()).await?;
+            self.monitor.info(&format!("deleted {count} old objects"));
+            if is_last {
+                return Ok(());
+            }
+        }
     }
 }

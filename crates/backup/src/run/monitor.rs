@@ -41,6 +41,8 @@ pub(super) struct Status {
     pub(super) snapshot_time: i64,
     pub(super) spooled_bytes: u64,
     pub(super) chains: u64,
+    /// Whether a write has failed since old objects were last deleted.
+    pub(super) has_refused_write: bool,
     /// For each side, the number of failures and the time of the last one that was logged.
     failures: [(u64, i64); 2],
 }
@@ -86,8 +88,8 @@ impl Monitor {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.lock());
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
+        change(&mut self.lock())
     }
 
     /// Records that the state of this revision and time is in the store.
@@ -96,6 +98,11 @@ impl Monitor {
         if time >= status.saved_time || times::is_future(status.saved_time) {
             (status.saved_revision, status.saved_time) = (revision, time);
         }
+    }
+
+    /// Replaces the saved state, also by an older one.
+    pub(super) fn reset(&self, revision: i64, time: i64) {
+        self.update(|status| (status.saved_revision, status.saved_time) = (revision, time));
     }
 
     pub(super) fn info(&self, message: &str) {

@@ -19,7 +19,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("api", &[]),
     ("auth", &["api", "backend"]),
     ("backend", &["durable", "rocksdb"]),
-    ("backup", &["api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve"]),
+    (
+        "backup",
+        &["api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve", "state"],
+    ),
     ("bench", &["api"]),
     ("boltdb", &[]),
     ("changes", &["api", "backend", "boltdb", "client", "lease", "mvcc", "state"]),

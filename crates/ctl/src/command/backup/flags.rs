@@ -19,7 +19,11 @@ pub(super) static RUN: [Flag; 7] = [
     Flag::string("interval", "5s", "how often changes are saved"),
     KEY_FILE,
     Flag::string("listen-metrics", "", "serve /metrics over HTTP at this address, such as 127.0.0.1:2382"),
-    Flag::string("retention", "7d", "how far back a restore must be possible (0: delete nothing)"),
+    Flag::string(
+        "retention",
+        "7d",
+        "how far back a restore must be possible (0: delete nothing); without this flag, an existing backup keeps its retention",
+    ),
     Flag::string("snapshot-interval", "24h", "longest time between two snapshots"),
     Flag::string("spool-size", "1GiB", "temporary space for changes that wait for the store"),
     TEMP_DIR,
@@ -48,6 +52,6 @@ pub(super) static RESTORE_KEYS: [Flag; 10] = [
     TEMP_DIR,
     TO_REVISION,
     TO_TIME,
-    Flag::int("unchanged-since", "leave out the keys that were put after this revision of the cluster"),
+    Flag::int("unchanged-since", "leave out the keys that were changed after this revision of the cluster"),
     Flag::bool("yes", "write the changes; without this flag they are only shown"),
 ];

@@ -96,6 +96,14 @@ async fn verify(invocation: Invocation) -> Outcome {
             .newest
             .map_or_else(|| "Nothing can be restored".to_owned(), |it| format!("The newest point is {it}")))?;
     }
+    if found.incomparable_hashes > 0 {
+        err_line(format!(
+            "Warning: could not compare {}, because the source is an etcd that was restored with --bump-revision",
+            counted(found.incomparable_hashes, "HashKV result")
+        ));
+    } else if found.hashes == 0 {
+        err_line("Warning: the backup has no HashKV of the source that can be compared");
+    }
     match found.problems.len() {
         0 => Ok(()),
         count => Err(Failure::error(format!("the backup has {}", counted(count, "problem")))),

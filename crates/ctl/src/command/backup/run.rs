@@ -33,6 +33,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let (session, parsed) = super::begin(invocation, 1)?;
     let options = options(&parsed)?;
     let (keys, store) = (super::keys(&parsed)?, Store::create(super::location(&parsed)?)?);
+    let place = store.directory().map(|path| format!("the directory {}", path.display()));
     let backup = Backup::new(store, keys, super::temp_dir(&parsed, std::env::temp_dir()));
     let monitor = Arc::new(Monitor::new(log));
     if !parsed.is_set("key-file") {
@@ -47,6 +48,7 @@ async fn run(invocation: Invocation) -> Outcome {
         log(Level::Info, &format!("serving http://{bound}/metrics"));
         tokio::spawn(metrics::serve(listener, monitor.clone()));
     }
+    log(Level::Info, &format!("saving to {}", place.as_deref().unwrap_or(super::location(&parsed)?)));
     let client = session.connect().await?;
     let mut signals = Signals::listen()?;
     let stop = async {
@@ -71,6 +73,7 @@ fn options(parsed: &Parsed) -> Outcome<RunOptions> {
     let mut options = RunOptions::default();
     (options.interval, options.snapshot_interval) = (positive("interval")?, positive("snapshot-interval")?);
     options.retention = Some(duration("retention")?).filter(|retention| !retention.is_zero());
+    options.inherit_retention = !parsed.is_set("retention");
     let size = value("spool-size");
     options.spool_bytes = parse_size::parse_size(size).ok().filter(|bytes| *bytes > 0).ok_or_else(|| {
         Failure::bad_args(format!("--spool-size: {size:?} is not a size; write for example 512MiB or 2GB"))

@@ -2,13 +2,16 @@
 
 mod commands;
 mod faults;
+mod freshness;
+mod policy;
 mod restores;
+mod stores;
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use api::etcdserverpb as pb;
-use etcd_rs_e2e::{Member, Running, Said, Shell, eventually, programs};
+use etcd_rs_e2e::{Http, Member, Running, Said, Shell, eventually, programs};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -80,6 +83,16 @@ impl Backup {
         run
     }
 
+    /// The files of the objects with this extension.
+    fn objects(&self, extension: &str) -> Vec<PathBuf> {
+        let entries =
+            |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+        let mut files: Vec<_> = entries(self.path(&self.location)).flat_map(entries).collect();
+        files.retain(|file| file.extension().is_some_and(|it| it == extension));
+        files.sort();
+        files
+    }
+
     /// The chain and the first and last revision of each range.
     fn ranges(&self) -> Vec<(String, i64, i64)> {
         let range = |range: &Value| {
@@ -98,13 +111,24 @@ impl Backup {
 
     /// Exports a point to `out.db`, and returns its revision and its hash.
     fn export(&self, flags: &str) -> (i64, Hash) {
-        let revision = self.json(&format!("export @ out.db {flags}"))["point"]["revision"].as_i64().unwrap();
+        self.try_export(flags)
+            .unwrap_or_else(|error| panic!("export {flags}: {error}{}", self.says("list @")))
+    }
+
+    fn try_export(&self, flags: &str) -> Result<(i64, Hash), String> {
+        let said = self.ask(&format!("export @ out.db {flags} -w json"));
+        if said.code == Some(1) {
+            return Err(said.err);
+        }
+        assert_eq!(said.code, Some(0), "{said:?}");
+        let revision =
+            serde_json::from_str::<Value>(&said.out).unwrap()["point"]["revision"].as_i64().unwrap();
         let output =
             programs().utl().args(["hashkv", "-w", "json"]).arg(self.path("out.db")).output().unwrap();
         let hash: Value = serde_json::from_slice(&output.stdout).unwrap();
         let number = |field: &str| hash[field].as_i64().unwrap_or_else(|| panic!("{hash}"));
         assert_eq!(number("hashRevision"), revision);
-        (revision, (number("compactRevision"), number("hash").try_into().unwrap()))
+        Ok((revision, (number("compactRevision"), number("hash").try_into().unwrap())))
     }
 
     /// Stops `run`, and checks that the backup is sound and ends with the member's state.
@@ -123,6 +147,19 @@ async fn state(member: &Member) -> (i64, Hash) {
     let response =
         member.maintenance().hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap().into_inner();
     (revision, (response.compact_revision, response.hash))
+}
+
+/// A metric of the `run` at an address.
+async fn gauge(address: &str, name: &str) -> f64 {
+    commands::metric(&Http::send_to(address, "GET", "/metrics", &[], "").await.body().await, name)
+        .parse()
+        .unwrap()
+}
+
+/// Raises or disarms the fence of a promotion.
+async fn fence(member: &Member, action: pb::alarm_request::AlarmAction) {
+    let (member_id, alarm) = (0xfe4c_ed00_0001_0001, pb::AlarmType::Corrupt.into());
+    member.maintenance().alarm(pb::AlarmRequest { action: action.into(), member_id, alarm }).await.unwrap();
 }
 
 /// Reads the log up to a line with this text, and returns that line.

@@ -4,14 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use api::etcdserverpb as pb;
-use etcd_rs_e2e::random::Source;
-use etcd_rs_e2e::{
-    Cluster, Http, IntoOp as _, Member, Running, Shell, Target, delete, eventually, free_port, put, run,
-    run_alone, tool,
-};
+use etcd_rs_e2e::{Cluster, IntoOp as _, Member, Shell, Target, delete, eventually, put, run, run_alone};
 
 use super::{Backup, logs, state};
-use crate::backup::commands::metric;
 
 #[test]
 fn a_chain_goes_on_when_the_followed_leader_is_killed() {
@@ -76,6 +71,8 @@ async fn a_compaction_overtakes(member: Member) {
     assert_eq!(backup.export(&format!("--to-revision {}", before.0)), before);
     backup.refuses(&format!("export @ out.db --to-revision {}", before.0 + 1), "the backup has no revision");
     assert!(backup.says("list @").lines().nth(1).unwrap().ends_with("Z  gap"));
+    let _running = backup.start("--retention 1ms");
+    eventually("the expiry of the first chain", async || (backup.ranges().len() == 1).then_some(())).await;
 }
 
 #[test]
@@ -128,63 +125,5 @@ fn a_restored_source_begins_a_chain() {
             backup.export(&format!("--to-revision {revision} --chain {chain}"))
         };
         assert_eq!(backup.ranges().iter().map(export).collect::<Vec<_>>(), states);
-    });
-}
-
-/// Starts MinIO on loopback, with the bucket `bucket`.
-async fn minio(backup: &Backup, address: &str) -> Running {
-    fs::create_dir_all(backup.path("minio/bucket")).unwrap();
-    let mut command = Command::new(tool("minio"));
-    command.args(["server", "--quiet", "--address", address]).arg(backup.path("minio")).env_clear();
-    command.env("HOME", backup.path("")).envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
-    let server =
-        Running::new(command.envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", "test-secret")]));
-    eventually("MinIO", async || (backup.ask("list @").code == Some(0)).then_some(())).await;
-    server
-}
-
-#[test]
-fn a_backup_to_s3_outlasts_a_store_that_is_down() {
-    run(Target::Binary, async |member| {
-        let (mut backup, address) = (Backup::of(Shell::ours(&member)), format!("127.0.0.1:{}", free_port()));
-        backup.location = "s3://bucket/a/prod".to_owned();
-        // With these credentials no request asks a cloud for others.
-        backup.variables = vec![
-            ("AWS_ENDPOINT_URL", format!("http://{address}")),
-            ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
-            ("AWS_SECRET_ACCESS_KEY", "test-secret".to_owned()),
-        ];
-        let server = minio(&backup, &address).await;
-        // The snapshot does not compress, and needs two parts.
-        let mut random = Source::new(1);
-        let noise: Vec<u8> =
-            (0..1 << 18).flat_map(|_| random.below(1 << 31).to_le_bytes()[..3].to_vec()).collect();
-        for number in 0..12 {
-            member
-                .put_with(pb::PutRequest {
-                    value: noise.clone().into(),
-                    ..put(&format!("large{number}"), "")
-                })
-                .await;
-        }
-        let metrics = format!("127.0.0.1:{}", free_port());
-        let running = backup.begin(&member, &format!("--spool-size 1MB --listen-metrics {metrics}")).await;
-        let saved = member.revision().await;
-        drop(server);
-        for _ in 0..2 {
-            member.put_with(pb::PutRequest { value: noise.clone().into(), ..put("large0", "") }).await;
-        }
-        logs(&running, "the spool is full");
-        member.put("meanwhile", "x").await;
-        let page = eventually("a failure", async || {
-            let page = Http::send_to(&metrics, "GET", "/metrics", &[], "").await.body().await;
-            (metric(&page, "failures_total{side=\"store\"}") != "0").then_some(page)
-        })
-        .await;
-        assert!((2..=saved).contains(&metric(&page, "revision").parse().unwrap()), "{page}");
-        let _server = minio(&backup, &address).await;
-        backup.saved(&member).await;
-        backup.finish(running, &member).await;
-        assert_eq!(backup.ranges().len(), 1);
     });
 }

@@ -135,6 +135,18 @@ async fn a_restored_cluster_has_everything(member: Member, restored_as: Target) 
     // The restored cluster is saved to the same place. Its revision was raised, and it has another cluster id.
     let backup = Backup { shell: Shell::ours(&copy), ..backup };
     let running = backup.begin(&copy, "").await;
+    let has_hash = || {
+        let said = backup.ask(&format!("verify @ --chain {}", backup.ranges()[1].0));
+        if bumps && restored_as == Target::Real {
+            said.err.contains("with --bump-revision")
+        } else {
+            said.err.is_empty()
+        }
+    };
+    drop(running);
+    let running = backup.start("");
+    logs(&running, "following");
+    eventually("a hash, or the reason why none is compared", async || has_hash().then_some(())).await;
     running.signal("TERM");
     assert!(running.ended().await.0.success());
     assert_eq!((backup.ranges().len(), backup.export("").0), (2, copy.revision().await));

@@ -1,0 +1,148 @@
+//! The link to one member of a source that takes writes, and the chain that its records belong to.
+
+use std::time::Duration;
+
+use api::etcdserverpb::{AlarmMember, AlarmType};
+use changes::{Follower, Position, Source, Update};
+use client::Client;
+use state::standby::Fence;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::audit::Tail;
+use super::jobs::{Done, Jobs};
+use super::open_chain::last_position;
+use crate::name::ChainId;
+use crate::{Error, Result};
+
+/// The timeout of a call for the status. A store that is down delays the watch by as much.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Where a link begins.
+#[derive(Debug)]
+pub(super) enum Origin {
+    /// In the open chain.
+    Chain(Position, Option<Tail>),
+    /// In a new chain.
+    After(Option<Predecessor>),
+}
+
+/// The chain before a new one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Predecessor {
+    pub(super) chain: ChainId,
+    /// Its last revision, unless the source may have another history now.
+    pub(super) revision: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) endpoint: String,
+    pub(super) source: Source,
+    pub(super) follower: Follower,
+    /// The chain that begins with this link.
+    pub(super) new_chain: Option<ChainId>,
+    /// Ends when the source is fenced.
+    fence: JoinSet<()>,
+}
+
+impl Link {
+    /// The next update. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> Result<Update> {
+        tokio::select! {
+            update = self.follower.next() => Ok(update?),
+            _ = self.fence.join_next() => Err(fenced(&self.endpoint)),
+        }
+    }
+}
+
+impl Jobs {
+    /// Opens the link with this number, at the next endpoint.
+    pub(super) async fn open(self, number: usize, origin: Origin) -> Done {
+        if number > 0 {
+            tokio::time::sleep(self.tick).await;
+        }
+        let endpoints = self.client.endpoints();
+        Done::Opened(
+            Box::pin(self.link(endpoints[number % endpoints.len()].clone(), origin)).await.map(Box::new),
+        )
+    }
+
+    async fn link(&self, endpoint: String, origin: Origin) -> Result<Link> {
+        let source = Source::connect(&self.client, &endpoint).await?;
+        let (client, tick) = (source.client().clone(), self.tick);
+        if is_fenced(&client).await {
+            return Err(fenced(&endpoint));
+        }
+        let (follower, new_chain) = match origin {
+            Origin::Chain(own, tail) => {
+                // Another process may have saved more. The source must have that history, too.
+                let saved = async { last_position(&self.backup, tail?).await.ok()? };
+                let saved = timeout(CALL_TIMEOUT, saved).await.ok().flatten().map(|(position, ..)| position);
+                let position = saved.filter(|saved| saved.revision > own.revision).unwrap_or(own);
+                (Follower::open(&self.client, &endpoint, Some(position), tick).await?, None)
+            }
+            Origin::After(predecessor) => {
+                let follower = Follower::open(&self.client, &endpoint, None, tick).await?;
+                let chains =
+                    timeout(CALL_TIMEOUT, self.backup.store.chains()).await.ok().and_then(Result::ok);
+                let chain = next_chain(predecessor, follower.start(), chains.as_deref());
+                (follower, Some(chain))
+            }
+        };
+        let mut fence = JoinSet::new();
+        fence.spawn(async move {
+            while !is_fenced(&client).await {
+                tokio::time::sleep(tick).await;
+            }
+        });
+        Ok(Link { endpoint, source, follower, new_chain, fence })
+    }
+}
+
+/// The id of a new chain. `chains` are those in the store, if it has responded. In doubt the lineage is a new one,
+/// which only keeps more objects.
+fn next_chain(predecessor: Option<Predecessor>, start: &Position, chains: Option<&[ChainId]>) -> ChainId {
+    let is_free = |lineage: &u16| !chains.unwrap_or_default().iter().any(|chain| chain.lineage() == *lineage);
+    let next = predecessor.map_or(0, |it| it.chain.lineage().wrapping_add(1));
+    // A stream starts before the current revision. Another process may have seen the source change its history.
+    let goes_on = |it: &Predecessor| {
+        it.chain.cluster == start.cluster
+            && it.revision.is_some_and(|last| last <= start.revision + 1)
+            && is_free(&next)
+    };
+    let lineage = predecessor.filter(goes_on).map(|it| it.chain.lineage());
+    match lineage.or_else(|| chains.and((next..=u16::MAX).find(is_free))) {
+        Some(lineage) => ChainId::in_lineage(start.cluster, lineage),
+        None => ChainId::random(start.cluster),
+    }
+}
+
+/// The status lists the alarms as text. Unlike the call for alarms, it is no entry in the source's log.
+async fn is_fenced(client: &Client) -> bool {
+    let Ok(Ok(status)) = timeout(CALL_TIMEOUT, client.status()).await else { return false };
+    let corrupt = status.errors.iter().filter(|text| text.contains("CORRUPT"));
+    let mut ids = corrupt.flat_map(|text| text.split([':', ' '])).filter_map(|word| word.parse().ok());
+    ids.any(|member_id| Fence::of(&AlarmMember { member_id, alarm: AlarmType::Corrupt.into() }).is_some())
+}
+
+fn fenced(endpoint: &str) -> Error {
+    Error::Invalid(format!("{endpoint} is fenced; --endpoints must name the cluster that takes the writes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_history_that_goes_on_keeps_its_lineage() {
+        let chains = [3, 4].map(|lineage| ChainId::in_lineage(7, lineage));
+        let lineage = |revision, cluster, count| {
+            let predecessor = Predecessor { chain: chains[0], revision };
+            next_chain(Some(predecessor), &Position::new(cluster, 9, 0), Some(&chains[..count])).lineage()
+        };
+        assert_eq!(lineage(Some(10), 7, 1), 3);
+        assert_eq!([lineage(Some(11), 7, 1), lineage(None, 7, 1), lineage(Some(10), 8, 1)], [4; 3]);
+        assert_eq!(lineage(Some(10), 7, 2), 5);
+    }
+}

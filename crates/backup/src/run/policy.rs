@@ -1,0 +1,122 @@
+//! What belongs to the backup, not to one command line: the encryption and the retention.
+//!
+//! Each segment records the retention. A process that was not given one takes that of the newest segment. While it runs, a
+//! process only ever takes a longer retention from another process.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use api::GoDuration;
+
+use super::{Monitor, RunOptions};
+use crate::catalog::Chain;
+use crate::keys::Key;
+use crate::retention::Retention;
+use crate::segment::Segment;
+use crate::{Backup, Catalog, Error, Result, times};
+
+/// The retention that a process applies.
+#[derive(Debug)]
+pub(super) struct Policy {
+    /// `None` if it is unknown. Nothing is deleted then.
+    retention: Mutex<Option<Retention>>,
+    is_inherited: bool,
+    started: i64,
+}
+
+impl Policy {
+    pub(super) async fn new(backup: &Backup, outline: &Catalog, options: &RunOptions) -> Result<Self> {
+        let recorded = match outline.chains.iter().rfind(|chain| !chain.segments.is_empty()) {
+            Some(chain) => last_segment(backup, chain).await?.and_then(|segment| segment.header.retention),
+            None => None,
+        };
+        let (millis, started) = (options.retention.map_or(i64::MAX, times::millis), times::now());
+        let retention = if !options.inherit_retention {
+            Some(Retention {
+                millis,
+                chosen: started.max(recorded.map_or(0, |it| it.chosen.saturating_add(1))),
+            })
+        } else if outline.chains.is_empty() {
+            Some(Retention { millis, chosen: 0 })
+        } else {
+            recorded
+        };
+        Ok(Self { retention: Mutex::new(retention), is_inherited: options.inherit_retention, started })
+    }
+
+    pub(super) fn retention(&self) -> Option<Retention> {
+        *self.retention.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn log(&self, monitor: &Monitor) {
+        match self.retention().map(|retention| retention.millis) {
+            None => monitor
+                .warn("nothing is deleted, because the backup records no retention; --retention sets one"),
+            Some(i64::MAX) => monitor.info("the retention is unlimited"),
+            Some(millis) => {
+                let window = GoDuration::from(Duration::from_millis(millis.unsigned_abs()));
+                monitor.info(&format!("the retention is {window}"));
+            }
+        }
+    }
+
+    /// Takes the retention of a segment that another process has written beside this one, if it is longer.
+    pub(super) fn consider(&self, segment: &Segment, monitor: &Monitor) {
+        let Some(other) = segment.header.retention.filter(|_| segment.name.until > self.started) else {
+            return;
+        };
+        let mut own = self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        if own.is_none_or(|own| other.millis > own.millis && (self.is_inherited || other.chosen > own.chosen))
+        {
+            *own = Some(other);
+            drop(own);
+            self.log(monitor);
+        }
+    }
+
+    /// Considers the chains that have grown since the start of this process.
+    pub(super) async fn consider_all(
+        &self,
+        backup: &Backup,
+        outline: &Catalog,
+        monitor: &Monitor,
+    ) -> Result<()> {
+        for chain in &outline.chains {
+            if chain.last_time() > self.started
+                && let Some(segment) = last_segment(backup, chain).await?
+            {
+                self.consider(&segment, monitor);
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn last_segment(backup: &Backup, chain: &Chain) -> Result<Option<Segment>> {
+    let Some(last) = chain.last_segment() else { return Ok(None) };
+    match backup.segment(last).await {
+        Err(Error::Broken { .. }) => Ok(None),
+        segment => segment.map(Some),
+    }
+}
+
+/// Fails with [`Error::Invalid`] if this process would write plain text into an encrypted backup.
+pub(super) async fn check_encryption(backup: &Backup, outline: &Catalog) -> Result<()> {
+    if backup.keys.first() != Key::NONE {
+        return Ok(());
+    }
+    for chain in &outline.chains {
+        let mut ids = Vec::new();
+        for object in chain.snapshots.last().into_iter().chain(chain.last_segment()) {
+            ids.extend(backup.store.key_of(object).await?);
+        }
+        // A chain is encrypted as a whole, so one plain object shows that the other header is damaged.
+        if let Some(id) = ids.last().filter(|_| !ids.contains(&Key::NONE.id())) {
+            let location = backup.store.location();
+            return Err(Error::Invalid(format!(
+                "the backup in {location} is encrypted with the key {id:016x}; give its --key-file"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! Finds the revision of a time in the observations of all writers.
+
+use changes::Record;
+
+use crate::catalog::Chain;
+use crate::choice::{LAG_MILLIS, WRONG_CLOCK, ambiguous};
+use crate::name::{Name, Object};
+use crate::{Backup, Error, Result, Target};
+
+/// A writer that runs has an observation in each period of this many milliseconds.
+const POLL_MILLIS: i64 = 1000;
+
+/// The last revision that one writer has seen up to some time.
+#[derive(Debug)]
+pub(crate) struct Sighting<'a> {
+    pub(crate) chain: &'a Chain,
+    pub(crate) revision: i64,
+    time: i64,
+    /// Whether the chain also has a later time.
+    goes_on: bool,
+    /// The broken or missing object that may have a later observation.
+    pub(crate) obstacle: Option<Error>,
+}
+
+impl Backup {
+    /// The revision of a time in chains with one history.
+    pub(crate) async fn sighting<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Sighting<'a>> {
+        let mut all = self.sightings(chains, time).await?;
+        // If several writers were present, the lowest revision has no later change by any of their clocks.
+        let is_present = |it: &Sighting<'_>| it.goes_on && it.time >= time.saturating_sub(POLL_MILLIS);
+        // Otherwise a broken object counts as the last time that its chain may have.
+        all.sort_by_key(|it| (is_present(it).then_some(-it.revision), it.time));
+        let best = all.pop().expect("each chain has a sighting");
+        if best.obstacle.is_some() {
+            return Ok(best);
+        }
+        let earlier = self.sightings(chains, best.time - LAG_MILLIS).await?;
+        match earlier.iter().find(|it| it.obstacle.is_none() && it.revision > best.revision) {
+            None => Ok(best),
+            Some(other) if other.chain.id != best.chain.id => {
+                Err(ambiguous(WRONG_CLOCK, &[other.chain, best.chain]))
+            }
+            Some(other) => Err(Error::Invalid(format!(
+                "{WRONG_CLOCK}: one writer saw revision {} at that time, and another saw {} before; use --to-revision",
+                best.revision, other.revision
+            ))),
+        }
+    }
+
+    async fn sightings<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Vec<Sighting<'a>>> {
+        let mut all = Vec::new();
+        for chain in chains {
+            all.extend(self.sightings_in(chain, time).await?);
+        }
+        Ok(all)
+    }
+
+    /// At least one sighting. If an object is broken, that is the revision before the object.
+    async fn sightings_in<'a>(&self, chain: &'a Chain, time: i64) -> Result<Vec<Sighting<'a>>> {
+        let blocked = |revision, error| {
+            vec![Sighting {
+                chain,
+                revision,
+                time: time.min(chain.last_time()),
+                goes_on: false,
+                obstacle: Some(error),
+            }]
+        };
+        let route = match chain.route_to(Target::Time(time)) {
+            Ok(route) => route,
+            Err(error) => return Ok(blocked(0, error)),
+        };
+        if let Some(gap) = route.gap().filter(|_| time > route.end.time) {
+            return Ok(blocked(route.end.revision, gap));
+        }
+        let (base, goes_on) = (route.snapshot.name, route.end.time > time);
+        let seen = |time, revision: i64| Sighting {
+            chain,
+            revision: revision.max(base.last),
+            time,
+            goes_on,
+            obstacle: None,
+        };
+        let may_have_it = |name: &Name| name.since < time && name.since.max(base.until) < name.until;
+        let mut segments = route.segments;
+        segments.retain(|it| may_have_it(&it.name));
+        segments.sort_unstable_by_key(|object| object.name.until);
+        let (mut newest, mut found) = (base.until, Vec::new());
+        while let Some(object) = segments.pop().filter(|object| object.name.until > newest) {
+            match self.last_observation(&object, time).await {
+                Ok(Some((time, revision))) if time > base.until => {
+                    newest = newest.max(time);
+                    found.push(seen(time, revision));
+                }
+                Ok(_) => {}
+                Err(error @ Error::Broken { .. }) => {
+                    return Ok(blocked(object.name.start.max(base.last), error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(if found.is_empty() { vec![seen(base.since, base.last)] } else { found })
+    }
+
+    /// The time and the revision of a segment's last observation up to a time.
+    async fn last_observation(&self, object: &Object, time: i64) -> Result<Option<(i64, i64)>> {
+        let (mut segment, mut revision, mut found) = (self.segment(object).await?, object.name.start, None);
+        while let Some(record) = segment.next_record()? {
+            match record {
+                Record::Revision(next) => revision = next.revision,
+                Record::Observation(next) if next.time > time => break,
+                Record::Observation(next) => found = Some((next.time, revision)),
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,73 @@
+//! Locations as people type them.
+
+use super::cloud::{Bucket, is_plain_name};
+use crate::{Error, Result};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Place<'a> {
+    Directory(&'a str),
+    Cloud(Bucket<'a>),
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn parse(location: &'a str) -> Result<Self> {
+        let is_scheme =
+            |word: &str| !word.is_empty() && word.chars().all(|letter| letter.is_ascii_alphanumeric());
+        let place = match location.split_once(':').filter(|(scheme, _)| is_scheme(scheme)) {
+            None => Some(Self::Directory(location)),
+            Some(("file", rest)) => rest.strip_prefix("//").map(Self::Directory),
+            Some((scheme @ ("s3" | "gs" | "az"), rest)) => rest.strip_prefix("//").and_then(|rest| {
+                let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                is_plain_name(name).then_some(Self::Cloud(Bucket { scheme, name, prefix }))
+            }),
+            Some(_) => None,
+        };
+        place.filter(|place| *place != Self::Directory("")).ok_or_else(|| invalid(location))
+    }
+
+    /// Reads a location for writing. A mistyped URL, another host, or a word that no shell has expanded must not become
+    /// a directory below the working directory.
+    pub(super) fn parse_strictly(location: &'a str) -> Result<Self> {
+        let place = Self::parse(location)?;
+        let is_doubtful = |path: &str| {
+            let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+            let is_scheme =
+                ["s3", "s3a", "gs", "gcs", "az", "file", "http", "https"].contains(&&*first.to_lowercase());
+            first.contains([':', ';', '"', '\'', '\\', '$'])
+                || first.starts_with('~')
+                || (is_scheme && rest.starts_with(['/', ':']))
+        };
+        match location.trim() != location || matches!(place, Self::Directory(path) if is_doubtful(path)) {
+            true => Err(invalid(location)),
+            false => Ok(place),
+        }
+    }
+}
+
+fn invalid(location: &str) -> Error {
+    Error::Invalid(format!(
+        "{location:?} is not a location; write /DIRECTORY, ./DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
+         az://CONTAINER/PREFIX, and the address of an S3 server into AWS_ENDPOINT_URL"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_location_is_a_directory_or_a_known_url() {
+        let read = |text| Place::parse_strictly(text).ok();
+        for path in ["backups/a:b", "./host:/b", "/var//b", "s3/b", "my backups"] {
+            assert_eq!(read(path), Some(Place::Directory(path)));
+        }
+        assert_eq!(read("file:///var/b"), Some(Place::Directory("/var/b")));
+        assert_eq!(read("s3://b/x/y"), Some(Place::Cloud(Bucket { scheme: "s3", name: "b", prefix: "x/y" })));
+        assert_eq!(read("az://b"), Some(Place::Cloud(Bucket { scheme: "az", name: "b", prefix: "" })));
+        let refused = "|s3://|s3:/b|s3:b|S3://b|https://host/b|gs:///x|file://| s3://b|s3://b/x\n|\"s3://b\"|'/var/b'|\
+                       s3//b|s3;//b|s3+http://b|s3://a b/x|s3://host:9000/b|10.0.0.1:/b|ann@host:b|~/b|${BACKUP}";
+        for text in refused.split('|') {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Several chains, several writers and wrong clocks; and what else a store may contain.
+
+use super::*;
+use crate::store::{Listed, Stamp};
+
+fn in_lineage(lineage: u16, fork: i64) -> History {
+    History::new(ChainId::in_lineage(7, lineage), fork)
+}
+
+fn names(history: &History) -> impl Iterator<Item = Name> + use<> {
+    history.objects().into_iter().map(|(name, _)| name)
+}
+
+fn delayed(name: Name, millis: i64) -> Name {
+    Name { since: name.since + millis, until: name.until + millis, ..name }
+}
+
+/// Regression: the chain that had begun later was used, although its writer was away.
+#[tokio::test]
+async fn a_point_comes_from_the_writer_that_was_present() {
+    // Chains of older versions have random lineages.
+    for lineage in [0, 500] {
+        let (present, mut away) = (in_lineage(0, 0), in_lineage(lineage, 0));
+        away.records.retain(|it| !matches!(it, Record::Observation(it) if (3000..12_000).contains(&it.time)));
+        let saved =
+            Saved::new(&[present.objects(), vec![away.snapshot(2)], away.segments(&[0, 16])].concat());
+        for (target, revision) in
+            [(Target::Time(observed(7)), 7), (Target::Revision(7), 7), (Target::Latest, LAST)]
+        {
+            assert_eq!(saved.revision(&present, target).await.unwrap(), revision);
+        }
+    }
+}
+
+#[tokio::test]
+async fn chains_that_differ_need_a_choice() {
+    let (first, second) = (in_lineage(0, 0), in_lineage(1, 12));
+    let saved = Saved::new(&[first.objects(), second.objects()].concat());
+    for target in [Target::Revision(LAST), Target::Time(observed(12)), Target::Latest] {
+        let error = saved.restore(target).await.unwrap_err().to_string();
+        assert!(error.contains("choose one with --chain"), "{error}");
+    }
+    assert_eq!(saved.revision(&first, Target::Revision(11)).await.unwrap(), 11);
+}
+
+#[tokio::test]
+async fn a_time_is_refused_if_the_clocks_of_two_writers_differ() {
+    let right = in_lineage(0, 0);
+    for chain in [right.chain, ChainId::in_lineage(7, 0)] {
+        let mut ahead = History::new(chain, 0);
+        (1..=LAST).for_each(|revision| ahead.observation(revision).time += 8100);
+        let objects =
+            [vec![right.snapshot(1), ahead.snapshot(1)], right.segments(&[0, 25]), ahead.segments(&[0, 21])];
+        let saved = Saved::new(&objects.concat());
+        let error = saved.restore(Target::Time(observed(11))).await.unwrap_err().to_string();
+        assert!(error.contains("a clock is or was wrong"), "{error}");
+    }
+}
+
+#[test]
+fn a_clock_that_is_behind_does_not_hide_the_newest_chain() {
+    let newest = |lineage| {
+        let mut builder = catalog::CatalogBuilder::default();
+        for (lineage, last, until) in [(0, 5, 900_000), (lineage, 6, 1000)] {
+            let chain = ChainId::in_lineage(7, lineage);
+            let name = Name { chain, start: last, last, since: until, until, kind: Kind::Snapshot };
+            builder.add(Listed::new(name.to_string(), 1, last, Stamp::default()).unwrap());
+        }
+        Result::<_>::Ok(choice::furthest(&builder.finish().candidates(Target::Latest)?)?.end().revision)
+    };
+    assert_eq!(newest(0).unwrap(), 6);
+    assert!(newest(1).unwrap_err().to_string().contains("a clock is or was wrong"));
+}
+
+/// Regression: the chain of a wiped cluster replaced the last state with data.
+#[test]
+fn the_last_state_of_each_lineage_stays() {
+    let old = in_lineage(0, 0);
+    for (lineage, revisions, stays) in [(1, 0, true), (1, 100, true), (0, 0, true), (0, 100, false)] {
+        let later =
+            |it: Name| Name { start: it.start + revisions, last: it.last + revisions, ..delayed(it, 20_000) };
+        let all = catalog(names(&old).chain(names(&in_lineage(lineage, 0)).map(later)));
+        let ranges = catalog(all.retained(1_000_000)).ranges();
+        assert_eq!(ranges.iter().any(|it| (it.to.chain, it.to.revision) == (old.chain, LAST)), stays);
+    }
+}
+
+#[tokio::test]
+async fn verify_accepts_each_step_of_the_retention() {
+    let history = history();
+    let retained = catalog(names(&history)).retained(10_000);
+    let saved = Saved::new(&history.objects());
+    for name in names(&history).filter(|name| !retained.contains(name)) {
+        let listed = saved.backup.store.catalog().await.unwrap();
+        fs::remove_file(saved.path(&name)).unwrap();
+        assert_eq!(saved.backup.verify_listed(&listed).await.unwrap().problems, [""; 0], "{name}");
+    }
+    let listed = saved.backup.store.catalog().await.unwrap();
+    fs::remove_file(saved.path(&retained[1])).unwrap();
+    assert_eq!(saved.backup.verify_listed(&listed).await.unwrap().problems.len(), 1);
+}
+
+#[tokio::test]
+async fn what_consoles_and_file_systems_create_is_not_foreign() {
+    let markers = [String::new(), ChainId::random(7).directory(), ".keep".to_owned()];
+    assert!(Catalog::new(markers.map(|name| (name, 0)).into()).strays().is_empty());
+    let saved = Saved::new(&[]);
+    let store = saved.backup.store.directory().unwrap();
+    fs::create_dir(store.join("lost+found")).unwrap();
+    fs::write(store.join("lost+found/file"), "").unwrap();
+    // Not even root can read this entry.
+    std::os::unix::fs::symlink("loop", store.join("loop")).unwrap();
+    assert!(saved.backup.store.catalog().await.unwrap().strays().is_empty());
+}
+
+/// Regression: each leg kept room for all later segments.
+#[test]
+fn legs_and_outlines_of_a_long_chain_are_small() {
+    let chain = ChainId::random(7);
+    let name =
+        |start: i64, last: i64, kind| Name { chain, start, last, since: start * 10, until: last * 10, kind };
+    let snapshots = (1..5000).step_by(50).map(|at| name(at, at, Kind::Snapshot));
+    let names: Vec<Name> = (1..=5000).map(|at| name(at, at + 1, Kind::Segment)).chain(snapshots).collect();
+    let whole = catalog(names.clone());
+    assert!(whole.chains[0].legs().all(|leg| leg.segments.len() == 50 && leg.segments.capacity() <= 100));
+    assert_eq!((whole.ranges().len(), whole.ranges()[0].bytes), (1, 5100));
+    let mut builder = catalog::CatalogBuilder::default();
+    for name in &names {
+        builder.add_to_outline(Listed::new(name.to_string(), 1, 0, Stamp::default()).unwrap());
+    }
+    let outline = &builder.finish().chains[0];
+    assert!(outline.segments.len() < 100);
+    assert_eq!((outline.segments[0].name, outline.end()), (names[0], whole.chains[0].end()));
+}

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::programs::powerfail_library;
 
 /// The command prefix that runs a program with a wall clock controlled by `file`.
-pub(crate) fn inside(file: &Path) -> [String; 3] {
+pub fn inside(file: &Path) -> [String; 3] {
     let library = format!("LD_PRELOAD={}", powerfail_library().display());
     ["env".to_owned(), library, format!("POWERFAIL_CLOCK={}", file.display())]
 }
@@ -16,7 +16,7 @@ pub(crate) fn inside(file: &Path) -> [String; 3] {
 ///
 /// # Panics
 /// If the file cannot be written.
-pub(crate) fn set(file: &Path, ahead: i64) {
+pub fn set(file: &Path, ahead: i64) {
     let opened = File::options().create(true).truncate(false).write(true).open(file);
     opened.and_then(|file| file.write_all_at(&ahead.to_ne_bytes(), 0)).expect("a file can be written");
 }

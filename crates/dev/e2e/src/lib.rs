@@ -20,7 +20,7 @@
 //! ```
 
 mod calls;
-mod clock;
+pub mod clock;
 mod cluster;
 mod console;
 mod disk;

@@ -3,6 +3,7 @@
 mod commands;
 mod faults;
 mod freshness;
+mod model;
 mod policy;
 mod restores;
 mod stores;

@@ -1,21 +1,23 @@
 //! Writes the keys of one prefix from a restored state into a running cluster.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use api::mvccpb::KeyValue;
 use api::{LeaseId, status};
 use bytes::Bytes;
 use client::{Client, Compare, Delete, Op, Put, Txn};
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use mvcc::RangeOptions;
 
 use crate::{Restored, Result};
 
-/// The number of keys that are read at a time, from each side.
+/// The number of keys that are listed at a time, without their values: from the restored state, and from the cluster.
 const PAGE_KEYS: u16 = 256;
-/// The number of writes in flight. With the largest values they fit into a member's 64 MiB for proposals.
-const IN_FLIGHT: usize = 32;
+const LIVE_PAGE_KEYS: u32 = 10_000;
+/// The number of keys in flight. Only their values are in memory.
+const IN_FLIGHT: usize = 16;
 
 /// Which keys to restore, and how.
 #[derive(Clone, Debug)]
@@ -29,6 +31,9 @@ pub struct KeyOptions {
     pub write: bool,
     /// Keys that were put after this revision of the cluster stay as they are.
     pub unchanged_since: i64,
+    /// The keys that the cluster has had at that revision or later. If one is missing, a client has deleted it meanwhile,
+    /// and it stays deleted.
+    pub existed: BTreeSet<Vec<u8>>,
     /// The timeout of each call.
     pub timeout: Duration,
 }
@@ -37,7 +42,14 @@ impl KeyOptions {
     /// Options that only compare the keys with this prefix.
     pub fn new(prefix: impl Into<Bytes>) -> Self {
         let (prefix, timeout) = (prefix.into(), Duration::from_secs(5));
-        Self { prefix, delete_newer: false, write: false, unchanged_since: i64::MAX, timeout }
+        Self {
+            prefix,
+            delete_newer: false,
+            write: false,
+            unchanged_since: i64::MAX,
+            existed: BTreeSet::new(),
+            timeout,
+        }
     }
 
     async fn within<T>(&self, call: impl IntoFuture<Output = client::Result<T>>) -> client::Result<T> {
@@ -83,55 +95,68 @@ impl Restored {
     ) -> Result<()> {
         let reader = self.replica.reader();
         let mut range = RangeOptions::prefix(options.prefix.clone());
-        range.limit = PAGE_KEYS.into();
-        let mut pages = client.get(options.prefix.clone()).prefix().pages(PAGE_KEYS.into());
-        let (mut old, mut live) = (VecDeque::<KeyValue>::new(), VecDeque::<KeyValue>::new());
-        let (mut has_more_old, mut has_more_live) = (true, true);
-        while has_more_old || has_more_live {
-            if has_more_old && old.is_empty() {
-                let page = reader.range(&range)?;
-                (old, has_more_old) = (page.key_values()?.into(), page.more);
-                range.key = old.back().map(|last| [&last.key[..], &[0]].concat().into()).unwrap_or_default();
+        (range.limit, range.keys_only) = (PAGE_KEYS.into(), true);
+        loop {
+            let page = reader.range(&range)?;
+            let mut old: VecDeque<Bytes> = page.key_values()?.into_iter().map(|kv| kv.key).collect();
+            let next = old.back().filter(|_| page.more).map(|last| Bytes::from([&last[..], &[0]].concat()));
+            // etcd counts the whole range of a page under a lock, so the range ends where the restored page ends.
+            let end = next.clone().unwrap_or_else(|| range.range_end.clone());
+            let start = if range.key.is_empty() { Bytes::from_static(&[0]) } else { range.key.clone() };
+            let mut pages = client.get(start).range_end(end).keys_only().pages(LIVE_PAGE_KEYS);
+            while let Some(live) = options.within(pages.next()).await? {
+                let count = live.kvs.last().map_or(0, |last| old.partition_point(|key| *key <= last.key));
+                let mut keys: Listing = old.drain(..count).map(|key| (key, None)).collect();
+                keys.extend(live.kvs.into_iter().map(|kv| (kv.key.clone(), Some(kv))));
+                restore_all(client, options, &reader, keys, &mut report).await?;
             }
-            if has_more_live && live.is_empty() {
-                let page = options.within(pages.next()).await?;
-                has_more_live = page.is_some();
-                live.extend(page.into_iter().flat_map(|page| page.kvs));
-            }
-            let mut pairs = Vec::new();
-            while !(old.is_empty() && has_more_old || live.is_empty() && has_more_live)
-                && let Some(key) =
-                    [old.front(), live.front()].into_iter().flatten().map(|kv| kv.key.clone()).min()
-            {
-                let take = |side: &mut VecDeque<KeyValue>| {
-                    side.front().is_some_and(|kv| kv.key == key).then(|| side.pop_front())?
-                };
-                let (old, live) = (take(&mut old), take(&mut live));
-                pairs.push((key, old, live));
-            }
-            let restores = stream::iter(pairs).map(|(key, old, live)| async {
-                (key.clone(), restore(client, options, key, old, live).await)
-            });
-            let (mut results, mut failure) = (restores.buffered(IN_FLIGHT), None);
-            while let Some((key, result)) = results.next().await {
-                match result {
-                    Ok(outcome) => report(&key, outcome),
-                    Err(error) => failure = failure.or(Some(error)),
-                }
-            }
-            failure.map_or(Ok(()), Err)?;
+            let missing = old.into_iter().map(|key| (key, None)).collect();
+            restore_all(client, options, &reader, missing, &mut report).await?;
+            let Some(next) = next else { return Ok(()) };
+            range.key = next;
         }
-        Ok(())
+    }
+}
+
+/// Keys, each with what the cluster has listed for it.
+type Listing = BTreeMap<Bytes, Option<KeyValue>>;
+
+async fn restore_all(
+    client: &Client,
+    options: &KeyOptions,
+    reader: &mvcc::Reader,
+    keys: Listing,
+    report: &mut impl FnMut(&[u8], KeyOutcome),
+) -> Result<()> {
+    let (mut keys, mut in_flight, mut failure) = (keys.into_iter(), FuturesOrdered::new(), None);
+    loop {
+        // After a failure, only the calls in flight are awaited.
+        while failure.is_none()
+            && in_flight.len() < IN_FLIGHT
+            && let Some((key, live)) = keys.next()
+        {
+            in_flight
+                .push_back(async move { (key.clone(), restore(client, options, reader, key, live).await) });
+        }
+        match in_flight.next().await {
+            Some((key, Ok(outcome))) => report(&key, outcome),
+            Some((_, Err(error))) => failure = failure.or(Some(error)),
+            None => return failure.map_or(Ok(()), Err),
+        }
     }
 }
 
 async fn restore(
     client: &Client,
     options: &KeyOptions,
+    reader: &mvcc::Reader,
     key: Bytes,
-    old: Option<KeyValue>,
-    live: Option<KeyValue>,
-) -> client::Result<KeyOutcome> {
+    mut live: Option<KeyValue>,
+) -> Result<KeyOutcome> {
+    let (old, listed) = (reader.get(key.clone())?, live.as_ref().map(|live| live.mod_revision));
+    if old.is_some() && live.is_some() {
+        live = options.within(client.get(key.clone())).await?.kvs.pop();
+    }
     let (outcome, write): (_, Op) = match (old, &live) {
         (Some(old), Some(live)) if (&old.value, old.lease) == (&live.value, live.lease) => {
             return Ok(KeyOutcome::Unchanged);
@@ -147,17 +172,18 @@ async fn restore(
         (None, _) if options.delete_newer => (KeyOutcome::Deleted, Delete::new(key.clone()).into()),
         (None, _) => return Ok(KeyOutcome::Newer),
     };
-    if live.as_ref().is_some_and(|live| live.mod_revision > options.unchanged_since) {
+    drop(live);
+    if listed.map_or_else(|| options.existed.contains(&key[..]), |put| put > options.unchanged_since) {
         return Ok(KeyOutcome::Conflict);
     }
     if !options.write {
         return Ok(outcome);
     }
-    let unchanged = Compare::mod_revision(key).equal(live.map_or(0, |live| live.mod_revision));
+    let unchanged = Compare::mod_revision(key).equal(listed.unwrap_or(0));
     match options.within(client.txn(Txn::new().when([unchanged]).then([write]))).await {
         Ok(response) => Ok(if response.succeeded { outcome } else { KeyOutcome::Conflict }),
         Err(error) if error.is(status::LEASE_NOT_FOUND) => Ok(KeyOutcome::LeaseEnded),
         Err(error) if error.is(status::REQUEST_TOO_LARGE) => Ok(KeyOutcome::TooLarge),
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }

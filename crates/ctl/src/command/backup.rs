@@ -1,8 +1,10 @@
 //! `backup`: continuous backup to a directory or an object store. The crate `backup` does the work.
 
+mod command_line;
 mod flags;
 mod keys;
 mod list;
+mod meanwhile;
 mod metrics;
 mod restore;
 mod run;

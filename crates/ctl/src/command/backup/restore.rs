@@ -1,15 +1,17 @@
 //! `backup export` and `backup restore-keys`: the state of one point as a snapshot, or as writes to a cluster.
 
 use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use backup::{Backup, KeyOptions, KeyOutcome, RestoreOptions, Restored, Target, times};
+use backup::{Backup, KeyOptions, KeyOutcome, Keys, RestoreOptions, Restored, Store, Target, times};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 
-use super::{counted, flags, point_json, with_progress};
+use super::command_line::{repeated, shell_word};
+use super::{counted, flags, meanwhile, point_json, with_progress};
 use crate::command::{Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::files::{self, PartFile};
@@ -55,6 +57,8 @@ const BUMP_MARGIN: i64 = 1_000_000_000;
 const TIME_DISTANCE_MILLIS_MAX: i64 = 15_000;
 /// If nothing changes, it saves them every ten minutes.
 const IDLE_DISTANCE_MILLIS_MAX: i64 = 11 * 60_000;
+/// A larger file is not read to see whether it is a key file.
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Each outcome that is listed, with its field in JSON and its word in a line.
 const OUTCOMES: [(KeyOutcome, &str, &str); 7] = [
@@ -129,6 +133,7 @@ async fn export(invocation: Invocation) -> Outcome {
     let (session, parsed) = super::begin(invocation, 2)?;
     let (options, path) = (options(&parsed)?, files::path(&parsed.positionals[1]));
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    check_destination(&parsed, &path, directory)?;
     let (_temporary, backup) = super::open(&parsed, directory.to_owned())?;
     let part = PartFile::create(&path).await?;
     let mut signals = Signals::listen()?;
@@ -148,17 +153,37 @@ async fn export(invocation: Invocation) -> Outcome {
                 .to_string(),
         );
     }
-    let name = shell_word(&parsed.positionals[1]);
+    let name = shell_word(
+        &[if path.to_string_lossy().starts_with('-') { "./" } else { "" }.as_bytes(), &parsed.positionals[1]]
+            .concat(),
+    );
     say(format!("Exported {point} to {name}: {}, {}", counted(keys, "key"), si(bytes)))?;
     say("Restore this same file on every host, with the member's --name, --data-dir and cluster flags:")?;
     say(format!("  etcd-rs-utl snapshot restore {name} --bump-revision {bump} --mark-compacted"))
 }
 
-/// A file name as it is typed in a shell.
-fn shell_word(name: &[u8]) -> String {
-    let text = go::printable(name);
-    let is_plain = name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+:=@".contains(byte));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+/// Refuses an export that would replace a key file, or put plain data among the objects.
+fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome {
+    let mut part = path.as_os_str().to_owned();
+    part.push(".part");
+    for file in [path, part.as_ref()] {
+        if file.metadata().is_ok_and(|it| it.is_file() && it.len() < KEY_FILE_BYTES_MAX)
+            && Keys::read(file).is_ok()
+        {
+            return Err(Failure::bad_args(format!(
+                "{} is a key file; export to another file",
+                file.display()
+            )));
+        }
+    }
+    let store = Store::open(super::location(parsed)?)?.directory();
+    if store.is_some_and(|store| directory.canonicalize().is_ok_and(|it| it.starts_with(store))) {
+        return Err(Failure::bad_args(format!(
+            "{} is inside the backup; export to another directory",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 async fn restore_keys(invocation: Invocation) -> Outcome {
@@ -169,17 +194,26 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         .ok_or_else(|| Failure::bad_args("backup restore-keys needs --prefix, which must not be empty"))?;
     let (options, mut keys) = (options(&parsed)?, KeyOptions::new(prefix.to_owned()));
     (keys.write, keys.delete_newer) = (parsed.on("yes"), parsed.on("delete-newer"));
-    if parsed.is_set("unchanged-since") {
-        keys.unchanged_since = parsed.int("unchanged-since");
-    }
+    let given = parsed.is_set("unchanged-since").then(|| parsed.int("unchanged-since"));
     keys.timeout = session.globals.command_timeout();
-    let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
     let client = session.connect().await?;
-    // The replay may take long, so a cluster that does not answer is reported first.
+    // This read comes first, because its revision protects all later writes.
     let first = session.within(client.get(keys.prefix.clone()).prefix().limit(1).keys_only()).await?;
-    let seen = first.header.unwrap_or_default().revision.min(keys.unchanged_since);
+    let seen = given.unwrap_or(first.header.unwrap_or_default().revision);
+    let is_guarded = keys.write || given.is_some();
+    if is_guarded {
+        keys.unchanged_since = seen;
+        meanwhile::note_existing(&session, &client, &mut keys).await?;
+    }
+    let (_temporary, backup) = super::open(&parsed, std::env::temp_dir())?;
     let mut signals = Signals::listen()?;
     let restored = restore(&backup, &options, &mut signals).await?;
+    if is_guarded {
+        tokio::select! {
+            noted = Box::pin(meanwhile::note_deleted(&session, &client, &mut keys)) => noted?,
+            () = signals.next() => return Err(Failure::interrupted("interrupted")),
+        }
+    }
 
     let is_json = session.format() == Format::Json;
     let (mut counts, mut listed) = (BTreeMap::<KeyOutcome, u64>::new(), Vec::new());
@@ -205,6 +239,11 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
 
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     let (point, unchanged) = (restored.point(), count(KeyOutcome::Unchanged));
+    let command = |yes: &str| {
+        let flags =
+            format!("--to-revision {} --chain {} --unchanged-since {seen}{yes}", point.revision, point.chain);
+        repeated(std::env::args_os().map(std::ffi::OsString::into_vec), &flags)
+    };
     if is_json {
         let mut json = json!({ "point": point_json(&point), "written": keys.write, "unchanged": unchanged });
         json["unchanged_since"] = seen.into();
@@ -217,15 +256,17 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
         let changes = count(KeyOutcome::Created) + count(KeyOutcome::Updated) + count(KeyOutcome::Deleted);
         let verb = if keys.write { "Changed" } else { "Would change" };
         say(format!("{verb} {} to {point}; {unchanged} unchanged", counted(changes, "key")))?;
-        if !keys.write && changes > 0 {
+        if !keys.write && changes > 0 && result.is_ok() {
             say(format!(
                 "Nothing was written. To write this, add --yes --unchanged-since {seen}, with --to-revision {} --chain {} \
                  as the point.",
                 point.revision, point.chain
             ))?;
+            err_line(format!("  {}", command(" --yes")));
         }
     }
-    result.map_err(|failure| failure.with_hint("To continue, repeat the command."))?;
+    let hint = || format!("To continue, run:\n  {}", command(if keys.write { " --yes" } else { "" }));
+    result.map_err(|failure| failure.with_hint(hint()))?;
     match count(KeyOutcome::Conflict) + count(KeyOutcome::TooLarge) {
         0 => Ok(()),
         failed => Err(Failure::error(format!("could not write {}", counted(failed, "key")))),

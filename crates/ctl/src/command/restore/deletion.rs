@@ -1,6 +1,7 @@
 //! Finds the deletion that `undelete --prefix` undoes, in the past events of a watch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use client::{Client, Error, FilterType};
 
@@ -145,8 +146,12 @@ pub(in crate::command) async fn each_key(
     mut each: impl FnMut(&[u8]),
 ) -> client::Result<()> {
     let mut pages = client.get(prefix.to_vec()).prefix().keys_only().revision(revision).pages(PAGE_KEYS);
+    let mut started = Instant::now();
     while let Some(page) = session.within(pages.next()).await? {
         page.kvs.iter().for_each(|kv| each(&kv.key));
+        // etcd counts the rest of the range under a lock, so its writes get as much time as the pages.
+        tokio::time::sleep(started.elapsed()).await;
+        started = Instant::now();
     }
     Ok(())
 }

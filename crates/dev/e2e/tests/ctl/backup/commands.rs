@@ -127,6 +127,52 @@ fn restore_keys_shows_its_changes_and_writes_them_only_with_yes() {
     });
 }
 
+/// Regression: `restore-keys` undid the changes during its replay, and the deletes after its preview.
+#[test]
+fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        for key in ["p/brief", "p/deleted", "p/lost", "p/put"] {
+            member.put(key, "old").await;
+        }
+        backup.finish(backup.begin(&member, "").await, &member).await;
+        member.delete("p/brief").await;
+        member.delete("p/lost").await;
+        let preview = backup.ask("restore-keys @ --prefix p/ --delete-newer --to-time now").err;
+        let suggested = || {
+            let mut shell = std::process::Command::new("/bin/sh");
+            shell.args(["-c", preview.lines().last().unwrap()]).env_clear().current_dir(backup.path(""));
+            String::from_utf8(shell.output().unwrap().stderr).unwrap()
+        };
+        for key in ["p/brief", "p/new", "p/put"] {
+            member.put(key, "new").await;
+        }
+        member.delete("p/brief").await;
+        member.delete("p/deleted").await;
+        assert_eq!(suggested(), "Error: could not write 4 keys\n");
+        let keys = async || etcd_rs_e2e::pairs(&member.range(etcd_rs_e2e::range("p/", "p0")).await.kvs);
+        assert_eq!(keys().await, ["p/lost=old", "p/new=new", "p/put=new"]);
+        member.compact(member.revision().await).await;
+        assert!(suggested().contains("the changes after it are unknown; nothing was written"));
+
+        // The command is paused once its replay has a directory. If that comes too late, the put follows its write.
+        fs::create_dir(backup.path("temp")).unwrap();
+        let mut command = backup.command("restore-keys @ --prefix p/put --yes --temp-dir temp");
+        let mut child = command.stdout(std::process::Stdio::null()).spawn().unwrap();
+        let entries = |path| fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+        let replays = || entries(backup.path("temp")).flat_map(entries).any(|it| it.is_dir());
+        while child.try_wait().unwrap().is_none() && !replays() {}
+        if child.try_wait().unwrap().is_none() {
+            etcd_rs_e2e::send_signal(&child, "STOP");
+            member.put("p/put", "during").await;
+            etcd_rs_e2e::send_signal(&child, "CONT");
+            child.wait().unwrap();
+            assert_eq!(keys().await[2], "p/put=during");
+        }
+        child.wait().unwrap();
+    });
+}
+
 /// Runs the command line of the systemd unit with its environment file, and with other paths and addresses.
 #[test]
 fn the_systemd_unit_saves_a_backup() {
@@ -166,6 +212,9 @@ fn mistakes_are_named() {
             ("export @ out.db", "there is no backup in store"),
             ("export @ out.db --to-time yesterday", "is not a time"),
             ("export @ out.db --to-time 1m --to-revision 2", "either --to-time or --to-revision"),
+            ("export @ ./key", "is a key file"),
+            ("export store key", "is a key file"),
+            ("export @ store/out.db", "is inside the backup"),
             ("restore-keys @", "needs --prefix"),
             ("restore-keys @ --prefix=", "must not be empty"),
         ] {

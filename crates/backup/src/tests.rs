@@ -399,3 +399,16 @@ fn a_saved_time_from_the_future_does_not_keep_the_age_low() {
     monitor.saved(3, times::now());
     assert!(age() < 80_000.0);
 }
+
+#[tokio::test]
+async fn a_backup_of_7c17a6f_is_restored() {
+    let (files, temporary) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/7c17a6f"), TempDir::new().unwrap());
+    let keys = Keys::read(format!("{files}/key").as_ref()).unwrap();
+    let backup =
+        Backup::new(Store::open(&format!("{files}/store")).unwrap(), keys, temporary.path().to_owned());
+    let restored = backup.restore(&RestoreOptions::default()).await.unwrap();
+    assert_eq!(restored.replica.reader().hash_kv(4).unwrap().hash, 1_562_576_432);
+    let verified = backup.verify(None).await.unwrap();
+    assert_eq!((verified.hashes, verified.problems), (1, Vec::new()));
+}

@@ -18,7 +18,7 @@
 //! | a damaged, truncated, swapped or foreign object | each chunk is authenticated together with the object's name |
 //! | a missing segment | a name has the revision and the time at which the previous segment ended |
 //! | two histories in one chain | segments and snapshots have digests of their revisions |
-//! | a lost event | each put must get the source's version, and the history must have the source's `HashKV` |
+//! | a lost event | each put must get the source's version, and the history must have the source's `HashKV` and lead to the next snapshot |
 //!
 //! Nothing reveals that the last objects of a chain are missing. The result is then a correct state of an earlier
 //! point, and [`Restored::point`] names that point.

@@ -11,12 +11,13 @@ use boltdb::{Reader, Writer};
 use changes::{Contents, HistoryHash, Observation, Position, Record, RecordError, UsersVersion};
 use lease::{Checkpoint, Lessor};
 use mvcc::{Compaction, RangeOptions};
+use prost::Message as _;
 use ring::digest::{Context, SHA256};
 use tempfile::TempDir;
 
 use crate::name::Name;
 use crate::segment::Segment;
-use crate::{Error, Point, Result};
+use crate::{Error, Point, Result, blocking};
 
 /// The number of changes that a compaction deletes in one batch.
 const COMPACTION_CHUNK: usize = 10_000;
@@ -166,18 +167,25 @@ impl Replica {
         self.store.reader()
     }
 
-    /// Whether another state has the same keys, with the same values, revisions and leases.
-    pub(crate) fn has_keys_of(&self, other: &mvcc::Reader) -> Result<bool> {
-        let (reader, mut range) = (self.reader(), RangeOptions::prefix(""));
-        range.limit = COMPARED_KEYS;
-        loop {
-            let page = reader.range(&range)?.key_values()?;
-            if page != other.range(&range)?.key_values()? {
-                return Ok(false);
+    /// A digest of the keys of a revision, with their values, revisions and leases. `None` if the replica does not
+    /// have the revision.
+    pub(crate) fn digest(&self, revision: i64) -> impl Future<Output = Result<Option<Vec<u8>>>> + use<> {
+        let reader = self.reader();
+        blocking(move || {
+            if !(reader.compact_revision()..=reader.revision()).contains(&revision) {
+                return Ok(None);
             }
-            let Some(last) = page.last() else { return Ok(true) };
-            range.key = [&last.key[..], &[0]].concat().into();
-        }
+            let (mut range, mut digest) = (RangeOptions::prefix(""), Context::new(&SHA256));
+            (range.revision, range.limit) = (revision, COMPARED_KEYS);
+            loop {
+                let page = reader.range(&range)?.key_values()?;
+                for kv in &page {
+                    digest.update(&kv.encode_length_delimited_to_vec());
+                }
+                let Some(last) = page.last() else { return Ok(Some(digest.finish().as_ref().to_vec())) };
+                range.key = [&last.key[..], &[0]].concat().into();
+            }
+        })
     }
 
     /// Applies the records of a segment that are new and within the limit. After an error the replica is useless.

@@ -146,7 +146,7 @@ impl Backup {
         options: &RestoreOptions,
     ) -> Result<Replica> {
         let differ = || ambiguous(&format!("several chains have a revision {revision}"), chains);
-        let (mut kept, mut whole, mut broken) = (None::<Replica>, Vec::new(), None);
+        let (mut kept, mut whole, mut broken, mut keys) = (None::<Replica>, Vec::new(), None, None);
         for chain in chains {
             let replay = async {
                 let route = chain.route_to(Target::Revision(revision))?;
@@ -158,13 +158,13 @@ impl Backup {
             match replay.await {
                 Ok(replica) => {
                     whole.push(chain.id);
-                    match kept.as_ref().map(Replica::reader) {
-                        Some(first) => blocking(move || replica.has_keys_of(&first))
-                            .await?
-                            .then_some(())
-                            .ok_or_else(differ)?,
-                        None => kept = Some(replica),
+                    if chains.len() > 1 {
+                        let digest = replica.digest(revision).await?;
+                        if keys.replace(digest.clone()).is_some_and(|other| other != digest) {
+                            return Err(differ());
+                        }
                     }
+                    kept.get_or_insert(replica);
                 }
                 Err(error @ Error::Broken { .. }) => broken = broken.or(Some(error)),
                 Err(error) => return Err(error),

@@ -300,7 +300,7 @@ impl Run {
             self.running.spawn(self.jobs.clone().audit(tail));
         }
         if let Some(link) = self.link.as_ref().filter(|_| tail.is_some() && self.next_hash <= now) {
-            link.follower.request_hash();
+            link.request_hash();
             self.next_hash = now + HOUR;
         }
         self.start_tidying(now);
@@ -444,8 +444,11 @@ impl Run {
     async fn unfollow(&mut self) -> Result<()> {
         self.link = None;
         self.seal(OpenChain::is_changed).await?;
-        if let SnapshotState::Receiving(_) = self.snapshot {
-            self.snapshot = SnapshotState::Idle(Instant::now());
+        if let SnapshotState::Receiving(requested) = self.snapshot {
+            // The snapshot may have overloaded the source, so the next one waits at least as long as this one took.
+            let spent = requested.elapsed();
+            let pause = (spent * SNAPSHOT_PAUSE_FACTOR).min(self.options.audit_interval()).max(spent);
+            self.snapshot = SnapshotState::Idle(Instant::now() + pause);
         }
         let is_saving = |id| matches!(self.snapshot, SnapshotState::Saving(saving, _) if saving == id);
         if let Some(chain) = self.chain.take_if(|chain| !chain.has_snapshot() && !is_saving(chain.id)) {

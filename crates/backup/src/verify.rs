@@ -23,6 +23,8 @@ pub struct Verified {
     pub hashes: usize,
     /// The hashes that no replay can have, because they come from an etcd that was restored with `--bump-revision`.
     pub incomparable_hashes: usize,
+    /// How often a replay had the keys of the next snapshot.
+    pub snapshots: usize,
     /// The newest point that was restored.
     pub newest: Option<Point>,
     /// A message for each object that is damaged, missing or foreign, or needs another key.
@@ -45,6 +47,14 @@ impl Findings {
             [self.verified.newest, point].into_iter().flatten().max_by_key(|point| point.time);
     }
 
+    fn compared(&mut self, snapshot: Name, is_equal: bool) {
+        if is_equal {
+            self.verified.snapshots += 1;
+        } else {
+            self.problems.push((snapshot, format!("the changes before {snapshot} do not lead to its keys")));
+        }
+    }
+
     /// Records a broken object, and returns any other error.
     fn add(&mut self, name: Name, error: Error, before: Option<Point>) -> Result<()> {
         let error = error.after(before);
@@ -61,7 +71,7 @@ impl Findings {
 
 impl Backup {
     /// Checks every object of the backup or of one chain: loads each snapshot, applies the segments up to the next one,
-    /// and compares the history with the hashes of the source.
+    /// and compares the result with that snapshot and with the hashes of the source.
     ///
     /// # Errors
     /// There is no backup, or the store or the temporary directory failed. Broken objects are part of the result.
@@ -113,18 +123,27 @@ impl Backup {
             if let Some(error) = chain.missing_snapshot() {
                 findings.add(chain.segments[0].name, error, findings.verified.newest)?;
             }
-            let mut before = findings.verified.newest;
+            let (mut before, mut replayed) = (findings.verified.newest, None);
             for leg in chain.legs() {
                 read.insert(leg.snapshot.name);
-                match async { self.replay(self.load(&leg.snapshot).await?, &leg.segments, Limit::NONE).await }
-                    .await
-                {
+                let replay = async {
+                    let (name, replayed) = (leg.snapshot.name, replayed.take());
+                    let replica = self.load(&leg.snapshot).await?;
+                    if replayed.is_some() {
+                        findings.compared(name, replayed == replica.digest(name.last).await?);
+                    }
+                    self.replay(replica, &leg.segments, Limit::NONE).await
+                };
+                match replay.await {
                     Ok(replica) => {
                         read.extend(leg.segments.iter().map(|segment| segment.name));
                         findings.verified.hashes += replica.hashes.equal;
                         findings.verified.incomparable_hashes += replica.hashes.incomparable;
                         // The revision of the next snapshot is restored from that snapshot, which may be broken.
                         let next = chain.snapshots.iter().find(|next| next.name > leg.snapshot.name);
+                        if let Some(next) = next {
+                            replayed = replica.digest(next.name.last).await?;
+                        }
                         let revision = leg.end.revision.min(next.map_or(i64::MAX, |next| next.name.last - 1));
                         if revision >= leg.snapshot.name.last {
                             before = Some(Point { revision, ..leg.end });

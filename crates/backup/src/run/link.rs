@@ -1,5 +1,7 @@
 //! The link to one member of a source that takes writes, and the chain that its records belong to.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
@@ -17,6 +19,10 @@ use crate::{Error, Result};
 
 /// The timeout of a call for the status. A store that is down delays the watch by as much.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// etcd blocks its writes while it hashes its history. A database of this size takes some milliseconds.
+const ETCD_HASHED_BYTES_MAX: i64 = 1 << 20;
+/// A source that is this many revisions ahead was restored with `--bump-revision`, which looks like a compaction.
+const BUMP_MIN: i64 = 100_000_000;
 
 /// Where a link begins.
 #[derive(Debug)]
@@ -42,11 +48,20 @@ pub(super) struct Link {
     pub(super) follower: Follower,
     /// The chain that begins with this link.
     pub(super) new_chain: Option<ChainId>,
+    /// The size of the member's database at its last status.
+    database_bytes: Arc<AtomicI64>,
     /// Ends when the source is fenced.
     fence: JoinSet<()>,
 }
 
 impl Link {
+    /// Requests the member's `HashKV`, unless that would delay its writes.
+    pub(super) fn request_hash(&self) {
+        if !self.source.is_etcd() || self.database_bytes.load(Ordering::Relaxed) <= ETCD_HASHED_BYTES_MAX {
+            self.follower.request_hash();
+        }
+    }
+
     /// The next update. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Result<Update> {
         tokio::select! {
@@ -71,7 +86,8 @@ impl Jobs {
     async fn link(&self, endpoint: String, origin: Origin) -> Result<Link> {
         let source = Source::connect(&self.client, &endpoint).await?;
         let (client, tick) = (source.client().clone(), self.tick);
-        if is_fenced(&client).await {
+        let database_bytes = Arc::new(AtomicI64::new(i64::MAX));
+        if is_fenced(&client, &database_bytes).await {
             return Err(fenced(&endpoint));
         }
         let (follower, new_chain) = match origin {
@@ -90,13 +106,13 @@ impl Jobs {
                 (follower, Some(chain))
             }
         };
-        let mut fence = JoinSet::new();
+        let (mut fence, bytes) = (JoinSet::new(), Arc::clone(&database_bytes));
         fence.spawn(async move {
-            while !is_fenced(&client).await {
+            while !is_fenced(&client, &bytes).await {
                 tokio::time::sleep(tick).await;
             }
         });
-        Ok(Link { endpoint, source, follower, new_chain, fence })
+        Ok(Link { endpoint, source, follower, new_chain, database_bytes, fence })
     }
 }
 
@@ -108,7 +124,7 @@ fn next_chain(predecessor: Option<Predecessor>, start: &Position, chains: Option
     // A stream starts before the current revision. Another process may have seen the source change its history.
     let goes_on = |it: &Predecessor| {
         it.chain.cluster == start.cluster
-            && it.revision.is_some_and(|last| last <= start.revision + 1)
+            && it.revision.is_some_and(|last| (-1..BUMP_MIN).contains(&(start.revision - last)))
             && is_free(&next)
     };
     let lineage = predecessor.filter(goes_on).map(|it| it.chain.lineage());
@@ -119,8 +135,10 @@ fn next_chain(predecessor: Option<Predecessor>, start: &Position, chains: Option
 }
 
 /// The status lists the alarms as text. Unlike the call for alarms, it is no entry in the source's log.
-async fn is_fenced(client: &Client) -> bool {
+/// The status also has the size of the database, which this function notes.
+async fn is_fenced(client: &Client, database_bytes: &AtomicI64) -> bool {
     let Ok(Ok(status)) = timeout(CALL_TIMEOUT, client.status()).await else { return false };
+    database_bytes.store(status.db_size, Ordering::Relaxed);
     let corrupt = status.errors.iter().filter(|text| text.contains("CORRUPT"));
     let mut ids = corrupt.flat_map(|text| text.split([':', ' '])).filter_map(|word| word.parse().ok());
     ids.any(|member_id| Fence::of(&AlarmMember { member_id, alarm: AlarmType::Corrupt.into() }).is_some())
@@ -144,5 +162,6 @@ mod tests {
         assert_eq!(lineage(Some(10), 7, 1), 3);
         assert_eq!([lineage(Some(11), 7, 1), lineage(None, 7, 1), lineage(Some(10), 8, 1)], [4; 3]);
         assert_eq!(lineage(Some(10), 7, 2), 5);
+        assert_eq!(lineage(Some(9 - BUMP_MIN), 7, 1), 4);
     }
 }

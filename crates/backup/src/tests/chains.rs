@@ -132,3 +132,13 @@ fn legs_and_outlines_of_a_long_chain_are_small() {
     assert!(outline.segments.len() < 100);
     assert_eq!((outline.segments[0].name, outline.end()), (names[0], whole.chains[0].end()));
 }
+
+#[tokio::test]
+async fn verify_compares_a_replay_with_the_next_snapshot() {
+    let history = history();
+    assert_eq!(Saved::new(&history.objects()).backup.verify(None).await.unwrap().snapshots, 1);
+    let snapshots = vec![history.snapshot(1), History::new(history.chain, 12).snapshot(LAST)];
+    let saved = Saved::new(&[snapshots, history.segments(&[0, 24])].concat());
+    let problems = saved.backup.verify(None).await.unwrap().problems;
+    assert!(problems[0].ends_with("do not lead to its keys"), "{problems:?}");
+}

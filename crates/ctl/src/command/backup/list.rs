@@ -101,8 +101,10 @@ async fn verify(invocation: Invocation) -> Outcome {
             "Warning: could not compare {}, because the source is an etcd that was restored with --bump-revision",
             counted(found.incomparable_hashes, "HashKV result")
         ));
-    } else if found.hashes == 0 {
-        err_line("Warning: the backup has no HashKV of the source that can be compared");
+    } else if found.hashes + found.snapshots == 0 {
+        err_line(
+            "Warning: the backup has neither a HashKV nor a second snapshot to compare the changes with",
+        );
     }
     match found.problems.len() {
         0 => Ok(()),

@@ -127,3 +127,21 @@ fn a_restored_source_begins_a_chain() {
         assert_eq!(backup.ranges().iter().map(export).collect::<Vec<_>>(), states);
     });
 }
+
+/// Regression: `run` called `HashKV` every hour, which blocks the writes of a large etcd for seconds.
+#[test]
+fn a_large_real_etcd_is_verified_without_its_hash() {
+    run(Target::Real, async |member| {
+        for key in ["a", "b", "c"] {
+            member.put(key, &"x".repeat(1 << 20)).await;
+        }
+        let backup = Backup::of(Shell::ours(&member));
+        // The hash commits the database, so that its size is current.
+        state(&member).await;
+        let running = backup.begin(&member, "--snapshot-interval 1s").await;
+        logs(&running, "saved a snapshot");
+        backup.finish(running, &member).await;
+        let said = backup.ask("verify @");
+        assert!(said.out.contains("compared 0 HashKV") && said.err.is_empty(), "{said:?}");
+    });
+}

@@ -55,7 +55,7 @@ export function logout() {
 
 /**
  * @param {string} path
- * @param {string} body
+ * @param {string | null} body null for a file
  * @param {AbortSignal} [signal]
  */
 async function send(path, body, signal) {
@@ -66,7 +66,8 @@ async function send(path, body, signal) {
     }
     let response;
     try {
-        response = await fetch(path, { method: "POST", headers, body, signal });
+        const method = body === null ? "GET" : "POST";
+        response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
     } catch (error) {
         signal?.throwIfAborted();
         throw new ApiError("The member does not respond.", 14);
@@ -92,7 +93,7 @@ async function explained(error, signal) {
 }
 
 /**
- * Returns why the member cannot serve a linearizable read, or an empty string. It needs no login.
+ * Returns why the member fails its health check, or an empty string. It needs no login.
  * @param {AbortSignal} [signal]
  * @returns {Promise<string>}
  */
@@ -126,6 +127,16 @@ function failure(text) {
  */
 export async function call(path, request = {}, signal) {
     return (await send(path, JSON.stringify(request), signal)).json();
+}
+
+/**
+ * Reads a JSON file of the console that needs a login.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ * @returns {Promise<any>}
+ */
+export async function file(name, signal) {
+    return (await send(name, null, signal)).json();
 }
 
 /**

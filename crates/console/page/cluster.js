@@ -1,20 +1,22 @@
 // Reads the state of the cluster as this member sees it. Each call has a response without a quorum, too.
 
-import { call, unavailable } from "./api.js";
+import { call, file, unavailable } from "./api.js";
 import { readStandby } from "./standby.js";
 
 /**
- * `build` is the version of etcd-rs, or empty if the member does not tell it.
- * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean, isThis: boolean}} Member
+ * `build` is the version of etcd-rs, or empty if the member does not tell it. A new member that is not a learner
+ * `awaitsVote` until raft counts it.
+ * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean,
+ *     isBehind: boolean, awaitsVote: boolean, isThis: boolean}} Member
  */
 /** @typedef {{memberID: string, alarm: string}} Alarm */
 /** @typedef {Awaited<ReturnType<typeof readCluster>>} Cluster */
 
 /** @param {AbortSignal} signal */
 export async function readCluster(signal) {
-    const [status, builds, reason] = await Promise.all([
+    const [status, { voters, responding }, reason] = await Promise.all([
         call("/v3/maintenance/status", {}, signal),
-        call("/etcdrs/v1/builds", { all_members: true }, signal),
+        file("members.json", signal),
         unavailable(signal),
     ]);
     // A learner refuses to list the members.
@@ -22,22 +24,26 @@ export async function readCluster(signal) {
     const standby = status.isLearner ? null : await readStandby(signal);
     /** @type {Member[]} */
     const members = list.map((/** @type {any} */ member) => {
-        const build = builds.members?.find((/** @type {any} */ { ID }) => ID === member.ID);
+        const response = responding.find((/** @type {any} */ { ID }) => ID === member.ID);
         const isThis = member.ID === status.header.member_id;
         return {
-            id: BigInt(member.ID).toString(16),
+            id: hex(member.ID),
             name: member.name ?? "",
             urls: member.clientURLs ?? [],
-            build: build?.version ? `${build.version} (${build.git_sha ?? ""})` : "",
+            build: response?.version ? `${response.version} (${response.git_sha})` : "",
             role: member.isLearner ? "learner" : member.ID === status.leader ? "leader" : "follower",
-            responds: isThis || (build?.responds ?? false),
+            responds: isThis || Boolean(response),
+            isBehind: response?.behind ?? false,
+            awaitsVote: !member.isLearner && !voters.includes(member.ID),
             isThis,
         };
     });
     return {
         members: members.sort((a, b) => a.name.localeCompare(b.name)),
+        /** The ids of raft's committed voters. @type {string[]} */
+        voters: voters.map(hex),
         alarms: alarms(status.errors ?? []),
-        /** Why this member cannot serve a linearizable read; empty if it can. */
+        /** Why this member fails its health check; empty if it passes. */
         reason,
         standby,
         hasLeader: Boolean(status.leader),
@@ -49,6 +55,11 @@ export async function readCluster(signal) {
         disk: Number(status.dbSize ?? 0),
         quota: Number(status.dbSizeQuota ?? 0),
     };
+}
+
+/** @param {string} id */
+function hex(id) {
+    return BigInt(id).toString(16);
 }
 
 /**

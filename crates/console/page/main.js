@@ -11,6 +11,7 @@ import { link, parse } from "./route.js";
 import { settings } from "./settings.js";
 import { space } from "./space.js";
 import { users } from "./users.js";
+import { warnWhileUnhealthy } from "./view.js";
 import { watch } from "./watch.js";
 
 /**
@@ -20,11 +21,11 @@ import { watch } from "./watch.js";
  *     => ((parameters: import("./route.js").Parameters) => boolean) | void} View
  */
 
-/** @type {Record<string, {title: string, view: View}>} */
+/** @type {Record<string, {title: string, view: View, hasWatch?: boolean}>} */
 const VIEWS = {
     overview: { title: "Overview", view: overview },
-    keys: { title: "Keys", view: keys },
-    watch: { title: "Watch", view: watch },
+    keys: { title: "Keys", view: keys, hasWatch: true },
+    watch: { title: "Watch", view: watch, hasWatch: true },
     leases: { title: "Leases", view: leases },
     users: { title: "Users", view: users },
     space: { title: "Space", view: space },
@@ -34,6 +35,7 @@ const VIEWS = {
 const main = /** @type {HTMLElement} */ (document.querySelector("main"));
 const navigation = /** @type {HTMLElement} */ (document.querySelector("header nav"));
 const session = /** @type {HTMLElement} */ (document.querySelector(".session"));
+const stale = /** @type {HTMLElement} */ (document.querySelector(".stale"));
 
 let leaving = new AbortController();
 let shown = "";
@@ -48,6 +50,9 @@ function show() {
     }
     start(name);
     update = VIEWS[name].view(main, parameters, leaving.signal);
+    if (VIEWS[name].hasWatch) {
+        warnWhileUnhealthy(stale, leaving.signal);
+    }
 }
 
 /**

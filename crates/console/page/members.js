@@ -17,18 +17,23 @@ function row(member) {
         h(
             "th",
             { scope: "row" },
-            h("bdi", {}, member.name || "not started"),
+            h("bdi", {}, member.name || (member.responds ? "starting" : "not started")),
             member.isThis && h("span", "quiet", " (this)"),
         ),
-        h(
-            "td",
-            {},
-            member.responds
-                ? h("span", { class: member.role === "leader" ? "state good" : "state" }, member.role)
-                : h("span", "state bad", "does not respond"),
-        ),
+        h("td", {}, showRole(member)),
         h("td", {}, member.build || (member.responds ? "an older version" : "–")),
         h("td", {}, member.urls.join(", ")),
         h("td", "code", member.id),
     );
+}
+
+/** @param {Member} member */
+function showRole({ role, responds, awaitsVote, isBehind }) {
+    if (!responds) {
+        return h("span", "state bad", "does not respond");
+    }
+    if (awaitsVote || isBehind) {
+        return h("span", "state warning", awaitsVote ? "no vote yet" : `${role}, behind`);
+    }
+    return h("span", role === "leader" ? "state good" : "state", role);
 }

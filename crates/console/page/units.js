@@ -87,3 +87,11 @@ export function duration(seconds) {
 function digits(value, places) {
     return value.toLocaleString("en", { maximumFractionDigits: places });
 }
+
+/**
+ * The time of day.
+ * @param {number} time as from `Date.now`
+ */
+export function timeOfDay(time) {
+    return new Date(time).toLocaleTimeString([], { hour12: false });
+}

@@ -1,10 +1,14 @@
 // Fills parts of the page with what the member answers, or with the text of its error.
 
-import { ApiError } from "./api.js";
+import { ApiError, unavailable } from "./api.js";
 import { h, present, problem } from "./dom.js";
 import { repeat } from "./repeat.js";
+import { timeOfDay } from "./units.js";
 
 /** @typedef {import("./dom.js").Child} Child */
+
+/** How late a refresh may be. By default, a member that runs reports its own timeout sooner. */
+const LATE_SECONDS = 10;
 
 /**
  * Shows the result of some work, unless it is null. If it fails for lack of a login, the page asks for one.
@@ -30,7 +34,8 @@ export async function fill(place, signal, work) {
 }
 
 /**
- * Reads something every few seconds, and draws it when it has changed. So focus and selection stay.
+ * Reads something every few seconds, and draws it when it has changed. So focus and selection stay. While a refresh
+ * is late, a warning replaces the old data.
  * @template T
  * @param {Element} place
  * @param {AbortSignal} signal
@@ -40,8 +45,18 @@ export async function fill(place, signal, work) {
  */
 export function follow(place, signal, seconds, read, draw) {
     let last = "";
+    let refreshed = Date.now();
+    const expire = () => {
+        last = "";
+        if (!signal.aborted) {
+            place.replaceChildren(problem(`The member has sent no new data since ${timeOfDay(refreshed)}.`));
+        }
+    };
     return repeat(seconds, signal, () =>
         fill(place, signal, async () => {
+            // The data of a page that was hidden is old already. A second for the response avoids a flicker.
+            const left = refreshed + (seconds + LATE_SECONDS) * 1000 - Date.now();
+            const timer = setTimeout(expire, Math.max(left, 1000));
             try {
                 const data = await read();
                 const text = JSON.stringify(data);
@@ -51,9 +66,33 @@ export function follow(place, signal, seconds, read, draw) {
             } catch (error) {
                 last = "";
                 throw error;
+            } finally {
+                clearTimeout(timer);
+                refreshed = Date.now();
             }
         }),
     );
+}
+
+/**
+ * Shows a warning while the member fails its health check. A view with a watch needs this: the watch of a member
+ * that hangs or is cut off looks like a watch without changes.
+ * @param {Element} place
+ * @param {AbortSignal} signal
+ */
+export function warnWhileUnhealthy(place, signal) {
+    let passed = Date.now();
+    signal.addEventListener("abort", () => place.replaceChildren());
+    return repeat(5, signal, async () => {
+        const reason = await unavailable(signal);
+        passed = reason ? passed : Date.now();
+        const text =
+            reason &&
+            `This view may lack changes since ${timeOfDay(passed)}. The member fails its health check: ${reason}.`;
+        if (!signal.aborted && place.textContent !== text) {
+            place.textContent = text;
+        }
+    });
 }
 
 /**

@@ -6,7 +6,7 @@ import { h, name } from "./dom.js";
 import { watch as events } from "./events.js";
 import { kubernetes } from "./kubernetes.js";
 import { link } from "./route.js";
-import { plural, size } from "./units.js";
+import { plural, size, timeOfDay } from "./units.js";
 import { fill } from "./view.js";
 
 /** @typedef {import("./events.js").Change} Change */
@@ -95,7 +95,7 @@ function row(change) {
     return h(
         "tr",
         {},
-        h("td", "time", new Date().toLocaleTimeString([], { hour12: false })),
+        h("td", "time", timeOfDay(Date.now())),
         h("td", {}, h("span", { class: `mark ${what}` }, what)),
         h("td", {}, h("a", { href: link("keys", { key: change.key }) }, name(change.key))),
         h(

@@ -92,7 +92,8 @@ async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<
         gateway::serve(&server, request).await
     } else if let Some(name) = console::name(request.uri().path()).filter(|_| server.config.serves_console())
     {
-        console::serve(&server, &request, name)
+        let name = name.to_owned();
+        console::serve(&server, request.into_parts().0, &name).await
     } else if let Some(name) = profile::name(request.uri().path()).filter(|_| server.config.serves_profiles())
     {
         profile::serve(name, request.uri().query().unwrap_or_default()).await

@@ -26,6 +26,7 @@ mod list;
 mod lock;
 mod loopback;
 mod maintenance;
+mod member_survey;
 mod methods;
 pub(crate) mod peer_handler;
 mod prefix_quotas;
@@ -59,6 +60,7 @@ use activity::Activity;
 use caller::Caller;
 use methods::{Handler, ServedMethod};
 
+pub(crate) use self::member_survey::survey_members;
 pub(crate) use self::methods::reserves_memory;
 pub(crate) use self::route::ReadScope;
 pub(crate) use self::v2::{V2Client, expire_directories};

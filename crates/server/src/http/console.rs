@@ -5,12 +5,13 @@ use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     X_FRAME_OPTIONS,
 };
-use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::request::Parts;
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 
-use super::{moved, not_found, only_get, respond};
+use super::{gateway, moved, not_found, only_get, respond};
 use crate::grpc::Body;
 use crate::net::CommonName;
-use crate::services::GrpcServer;
+use crate::services::{GrpcServer, survey_members};
 
 /// The page loads only its own files, and no text can become markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -62,17 +63,25 @@ pub(super) fn name(path: &str) -> Option<&str> {
 }
 
 /// Serves a file of the console. `name` begins with a slash or is empty.
-pub(super) fn serve<B>(server: &GrpcServer, request: &Request<B>, name: &str) -> Response<Body> {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+pub(super) async fn serve(server: &GrpcServer, mut head: Parts, name: &str) -> Response<Body> {
+    if !matches!(head.method, Method::GET | Method::HEAD) {
         return only_get();
     }
     let mut response = match name {
         // The links in the page are relative to the directory.
         "" => return moved(HeaderValue::from_static("/console/")),
         "/settings.json" => {
-            let user = certificate_user(server, request.headers(), request.extensions()).unwrap_or_default();
+            let user = certificate_user(server, &head.headers, &head.extensions).unwrap_or_default();
             let settings = serde_json::json!({ "write": server.config.console_write, "user": user });
             respond(StatusCode::OK, "application/json", format!("{settings}\n"))
+        }
+        "/members.json" => {
+            let is_console = is_call(&head.headers);
+            gateway::convert_headers(server, &mut head, is_console);
+            match survey_members(server, &head).await {
+                Ok(survey) => respond(StatusCode::OK, "application/json", format!("{survey}\n")),
+                Err(failure) => gateway::failed(&failure),
+            }
         }
         "/" => file("index.html"),
         name => file(name.trim_start_matches('/')),

@@ -23,6 +23,7 @@ use std::task::{Context, Poll, ready};
 use api::status::Code;
 use bytes::{Buf as _, Bytes};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -73,6 +74,21 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
     let partial = Partial::new(&server.admission, connection).take();
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
+    convert_headers(server, &mut head, is_console);
+    let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
+    match server.call(&call, &head, &mut messages).await {
+        Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {
+            Ok(body) => ok(body),
+            Err(failure) => failed(&failure),
+        },
+        Ok(GrpcResponse::Many(frames)) => many(method.output(), frames, server.gateway_lines.clone()).await,
+        Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),
+        Err(failure) => failed(&failure),
+    }
+}
+
+/// Replaces the headers by the [`metadata`] of the call. Only a call of the console may log in with its certificate.
+pub(super) fn convert_headers(server: &GrpcServer, head: &mut Parts, is_console: bool) {
     let uses_certificate =
         is_console && console::certificate_user(server, &head.headers, &head.extensions).is_some();
     head.headers = metadata(&head.headers);
@@ -80,16 +96,11 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         // Without the mark of the gateway, the certificate counts as in a gRPC call.
         head.headers.remove(&header::GATEWAY);
     }
-    let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
-    match server.call(&call, &head, &mut messages).await {
-        Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {
-            Ok(body) => ok(body),
-            Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
-        },
-        Ok(GrpcResponse::Many(frames)) => many(method.output(), frames, server.gateway_lines.clone()).await,
-        Err(failure) if method.is_server_streaming() => refuse(status(failure.code), last_line(&failure)),
-        Err(failure) => refuse(status(failure.code), error(failure.code, &failure.text)),
-    }
+}
+
+/// The response of a unary call that has failed.
+pub(super) fn failed(failure: &Failure) -> Response<Body> {
+    refuse(status(failure.code), error(failure.code, &failure.text))
 }
 
 /// Returns the headers that the same call would have in gRPC.

@@ -142,7 +142,8 @@ async fn answer(
     }
 }
 
-fn member_status(member: &MemberState) -> MemberStatus {
+/// What this member tells others about itself.
+pub(super) fn member_status(member: &MemberState) -> MemberStatus {
     MemberStatus {
         version: versions::own(),
         hashes: member.applied.hashes().records(),

@@ -3,6 +3,7 @@
 mod browser;
 mod certificate;
 mod diagnosis;
+mod lasting_faults;
 
 use std::fs;
 use std::os::unix::fs::symlink;

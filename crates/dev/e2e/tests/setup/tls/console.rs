@@ -38,6 +38,14 @@ async fn only_the_page_of_the_console_logs_in_with_the_certificate() {
             continue;
         }
         assert!(list_users(&page).contains(r#""users":["root"]"#));
+        let survey = |headers: &str| {
+            let request = format!("GET /console/members.json HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n");
+            certificates.send(&server.endpoint(), &request, &certificates.shown("root"))
+        };
+        assert!(survey(&page).contains("voters"));
+        for headers in ["", OWN_PAGE, CONSOLE, &format!("{page}Via: x\r\n")] {
+            assert!(survey(headers).contains("etcdserver: user name is empty"), "{headers}");
+        }
         let sites = ["cross-site", "same-site", "none"].map(|site| format!("Sec-Fetch-Site: {site}\r\n"));
         let proxies = ["Forwarded", "Via", "X-Forwarded-For", "X-Real-IP"];
         let proxied = proxies.map(|name| format!("{OWN_PAGE}{name}: x\r\n"));
@@ -50,6 +58,7 @@ async fn only_the_page_of_the_console_logs_in_with_the_certificate() {
         let login: serde_json::Value = serde_json::from_str(login.split_once("\r\n\r\n").unwrap().1).unwrap();
         let token = format!("Authorization: {}\r\n", login["token"].as_str().unwrap());
         assert!(list_users(&format!("{CONSOLE}{token}")).contains(r#""users":["root"]"#));
+        assert!(survey(&format!("{CONSOLE}{token}")).contains("voters"));
         assert!(list_users(&token).contains(REFUSED));
 
         // A browser sends the header for a page of another origin only if this response allows it.

@@ -334,7 +334,7 @@ fn the_retention_keeps_what_every_later_time_needs() {
         ..*name
     };
     let all: Vec<Name> = old.iter().copied().chain(old.iter().map(later)).collect();
-    let (whole, mut counts) = (catalog(all.clone()), Vec::new());
+    let (whole, mut counts) = (catalog(all), Vec::new());
     for cutoff in (1250..40_000).step_by(250) {
         let rest = catalog(whole.retained(cutoff));
         assert!(rest.problems().is_empty(), "{cutoff}");

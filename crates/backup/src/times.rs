@@ -99,22 +99,11 @@ fn printed(text: &str, now: i64) -> Option<i64> {
         let index = match word {
             "AM" | "PM" => 0,
             // For a zone without a name, Go prints the offset twice.
-            _ if word.starts_with(['+', '-']) => {
-                if parts[1].is_none() {
-                    1
-                } else {
-                    2
-                }
-            }
+            _ if word.starts_with(['+', '-']) => 1 + usize::from(parts[1].is_some()),
             _ if word.contains(':') => 3,
             _ if word.contains(['-', '/']) => 4,
-            _ if word.parse::<u16>().is_ok() => {
-                if word.len() == 4 {
-                    5
-                } else {
-                    6
-                }
-            }
+            _ if word.len() == 4 && word.parse::<u16>().is_ok() => 5,
+            _ if word.parse::<u16>().is_ok() => 6,
             _ if number(MONTHS, word).is_some() => 7,
             _ if number(WEEKDAYS, word).is_some() => 8,
             _ => 2,

@@ -14,8 +14,6 @@ use super::writer::longest_gap;
 
 const REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
-/// The sync time in the races, in milliseconds. It keeps their windows open for long enough to hit them.
-const RACE_SYNC: u64 = 30;
 
 /// A fault that lasts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -95,7 +93,7 @@ impl Fault {
     }
 }
 
-/// The new member needs 16 s for the 10 MB.
+/// The link of the new member is slow until the removal has its response, so that the member still lacks some of the 10 MB.
 async fn early_removal(mut members: Members<'_>, network: &Network) -> Result<Duration> {
     let [leader, removed, dead] = members.roles().await?;
     fill(leader, 2500).await?;
@@ -104,8 +102,9 @@ async fn early_removal(mut members: Members<'_>, network: &Network) -> Result<Du
     longest_gap(leader, async {
         members.spawn(new, "existing")?;
         members.kill(dead)?;
-        attempt(Duration::from_secs(7), leader, REMOVE, &removal).await;
-        Ok(())
+        sleep(Duration::from_secs(7)).await;
+        attempt(leader, REMOVE, &removal).await;
+        network.unthrottle(new).await
     })
     .await
 }
@@ -135,7 +134,6 @@ async fn silent_snapshot(mut members: Members<'_>, network: &Network) -> Result<
 async fn just_ready(mut members: Members<'_>) -> Result<Duration> {
     let [leader, follower, _] = members.roles().await?;
     let new = members.add(leader).await?;
-    members.slow_down_all(RACE_SYNC);
     longest_gap(follower, async {
         members.spawn(new, "existing")?;
         passes(new, "/readyz").await?;
@@ -144,23 +142,19 @@ async fn just_ready(mut members: Members<'_>) -> Result<Duration> {
     .await
 }
 
+/// The two calls race, and a trial sees only one of their possible orders.
 async fn transfer_and_removal(members: Members<'_>) -> Result<Duration> {
     let [leader, follower, _] = members.roles().await?;
     let id = id(follower).await?;
     let (removal, transfer) = (pb::MemberRemoveRequest { id }, pb::MoveLeaderRequest { target_id: id });
-    members.slow_down_all(RACE_SYNC);
     longest_gap(leader, async {
-        tokio::join!(
-            attempt(Duration::ZERO, leader, REMOVE, &removal),
-            attempt(Duration::from_millis(RACE_SYNC / 2), leader, MOVE_LEADER, &transfer),
-        );
+        tokio::join!(attempt(leader, REMOVE, &removal), attempt(leader, MOVE_LEADER, &transfer),);
         Ok(())
     })
     .await
 }
 
-/// Makes an operator's call after a delay, with the timeout of etcdctl. A refusal is a right response, too.
-async fn attempt(delay: Duration, member: u8, path: &'static str, request: &impl Message) {
-    sleep(delay).await;
+/// Makes an operator's call with the timeout of etcdctl. A refusal is a right response, too.
+async fn attempt(member: u8, path: &'static str, request: &impl Message) {
     drop(timeout(Duration::from_secs(5), call(member, path, request)).await);
 }

@@ -118,6 +118,13 @@ impl<'a> Members<'a> {
     }
 }
 
+impl Drop for Members<'_> {
+    fn drop(&mut self) {
+        // The syncs of a member fail when this process ends, and that error in its log would mislead.
+        self.running.values_mut().for_each(|(child, _)| drop(child.kill()));
+    }
+}
+
 /// The address at which a member serves clients.
 pub(super) fn client_address(member: u8) -> SocketAddr {
     (address(member), 2379).into()

@@ -50,6 +50,7 @@ mod write_tx;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 
@@ -159,8 +160,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Writes a copy of all commits so far to `dir`, which must not exist. Files are hard-linked instead of
-    /// copied where the file system allows it.
+    /// Writes a copy of all commits so far to `dir`, which must be empty or missing. Files are hard-linked instead
+    /// of copied where the file system allows it.
     ///
     /// # Errors
     /// The engine failed.
@@ -177,6 +178,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// The checkpoint is incomplete or unreadable, or this backend's data has already been replaced; the data
     /// is then unchanged. Or the engine failed.
     fn install(&self, dir: &Path) -> Result<Arc<dyn Backend>>;
+
+    /// A counter in memory, with which the keyspace detects a second writer. An engine only keeps it, and a wrapper
+    /// passes on that of its engine.
+    fn keyspace_counter(&self) -> Option<&AtomicU64> {
+        None
+    }
 }
 
 /// A snapshot of all tables.

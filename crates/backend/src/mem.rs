@@ -9,6 +9,7 @@ use std::fmt;
 use std::fs;
 use std::ops::Bound;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ const CHECKPOINT: &str = "records";
 /// power failure, which has only the flushed commits.
 #[derive(Default)]
 pub struct MemBackend {
+    keyspace_counter: AtomicU64,
     state: RwLock<State>,
 }
 
@@ -151,7 +153,10 @@ impl MemBackend {
     /// Creates an empty backend that loses unflushed commits in a [crash](Self::crash).
     #[must_use]
     pub fn forgetful() -> Self {
-        Self { state: RwLock::new(State { disk: Some(Disk::default()), ..State::default() }) }
+        Self {
+            state: RwLock::new(State { disk: Some(Disk::default()), ..State::default() }),
+            ..Self::default()
+        }
     }
 
     /// Returns the state after a power failure at this moment: a forgetful backend with the flushed commits.
@@ -253,6 +258,10 @@ impl Backend for MemBackend {
         Ok(())
     }
 
+    fn keyspace_counter(&self) -> Option<&AtomicU64> {
+        Some(&self.keyspace_counter)
+    }
+
     fn checkpoint(&self, dir: &Path) -> Result<()> {
         let mut bytes = Vec::new();
         for table in Table::ALL {
@@ -262,6 +271,8 @@ impl Backend for MemBackend {
             }
         }
         let write = || {
+            // This removes only an empty directory.
+            fs::remove_dir(dir).ok();
             fs::create_dir(dir)?;
             fs::write(dir.join(CHECKPOINT), bytes)
         };

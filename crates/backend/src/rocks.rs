@@ -9,12 +9,13 @@
 mod generation;
 mod load;
 mod options;
+mod small_files;
 mod without_links;
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fmt, fs, io};
 
 use bytes::Bytes;
@@ -51,6 +52,7 @@ pub struct DiskBackend {
     failed: AtomicBool,
     /// Whether background compactions are paused.
     paused: AtomicBool,
+    keyspace_counter: AtomicU64,
 }
 
 impl DiskBackend {
@@ -124,7 +126,16 @@ impl DiskBackend {
         // In the table with the most writes, the keys of a batch ascend.
         write.set_memtable_insert_hint_per_batch(true);
         let path = generation.dir();
-        Self { db, generation, path, options, write, failed: false.into(), paused: false.into() }
+        Self {
+            db,
+            generation,
+            path,
+            options,
+            write,
+            failed: false.into(),
+            paused: false.into(),
+            keyspace_counter: 0.into(),
+        }
     }
 
     fn install_stepwise(&self, dir: &Path, at: &mut dyn FnMut(Step)) -> Result<Self> {
@@ -272,7 +283,8 @@ impl Backend for DiskBackend {
         options.set_wait(true);
         let mut families = Table::ALL.map(|table| self.family(table)).to_vec();
         families.extend(self.db.cf_handle(options::DEFAULT_FAMILY));
-        self.db.flush_cfs_opt(&families, &options).map_err(|error| self.writing("flush", error))
+        self.db.flush_cfs_opt(&families, &options).map_err(|error| self.writing("flush", error))?;
+        if self.paused.load(Ordering::Relaxed) { Ok(()) } else { self.merge_small_files() }
     }
 
     fn persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>> {
@@ -339,8 +351,14 @@ impl Backend for DiskBackend {
             .map_err(|error| failure(error, "configure", &self.path))
     }
 
+    fn keyspace_counter(&self) -> Option<&AtomicU64> {
+        Some(&self.keyspace_counter)
+    }
+
     fn checkpoint(&self, dir: &Path) -> Result<()> {
         self.flush()?;
+        // RocksDB creates the directory. This removes only an empty one.
+        fs::remove_dir(dir).ok();
         match Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(dir)) {
             Err(error) if without_links::is_refused_link(&error) => self.copy_checkpoint(dir),
             linked => linked.map_err(|error| failure(error, "create a checkpoint of", &self.path)),

@@ -119,6 +119,20 @@ impl WriteTx {
         self.operations.push(Stored::DeleteRange { table, from, to });
     }
 
+    /// Keeps only the first `len` changes.
+    pub fn truncate(&mut self, len: usize) {
+        for operation in self.operations.drain(len.min(self.operations.len())..) {
+            if let Stored::PutShared { value, .. } = &operation {
+                self.shared_bytes -= value.len();
+            }
+            let (Stored::Put { key, .. }
+            | Stored::PutShared { key, .. }
+            | Stored::Delete { key, .. }
+            | Stored::DeleteRange { from: key, .. }) = operation;
+            self.buffer.truncate(key.start);
+        }
+    }
+
     /// The number of changes.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -1,5 +1,7 @@
 //! The lessor: all leases of a member, and their expiry times while the member is primary.
 
+mod lease_txn;
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Mutex, MutexGuard};
@@ -10,6 +12,7 @@ use backend::{Backend, Table, WriteTx};
 use bytes::Bytes;
 use prost::Message as _;
 
+pub use self::lease_txn::LeaseTxn;
 use crate::expiry_queue::ExpiryQueue;
 use crate::lease::{Keys, Lease};
 use crate::record::Record;
@@ -77,6 +80,9 @@ pub struct Checkpoint {
 /// `attach`, `detach`) come from the thread that applies entries, in log order. Their results do not depend
 /// on `now`, only the primary's expiry times do. They are the same on every member with the same
 /// [`Options::min_ttl`].
+///
+/// These calls take effect at once, even if the [`WriteTx`] is dropped. A caller whose transactions may fail uses
+/// [`begin`](Self::begin).
 #[derive(Debug)]
 pub struct Lessor {
     options: Options,
@@ -100,13 +106,30 @@ struct Inner {
 }
 
 impl Lessor {
-    /// Loads the leases. The member is not primary, and the caller has yet to attach the keys.
+    /// Loads the leases. The member is not primary, and the caller has yet to attach the keys. So no key expires;
+    /// [`open_primary`](Self::open_primary) does all three steps.
     ///
     /// # Errors
     /// The backend failed, or a record is corrupt.
     pub fn open(backend: &dyn Backend, options: Options) -> Result<Self> {
         let leases = load(backend, min_seconds(&options))?;
         Ok(Self { options, inner: Mutex::new(Inner { leases, ..Inner::default() }) })
+    }
+
+    /// Loads the leases of a store without other members, attaches these keys, and starts the expiry.
+    ///
+    /// # Errors
+    /// As [`Lessor::open`].
+    pub fn open_primary<K: AsRef<[u8]>>(
+        backend: &dyn Backend,
+        options: Options,
+        keys: impl IntoIterator<Item = (LeaseId, K)>,
+        now: Duration,
+    ) -> Result<Self> {
+        let lessor = Self::open(backend, options)?;
+        lessor.attach_many(keys);
+        lessor.promote(now, Duration::ZERO);
+        Ok(lessor)
     }
 
     /// Replaces all leases by those in the backend, with these attached keys, for example after installing a

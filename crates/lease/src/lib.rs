@@ -71,4 +71,4 @@ pub use api::LeaseId;
 /// The engines that store the data.
 pub use backend;
 pub use error::{Error, Result};
-pub use lessor::{Checkpoint, Lessor, MAX_TTL_SECONDS, Options, TimeToLive};
+pub use lessor::{Checkpoint, LeaseTxn, Lessor, MAX_TTL_SECONDS, Options, TimeToLive};

@@ -40,6 +40,9 @@ pub enum Error {
     /// The backend failed.
     #[error(transparent)]
     Backend(#[from] backend::Error),
+    /// Another [`Store`](crate::Store) has written to the backend since this one was opened. Nothing was committed.
+    #[error("another store has written to this backend; a backend holds only one keyspace")]
+    SecondStore,
 }
 
 impl Error {

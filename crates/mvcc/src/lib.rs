@@ -39,8 +39,8 @@
 //! [`WriteTxn::commit`] makes all its changes visible atomically. After a crash the store is in the state
 //! after some commit: the last one, or an earlier one. Only changes that the backend has
 //! [flushed](backend::Backend::flush) are certain to survive. A flush writes files, so do not flush on every
-//! commit. A program with a log of requests applies again the requests that the state lacks; a program
-//! without one flushes whenever changes must not be lost.
+//! commit. A program with a log of requests applies again the requests that the state lacks. A program
+//! without one should use the crate `etcd-rs-db`, whose transactions are durable on return.
 //!
 //! All calls run on the caller's thread and may block on disk I/O; async code should call them where blocking
 //! is allowed.

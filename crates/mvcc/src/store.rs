@@ -13,9 +13,10 @@ use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::Tree;
 use crate::view::{Shared, View, lock};
-use crate::{Reader, Result, WriteTxn, restore};
+use crate::{Error, Reader, Result, WriteTxn, restore};
 
-/// A keyspace, and the only way to change it. Open only one per backend.
+/// A keyspace, and the only way to change it. Open only one per backend: once a store has committed a change,
+/// the commits of all other open stores fail with [`Error::SecondStore`].
 #[derive(Debug)]
 pub struct Store {
     pub(crate) shared: Arc<Shared>,
@@ -23,6 +24,8 @@ pub struct Store {
     current: Arc<ArcSwap<Shared>>,
     pub(crate) tree: Tree,
     pub(crate) state: State,
+    /// The value of [`Backend::keyspace_counter`] to which `tree` and `state` belong. The counter is odd during a commit.
+    counter: u64,
 }
 
 impl Store {
@@ -32,6 +35,7 @@ impl Store {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn open(backend: Arc<dyn Backend>) -> Result<Self> {
+        let counter = backend.keyspace_counter().map_or(0, |counter| counter.load(Ordering::Acquire) & !1);
         let saved = Saved::load(&*backend)?;
         let state = restore::state(&*backend)?;
         let tree = restore::tree(&*backend, state.revision)?;
@@ -50,7 +54,24 @@ impl Store {
             hashing: Mutex::default(),
         });
         let current = Arc::new(ArcSwap::new(Arc::clone(&shared)));
-        Ok(Self { shared, current, tree, state })
+        Ok(Self { shared, current, tree, state, counter })
+    }
+
+    /// Commits a batch, unless another store has changed the keyspace. Both would use the same revisions.
+    pub(crate) fn commit(&mut self, tx: backend::WriteTx) -> Result<()> {
+        let Shared { backend, failed, .. } = &*self.shared;
+        let counter = backend.keyspace_counter();
+        if let Some(counter) = counter {
+            let begun =
+                counter.compare_exchange(self.counter, self.counter + 1, Ordering::AcqRel, Ordering::Acquire);
+            begun.map_err(|_| Error::SecondStore)?;
+        }
+        let committed = backend.commit(tx).inspect_err(|_| failed.store(true, Ordering::Release));
+        self.counter += 2;
+        if let Some(counter) = counter {
+            counter.store(self.counter, Ordering::Release);
+        }
+        Ok(committed?)
     }
 
     /// Switches to `next`, a later state of the same history, for example after the installation of another
@@ -62,7 +83,7 @@ impl Store {
         self.current.store(Arc::clone(&next.shared));
         let old = std::mem::replace(&mut self.shared, next.shared);
         old.replaced.store(true, Ordering::Release);
-        (self.tree, self.state) = (next.tree, next.state);
+        (self.tree, self.state, self.counter) = (next.tree, next.state, next.counter);
     }
 
     /// Returns a reader of the committed state.

@@ -331,6 +331,28 @@ impl<'a> WriteTxn<'a> {
         self.state.revision
     }
 
+    /// Runs `work` as a request of its own. If it fails, its changes are undone, including those in [`tx`](Self::tx).
+    /// Earlier requests stay.
+    ///
+    /// # Errors
+    /// The error of `work`.
+    pub fn try_request<T, E>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
+        self.end_request();
+        let (edits, changes) = (self.edits.len(), self.tx.len());
+        let before = (self.state, self.put_bytes, self.stored);
+        let outcome = work(self);
+        self.end_request();
+        if outcome.is_err() {
+            (self.state, self.put_bytes, self.stored) = before;
+            self.tx.truncate(changes);
+            if self.edits.len() > edits {
+                self.edits.truncate(edits);
+                self.store.tree = self.tree_at(self.state.revision);
+            }
+        }
+        outcome
+    }
+
     /// Ends the current request, and skips this number of revisions. Returns the new revision, at which the caller
     /// must [compact](Self::compact) in this transaction: readers of the history expect a change in each revision.
     pub fn raise_revision(&mut self, skipped: i64) -> i64 {
@@ -363,7 +385,7 @@ impl<'a> WriteTxn<'a> {
     /// changes survive a crash once the backend has [flushed](backend::Backend::flush) them.
     ///
     /// # Errors
-    /// The backend failed. All later writes then fail until the store is opened again.
+    /// The backend failed. All later writes then fail until the store is opened again. Or [`Error::SecondStore`].
     pub fn commit(mut self) -> Result<Commit> {
         self.store.shared.check_failed()?;
         self.end_request();
@@ -372,8 +394,7 @@ impl<'a> WriteTxn<'a> {
         }
         let shared = Arc::clone(&self.store.shared);
         if !self.tx.is_empty() {
-            let tx = std::mem::take(&mut self.tx);
-            shared.backend.commit(tx).inspect_err(|_| shared.failed.store(true, Ordering::Release))?;
+            self.store.commit(std::mem::take(&mut self.tx))?;
         }
         self.committed = true;
         if self.state != self.store.state {
@@ -465,6 +486,52 @@ mod tests {
     use backend::MemBackend;
 
     use super::*;
+
+    /// Regression: both stores wrote revision 2, so a read of one key returned the record of the other.
+    #[test]
+    fn only_one_of_two_stores_on_a_backend_may_write() {
+        for winner in 0..2 {
+            let backend = Arc::new(MemBackend::new());
+            let mut stores = [(); 2].map(|()| Store::open(backend.clone()).unwrap());
+            let mut put = |store: usize, key: &'static str| {
+                let mut txn = stores[store].write();
+                txn.put(key.into(), key.into(), LeaseId::NONE).unwrap();
+                txn.commit()
+            };
+            put(winner, "user").unwrap();
+            assert!(matches!(put(1 - winner, "cart"), Err(Error::SecondStore)));
+            put(winner, "more").unwrap();
+            assert_eq!(Store::open(backend).unwrap().reader().get("user").unwrap().unwrap().value, "user");
+        }
+    }
+
+    #[test]
+    fn a_failed_request_leaves_no_trace() {
+        let [without, with] = [0, 2].map(|failures| {
+            let mut store = Store::open(Arc::new(MemBackend::new())).unwrap();
+            let mut txn = store.write();
+            txn.put("a".into(), "1".into(), LeaseId::NONE).unwrap();
+            txn.end_request();
+            for _ in 0..failures {
+                let failed = txn.try_request(|txn| {
+                    txn.delete_range(&"a".into(), &Bytes::new())?;
+                    txn.put("b".into(), "2".into(), LeaseId::NONE)?;
+                    txn.compact(2)?;
+                    txn.compact(99)
+                });
+                assert!(matches!(failed, Err(Error::FutureRevision)));
+            }
+            txn.try_request(|txn| txn.put("a".into(), "3".into(), LeaseId::NONE)).unwrap();
+            (
+                format!("{:?}", txn.tx()),
+                txn.tx().len_bytes(),
+                txn.state,
+                txn.fingerprint(),
+                txn.commit().unwrap(),
+            )
+        });
+        assert_eq!(with, without);
+    }
 
     /// Adjacent keys of more than 4 GiB in total, or a value of that size, once caused a panic in the index.
     #[test]

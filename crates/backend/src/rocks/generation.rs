@@ -221,12 +221,19 @@ fn share_or_copy(from: &Path, to: &Path) -> io::Result<()> {
 fn remove_files(root: &Path) -> io::Result<()> {
     for entry in fs::read_dir(root)? {
         let entry = entry?;
-        let kept = entry.file_name().to_str().is_some_and(|name| name == POINTER || name == NEXT_POINTER);
-        if !kept && entry.file_type()?.is_file() {
+        if entry.file_name().to_str().is_some_and(is_of_database) && entry.file_type()?.is_file() {
             fs::remove_file(entry.path())?;
         }
     }
     Ok(())
+}
+
+/// Whether the engine gives this name to a file. Other files belong to the application.
+fn is_of_database(name: &str) -> bool {
+    let numbered = name.split_once('.').filter(|(number, _)| number.parse::<u64>().is_ok());
+    numbered.is_some_and(|(_, kind)| ["sst", "sst.trash", "log", "dbtmp"].contains(&kind))
+        || ["CURRENT", "IDENTITY", "LOCK", "LOG", super::load::FILE].contains(&name)
+        || ["LOG.old.", "MANIFEST-", "OPTIONS-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn remove_if_there(path: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use super::without_links::is_refused_link;
 use crate::{Backend as _, Operation, Result, Table, Value, WriteTx};
 
 /// The name of a file until RocksDB has taken it over.
-const FILE: &str = "load.part";
+pub(super) const FILE: &str = "load.part";
 
 /// The puts of each table.
 type Tables<'a> = [Vec<(&'a [u8], Value<'a>)>; Table::ALL.len()];

@@ -405,6 +405,8 @@ fn table_files_beyond_the_limit_are_closed() {
     let db =
         DB::open_cf_descriptors(&options.database(LIMIT), generation.dir(), options.tables(false)).unwrap();
     let backend = DiskBackend::new(db, generation, options);
+    // Otherwise a flush merges the small files.
+    backend.paused.store(true, Ordering::Relaxed);
     let is_table =
         |path: &Path| path.starts_with(dir.path()) && path.extension().is_some_and(|kind| kind == "sst");
     for number in 0..3 * LIMIT {
@@ -439,4 +441,16 @@ fn the_manifest_does_not_grow_with_the_number_of_flushes() {
     assert!(manifests.map(|file| file.metadata().unwrap().len()).sum::<u64>() < 600_000);
     let found = DiskBackend::open_read_only(dir.path(), Options::default()).unwrap().unwrap();
     assert_eq!(found.get(Table::Rev, &key).unwrap().unwrap(), [39][..]);
+}
+
+/// Regression: a checkpoint refused the empty directory that raftlog passes, and an installation deleted all files.
+#[test]
+fn a_checkpoint_fills_an_empty_directory_and_its_installation_keeps_foreign_files() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
+    fs::write(dir.path().join("notes.log"), "mine").unwrap();
+    backend.checkpoint(copy.path()).unwrap();
+    backend.checkpoint(copy.path()).unwrap_err();
+    drop((backend.install(copy.path()).unwrap(), backend));
+    assert!(dir.path().join("notes.log").exists() && !dir.path().join("CURRENT").exists());
 }

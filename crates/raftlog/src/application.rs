@@ -1,9 +1,9 @@
 //! The interface of the replicated state machine.
 
-use std::fmt;
 use std::path::Path;
+use std::{fmt, io};
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 
 /// The position of an entry: the term in which a leader proposed it, and its index in the log.
 ///
@@ -61,6 +61,36 @@ impl Applied {
         if entry.membership.is_some() {
             self.membership.clone_from(&entry.membership);
         }
+    }
+
+    /// Encodes the position, to be stored with the state. Later versions read this format.
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        let mut bytes = vec![u8::from(self.last.is_some()), u8::from(self.membership.is_some())];
+        let last = self.last.unwrap_or_default();
+        bytes.put_u64(last.term);
+        bytes.put_u64(last.index);
+        bytes.put_slice(self.membership.as_deref().unwrap_or_default());
+        bytes.put_u32(crc32c::crc32c(&bytes));
+        bytes.into()
+    }
+
+    /// Decodes the result of [`to_bytes`](Self::to_bytes).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are damaged.
+    pub fn from_bytes(bytes: &[u8]) -> io::Result<Self> {
+        let decode = || {
+            let (&[has_last, has_membership], mut rest) =
+                bytes.split_last_chunk::<4>()?.0.split_first_chunk::<2>()?;
+            let last = LogId { term: rest.try_get_u64().ok()?, index: rest.try_get_u64().ok()? };
+            let membership = (has_membership == 1).then(|| Bytes::copy_from_slice(rest));
+            Some(Self { last: (has_last == 1).then_some(last), membership })
+        };
+        // The comparison includes the checksum.
+        let applied = decode().filter(|applied| applied.to_bytes() == bytes);
+        applied.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the applied position is damaged"))
     }
 }
 
@@ -124,7 +154,7 @@ pub trait Application: Send + 'static {
 
     /// Writes a complete copy of the state, including the applied position, as files into the empty directory
     /// `dir`. It is sent to a member that is so far behind that the log no longer contains the entries it
-    /// needs.
+    /// needs. The files may be in subdirectories; empty ones are not sent.
     ///
     /// Not needed for clusters that always have a single member.
     ///
@@ -161,6 +191,9 @@ mod tests {
                 applied,
                 Applied { last: Some(LogId { term: 1, index }), membership: Some(newest.into()) }
             );
+            let bytes = applied.to_bytes();
+            assert_eq!(Applied::from_bytes(&bytes).unwrap(), applied);
+            assert!((0..bytes.len()).all(|length| Applied::from_bytes(&bytes[..length]).is_err()));
         }
     }
 }

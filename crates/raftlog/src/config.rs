@@ -67,7 +67,8 @@ pub struct Config {
     /// Handles requests from the applications on other members, knows the removed members, and compares
     /// states.
     pub answer: Option<Arc<dyn RequestHandler>>,
-    /// How long a proposal waits for a leader before it fails.
+    /// After this time a proposal fails as soon as there is no leader. The proposals and reads of a
+    /// [`Replica`](crate::Replica) fail then in any case.
     pub proposal_timeout: Duration,
     /// Makes this member the only one in its cluster when it opens, whatever the membership was. The bytes
     /// become the data of the entry that does this. Use it if the majority of a cluster is lost permanently.

@@ -2,12 +2,15 @@
 
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+
+use crate::error::Error;
 
 /// A connection of any kind.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -41,6 +44,36 @@ impl Dial for Tcp {
     }
 }
 
+/// TLS connections, for URLs of the form `https://host:port`.
+#[derive(Debug, Clone)]
+pub struct Tls(Arc<tls::Connector>);
+
+impl Tls {
+    /// Reads the certificates. They are read again when their files change.
+    ///
+    /// # Errors
+    ///
+    /// Fails if they cannot be loaded.
+    pub fn new(settings: tls::Settings) -> Result<Self, Error> {
+        let connector = tls::Connector::new(settings).map_err(|error| Error::Config(error.to_string()))?;
+        Ok(Self(Arc::new(connector)))
+    }
+}
+
+impl Dial for Tls {
+    fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        let connector = Arc::clone(&self.0);
+        async move {
+            let unsupported =
+                || io::Error::new(io::ErrorKind::Unsupported, format!("{url} is not an https:// URL"));
+            let address = url.strip_prefix("https://").ok_or_else(unsupported)?;
+            let socket = tcp::connect_to_peer(address).await?;
+            Ok(Box::new(connector.connect(tcp::host(address), socket).await?) as Box<dyn Io>)
+        }
+        .boxed()
+    }
+}
+
 /// Handles requests from the applications on other members.
 pub trait RequestHandler: Send + Sync + 'static {
     /// Handles a request that member `from` sent with [`Node::call`](crate::Node::call). Only the text of an
@@ -58,6 +91,9 @@ pub trait RequestHandler: Send + Sync + 'static {
     /// the same ids. Called once, before the log is replayed. `stored` is `None` for a new log, and 0 for one that
     /// has no incarnation. `new` is a number for such a log: random, not 0, and the same for all copies of its
     /// directory.
+    ///
+    /// With 0, the log itself refuses members that were removed or have lost their logs. Any other number leaves that
+    /// to [`admit`](Self::admit) and [`is_removed`](Self::is_removed).
     ///
     /// # Errors
     ///

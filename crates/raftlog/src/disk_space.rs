@@ -37,12 +37,31 @@ const STEP_POLL: Duration = Duration::from_millis(2);
 /// Fails if the files cannot be deleted.
 pub fn clear_snapshots(dir: &Path) -> Result<PathBuf> {
     let path = dir.join(TRANSFERS);
-    match fs::remove_dir_all(&path) {
+    let clear = || {
+        for entry in fs::read_dir(&path)? {
+            let entry = entry?;
+            if entry.file_name().to_str().is_some_and(is_transfer) {
+                let remove = if entry.file_type()?.is_dir() { fs::remove_dir_all } else { fs::remove_file };
+                remove(entry.path())?;
+            }
+        }
+        // The directory stays if the application has files in it.
+        fs::remove_dir(&path).ok();
+        io::Result::Ok(())
+    };
+    match clear() {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(Error::Io { operation: "clearing", path, message: error.to_string() })
         }
         _ => Ok(path),
     }
+}
+
+/// Whether a node gives this name to a directory in [`TRANSFERS`].
+fn is_transfer(name: &str) -> bool {
+    let is_number = |text| u64::from_str_radix(text, 16).is_ok();
+    [INCOMING, "own"].contains(&name)
+        || name.strip_prefix("to-").is_some_and(|rest| rest.split('-').all(is_number))
 }
 
 /// How many bytes of a snapshot have arrived in [`Config::dir`](crate::Config::dir); `None` if the node is not
@@ -86,4 +105,20 @@ async fn wait_for_step(is_done: impl Fn() -> bool) {
         }
     };
     tokio::time::timeout(STEP_TIMEOUT, done).await.ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a node deleted the files that its application kept in `snapshot`.
+    #[test]
+    fn only_the_remains_of_transfers_are_cleared() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths =
+            ["incoming", "own", "to-1f-0", "to-do", "mine"].map(|name| dir.path().join(TRANSFERS).join(name));
+        paths.iter().for_each(|path| fs::create_dir_all(path.join("content")).unwrap());
+        clear_snapshots(dir.path()).unwrap();
+        assert_eq!(paths.map(|path| path.exists()), [false, false, false, true, true]);
+    }
 }

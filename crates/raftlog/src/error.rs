@@ -135,6 +135,27 @@ pub enum Error {
     /// openraft stopped. This is a bug in this crate or in openraft.
     #[error("the consensus core stopped: {0}")]
     Core(String),
+
+    /// Another member knows this one with another log. This member has forgotten its votes and entries, so it must not
+    /// vote again.
+    #[error(
+        "member {member:x} has run before with another log than the one in {}: start it with its directory, or remove \
+         it from the cluster and add a member with a new id",
+        path.display()
+    )]
+    LogReplaced {
+        /// The directory of the new log.
+        path: PathBuf,
+        /// This member.
+        member: u64,
+    },
+}
+
+impl Error {
+    /// The error for blocking work that has panicked, or whose runtime has ended.
+    pub(crate) fn of_task(error: tokio::task::JoinError) -> Self {
+        Self::Core(error.to_string())
+    }
 }
 
 fn or_none(log_id: Option<&LogId>) -> String {
@@ -156,7 +177,7 @@ pub enum ProposeError {
         leader: Option<u64>,
     },
 
-    /// Another leader took over before the entry was committed. The entry may be committed later.
+    /// The leader was replaced or lost its quorum before the entry was committed. The entry may be committed later.
     #[error("the leader changed before the entry was committed")]
     LeaderChanged,
 

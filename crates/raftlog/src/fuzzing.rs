@@ -8,11 +8,33 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 
 pub use crate::log_store::recovery::fuzzing::{synced, wal};
+use crate::log_store::roster::RosterRecord;
 use crate::network::headers::{self, Location, Parties};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
+use crate::replica::change_handler::ChangeRequest;
+use crate::replica::state_file;
 use crate::types::record::{self, Identity};
 
 const AGAIN: &str = "an encoded record decodes";
+
+/// Decodes the file of a replica, an applied position, a roster, its header, and a change of the membership.
+pub fn replica(bytes: &[u8]) {
+    let sealed = [bytes, &crc32c::crc32c(bytes).to_be_bytes()].concat();
+    if let Ok(applied) = crate::Applied::from_bytes(&sealed) {
+        assert_eq!(applied.to_bytes(), sealed);
+    }
+    let rest = |from: &mut dyn std::io::Read| std::io::copy(from, &mut std::io::sink());
+    if let Ok((applied, rest)) = state_file::decode(std::io::Cursor::new(&sealed), rest) {
+        assert_eq!(16 + applied.to_bytes().len() as u64 + rest, bytes.len() as u64);
+    }
+    if let Ok(value) = HeaderValue::from_bytes(bytes) {
+        let logs = headers::logs(&HeaderMap::from_iter([(HeaderName::from_static("raftlog-logs"), value)]));
+        let mut again = tonic::metadata::MetadataMap::new();
+        headers::write_logs(&mut again, &logs);
+        assert_eq!(headers::logs(&again.into_headers()), logs);
+    }
+    drop((RosterRecord::decode(bytes), ChangeRequest::decode(bytes)));
+}
 
 /// Decodes an entry, a vote, a position, a membership or an identity, depending on the first byte.
 pub fn record(bytes: &[u8]) {
@@ -107,6 +129,7 @@ mod tests {
     #[test]
     fn seeds_and_mutated_seeds_do_not_panic() {
         smoke::run("raftlog_record", record);
+        smoke::run("raftlog_replica", replica);
         smoke::run("raftlog_wal", wal);
         smoke::run("raftlog_synced", synced);
         smoke::run("raftlog_message", message);

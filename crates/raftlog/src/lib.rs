@@ -1,6 +1,9 @@
 //! A replicated log for custom state machines, based on [openraft] and [RocksDB].
 //!
-//! Implement an [`Application`], which applies entries to your state. Open a [`Node`] with it and
+//! If your state fits into memory, implement [`Machine`] and open a [`Replica`]. It keeps the files, returns the results
+//! of commands and serves the other members.
+//!
+//! For a state on disk, implement an [`Application`], which applies entries to your state. Open a [`Node`] with it and
 //! [propose](Node::propose) entries. Once a majority has an entry on disk, [`Application::apply`] is called
 //! with it on every member, in the same order.
 //!
@@ -40,8 +43,6 @@
 //! # tokio::runtime::Runtime::new()?.block_on(async {
 //! let dir = tempfile::tempdir()?;
 //! let node = Node::open(Config::single(1, 1, dir.path()), Sum::default()).await?;
-//! let mut leadership = node.leadership();
-//! leadership.wait_for(|leadership| leadership.is_leader).await?;
 //! let proposals: Vec<_> = (1..=10u64).map(|n| node.propose(n.to_be_bytes().to_vec().into())).collect();
 //! for proposal in proposals {
 //!     proposal.await?;
@@ -74,8 +75,8 @@
 //! # Several members
 //!
 //! Put the URLs of all members into [`Config::bootstrap`], and serve each member's [`PeerService`] at its
-//! URL. The log uses HTTP/2 over the connections that [`Dial`] creates, so the application is responsible for
-//! encryption. A member is refused unless the others reach it at its URLs, so a copy of its directory does no harm.
+//! URL. The log uses HTTP/2 over the connections that [`Dial`] creates; [`Tls`] encrypts
+//! them. A member is refused unless the others reach it at its URLs, so a copy of its directory does no harm.
 //! Proposals and reads are accepted by any member and forwarded to the leader.
 //! [`Node::change_membership`] adds and removes members, one voter at a time. A member that is too far behind
 //! receives a [snapshot](Application::snapshot). The example `raft_cluster` runs three members.
@@ -86,6 +87,7 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | `replica` | a node with a state machine in memory |
 //! | `node` | starts, supervises and stops the others |
 //! | `service` | handles the calls of other members |
 //! | `reads`, `writes` | read indexes; proposals and changes of the membership |
@@ -122,6 +124,7 @@ mod network;
 mod node;
 mod raft;
 mod reads;
+mod replica;
 mod service;
 mod state_machine;
 mod sync;
@@ -133,7 +136,7 @@ pub use config::{Config, Member};
 #[doc(hidden)]
 #[deprecated(note = "renamed to `RequestHandler`")]
 pub use dial::RequestHandler as Answer;
-pub use dial::{Dial, Io, RequestHandler, Tcp};
+pub use dial::{Dial, Io, RequestHandler, Tcp, Tls};
 pub use disk_space::{clear_snapshots, received_snapshot_bytes};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use host::Host;
@@ -143,7 +146,9 @@ pub use log_store::check::check_log;
 pub use log_store::memory::MemoryLog;
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 pub use node::{Node, Status};
+pub use replica::{Machine, Replica, ReplicaBuilder, ReplicaError};
 pub use service::PeerService;
+pub use tls::Settings as TlsSettings;
 pub use types::membership::Membership;
 pub use types::proposal::{Awaited, Proposal, Submission};
 pub use writes::change::{Change, ChangeError};

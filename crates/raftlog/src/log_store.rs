@@ -51,6 +51,7 @@ mod queue;
 mod reclaimer;
 pub(crate) mod recovery;
 pub(crate) mod replay;
+pub(crate) mod roster;
 pub(crate) mod sole_voter;
 mod synced;
 #[cfg(test)]

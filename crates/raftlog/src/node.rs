@@ -38,7 +38,9 @@ use crate::types::proposal::{Proposal, Submission, UnconditionalSubmission};
 use crate::types::{self, runtime};
 use crate::writes::change::{self, Change, ChangeError};
 use crate::writes::forward::Proposer;
+use crate::writes::proposal_queue::ProposalQueue;
 
+mod change_guard;
 mod force_new_cluster;
 mod founding;
 mod shrink;
@@ -66,6 +68,7 @@ struct Inner {
     sole_voter: Arc<SoleVoter>,
     read_index: ReadIndex,
     proposer: Arc<Proposer>,
+    proposal_queue: ProposalQueue,
     links: Arc<Links>,
     confirmations: Arc<Confirmations>,
     handler: Arc<dyn RequestHandler>,
@@ -126,7 +129,8 @@ impl Node {
     ///
     /// Panics outside a tokio runtime.
     pub async fn open(config: Config, application: impl Application) -> Result<Self> {
-        let disk = RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?;
+        let dir = config.log_dir.as_ref().unwrap_or(&config.dir).clone();
+        let disk = Host::REAL.blocking(move || RocksDisk::open(&dir)).await.map_err(Error::of_task)??;
         Self::open_on(Host::REAL, Arc::new(disk), config, application).await
     }
 
@@ -181,15 +185,17 @@ impl Node {
     }
 
     /// Proposes an entry. When this returns, the entry is queued behind earlier ones. The returned future
-    /// resolves when the entry has been applied on this member.
+    /// resolves when the entry has been applied on this member. Proposals that succeed are applied in the order of
+    /// these calls. Without a leader, a proposal fails after [`Config::proposal_timeout`].
     ///
     /// This never blocks, so any number of proposals may be in flight, up to the configured limit.
     pub fn propose(&self, data: Bytes) -> Proposal {
-        self.inner.proposer.propose(data)
+        self.inner.proposal_queue.propose(data)
     }
 
     /// Proposes an entry like [`propose`](Self::propose), for callers that learn of success from their
-    /// application: only a failure is reported, which avoids waking a task for nothing.
+    /// application: only a failure is reported, which avoids waking a task for nothing. Entries that are in flight
+    /// together may pass each other.
     ///
     /// # Errors
     ///
@@ -357,8 +363,10 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if this member is not the leader, or if the change is invalid.
+    /// Fails if this member is not the leader, or if the change is invalid. A promotion fails unless the learner
+    /// responds and catches up within five seconds.
     pub async fn change_membership(&self, change: Change, data: Bytes) -> Result<LogId, ChangeError> {
+        self.guard_change(&change).await?;
         self.change(None, change, data).await
     }
 
@@ -369,7 +377,7 @@ impl Node {
 
     /// Like [`change_membership`](Self::change_membership), for a change that the caller has checked against the
     /// state at the [`membership_position`](Self::membership_position) `basis`. A lock cannot do this, because a change
-    /// may be committed after its caller has stopped waiting.
+    /// may be committed after its caller has stopped waiting. The caller also checks that a promoted learner has caught up.
     ///
     /// # Errors
     ///

@@ -1,5 +1,7 @@
 //! The service for other members, which call it through [`Links`](crate::network::links::Links).
 
+mod listen;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +27,7 @@ use crate::leader::contact::Contact;
 use crate::leader::failover::Failover;
 use crate::log_store::LogStore;
 use crate::network::callers::Callers;
-use crate::network::headers::{self, Parties};
+use crate::network::headers::{self, Location, Parties};
 use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{self, Links, MISMATCH};
 use crate::network::reachability::Reachability;
@@ -44,7 +46,7 @@ use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::writes::forward::Proposer;
 
 /// The service that a member provides to the others. Pass it each request whose path begins with
-/// [`PeerService::PREFIX`].
+/// [`PeerService::PREFIX`], or let it [`listen`](Self::listen) itself.
 #[derive(Clone)]
 pub struct PeerService {
     inner: Arc<PeerHandler>,
@@ -209,7 +211,7 @@ impl PeerService {
     }
 
     /// Refuses calls from another cluster, for another member, that the application does not admit, from a removed
-    /// member, or from a process that is not at the URLs of its member.
+    /// member, from a process that is not at the URLs of its member, or if either member has lost its log.
     async fn admit(&self, path: &str, headers: &HeaderMap) -> Result<Parties, Status> {
         let refuse = |text: String| Err(Status::failed_precondition(text));
         let Some(parties) = Parties::read(headers) else {
@@ -238,8 +240,12 @@ impl PeerService {
                 self.inner.member
             ));
         }
+        let roster = self.inner.links.roster.as_deref();
         if path == wire::IDENTIFY {
-            // This call changes nothing, and the last check below makes it.
+            // A check below makes this call, so it is never refused. A leader learns the logs of its followers from it.
+            if let Some(roster) = roster {
+                roster.merge(from, headers::logs(headers)).ok();
+            }
             return Ok(parties);
         }
         // A member with the id of a removed one may belong to a restored cluster, with this cluster id or another.
@@ -248,10 +254,23 @@ impl PeerService {
         if let Err(reason) = self.inner.handler.admit(from, &introduction) {
             return refuse(format!("cluster {MISMATCH}{reason}"));
         }
-        if self.inner.handler.is_removed(from) {
+        let was_removed = roster.is_some_and(|roster| {
+            // A leader that has removed itself must still hand over.
+            roster.is_removed(from, Location::read(headers).membership)
+                && self.inner.log.vote().is_none_or(|vote| vote.leader_id.voted_for != from)
+        });
+        if was_removed || self.inner.handler.is_removed(from) {
             return Err(links::removed());
         }
         self.inner.callers.admit(parties, headers).await?;
+        if let Some(roster) = roster
+            && let Err(member) = roster.merge(from, headers::logs(headers))
+        {
+            if member == to {
+                roster.stop_as_replaced();
+            }
+            return refuse(format!("log {MISMATCH}member {member:x} has run before with another log"));
+        }
         Ok(parties)
     }
 }

@@ -29,6 +29,7 @@ const RAFTLOG: &[&str] = &[
     "reads",
     "service",
     "node",
+    "replica",
 ];
 
 const SERVER: &[&str] = &[

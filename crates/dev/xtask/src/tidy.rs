@@ -46,10 +46,11 @@ const ARROWS: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
+    ("db", &["api", "backend", "durable", "host", "lease", "mvcc", "watch"]),
     ("dns", &[]),
     ("durable", &[]),
     ("e2e", &["api", "client", "proxy", "server"]),
-    ("examples", &["api", "backend", "client", "mvcc", "raftlog", "server"]),
+    ("examples", &["api", "backend", "client", "db", "mvcc", "raftlog", "server"]),
     ("golden", &[]),
     ("histogram", &[]),
     ("host", &[]),
@@ -63,7 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("profile", &[]),
     ("proxy", &["api", "client", "dns", "profile", "serve", "tcp", "tls"]),
     ("races", &[]),
-    ("raftlog", &["host", "rocksdb"]),
+    ("raftlog", &["durable", "host", "rocksdb", "serve", "tcp", "tls"]),
     ("rocksdb", &[]),
     ("runner", &[]),
     ("serve", &["tcp", "tls"]),
@@ -117,8 +118,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
-            "backup", "bench", "changes", "client", "ctl", "dns", "e2e", "host", "proxy", "raftlog", "serve",
-            "server", "sim", "tcp", "tls", "v2", "examples",
+            "backup", "bench", "changes", "client", "ctl", "db", "dns", "e2e", "host", "proxy", "raftlog",
+            "serve", "server", "sim", "tcp", "tls", "v2", "examples",
         ],
     ),
 ];

@@ -36,6 +36,7 @@ pub(crate) enum Meta {
     Committed,
     Purged,
     Installed,
+    Roster,
 }
 
 impl Meta {
@@ -46,6 +47,7 @@ impl Meta {
             Self::Committed => b"committed",
             Self::Purged => b"purged",
             Self::Installed => b"installed",
+            Self::Roster => b"roster",
         }
     }
 }

@@ -10,13 +10,13 @@ use crate::types::record::Identity;
 
 impl LogStore {
     /// Records the ids and the [incarnation](RequestHandler::incarnation) in a new log. Refuses the log of another
-    /// member, and one whose incarnation the application refuses.
+    /// member, and one whose incarnation the application refuses. Returns the incarnation.
     pub(crate) async fn identify(
         &self,
         cluster: u64,
         member: u64,
         handler: &dyn RequestHandler,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let (disk, path) = (&*self.shared.disk, self.path().to_owned());
         let found = disk.meta(Meta::Identity)?.map(|bytes| Identity::decode(&*bytes)).transpose();
         let found = found.map_err(|error| damaged(disk, format!("cannot decode the identity: {error}")))?;
@@ -32,7 +32,7 @@ impl LogStore {
         if found.as_ref() != Some(&identity) {
             self.shared.save(Meta::Identity, identity.encode_to_vec()).await?;
         }
-        Ok(())
+        Ok(incarnation)
     }
 
     /// A part of the UUID that RocksDB has drawn for this log. A copy from before an upgrade then gets the same

@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::MetadataMap;
 
 use crate::application::LogId;
+use crate::log_store::roster::LogNumbers;
 
 const CLUSTER: &str = "raftlog-cluster";
 const FROM: &str = "raftlog-from";
@@ -12,6 +13,8 @@ const TO: &str = "raftlog-to";
 const PROCESS: &str = "raftlog-process";
 /// The caller's [`RequestHandler::introduction`](crate::dial::RequestHandler::introduction).
 pub(super) const INTRODUCTION: &str = "raftlog-introduction-bin";
+/// The logs that the caller knows, as pairs `MEMBER=NUMBER`.
+const LOGS: &str = "raftlog-logs";
 /// The two parts of a [`Location`].
 const AT: &str = "raftlog-at";
 const MEMBERSHIP: &str = "raftlog-membership";
@@ -91,4 +94,15 @@ pub(crate) fn introduction(headers: &HeaderMap) -> Option<Bytes> {
     let Some(value) = headers.get(INTRODUCTION) else { return Some(Bytes::new()) };
     let only = HeaderMap::from_iter([(HeaderName::from_static(INTRODUCTION), value.clone())]);
     MetadataMap::from_headers(only).get_bin(INTRODUCTION)?.to_bytes().ok()
+}
+
+pub(crate) fn write_logs(headers: &mut MetadataMap, logs: &LogNumbers) {
+    let pairs: Vec<_> = logs.iter().map(|(member, log)| format!("{member:x}={log:x}")).collect();
+    headers.insert(LOGS, pairs.join(" ").parse().expect("digits are a header's value"));
+}
+
+pub(crate) fn logs(headers: &HeaderMap) -> LogNumbers {
+    let number = |text| u64::from_str_radix(text, 16).ok();
+    let pairs = text(headers, LOGS).unwrap_or_default().split(' ').filter_map(|pair| pair.split_once('='));
+    pairs.filter_map(|(member, log)| number(member).zip(number(log))).collect()
 }

@@ -39,12 +39,13 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::connector::{Connector, NoConnection, Urls};
-use super::headers::{INTRODUCTION, Location, Parties, UNNUMBERED};
+use super::headers::{INTRODUCTION, Location, Parties, UNNUMBERED, write_logs};
 use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage};
 use crate::application::LogId;
 use crate::config::{Config, Member};
 use crate::dial::RequestHandler;
 use crate::failure::Failure;
+use crate::log_store::roster::Roster;
 use crate::metrics::{PeerMetrics, SnapshotMetrics, Snapshots, Stopwatch, Traffic};
 
 /// The error message for a member that was removed.
@@ -208,6 +209,8 @@ pub(crate) struct Links {
     started: Instant,
     pub(super) connector: Arc<Connector>,
     handler: Arc<dyn RequestHandler>,
+    /// `None` if the application checks the [incarnations](RequestHandler::incarnation) itself.
+    pub(crate) roster: Option<Arc<Roster>>,
     failure: Failure,
     advertised_urls: Vec<String>,
     /// Where the newest membership has this member. It is locked after `known`.
@@ -228,6 +231,7 @@ impl Links {
             started: Instant::now(),
             connector: Connector::new(Arc::clone(&config.dial), config.election_timeout),
             handler: config.handler(),
+            roster: None,
             failure,
             advertised_urls: config.advertised_urls.clone(),
             location: Mutex::default(),
@@ -296,7 +300,6 @@ impl Links {
 
     /// The connection to a member. It may not be open yet.
     pub(crate) fn link(&self, to: u64, purpose: Purpose) -> Result<Link, Status> {
-        let introduction = self.handler.introduction();
         let mut known = self.known();
         let entry = known.get_mut(&to).ok_or_else(|| unknown(to))?;
         let still_known = entry.known.subscribe();
@@ -308,7 +311,18 @@ impl Links {
         let channel = channel.get_or_insert_with(new).clone();
         let headers = entry.headers.get_or_insert_with(|| self.headers(to)).clone();
         drop(known);
-        Ok(Link { channel, known: still_known, headers: with_introduction(headers, &introduction) })
+        Ok(Link { channel, known: still_known, headers: self.with_introduction(headers) })
+    }
+
+    fn with_introduction(&self, mut headers: MetadataMap) -> MetadataMap {
+        let introduction = self.handler.introduction();
+        if !introduction.is_empty() {
+            headers.insert_bin(INTRODUCTION, MetadataValue::from_bytes(&introduction));
+        }
+        if let Some(roster) = &self.roster {
+            write_logs(&mut headers, &roster.logs());
+        }
+        headers
     }
 
     fn headers(&self, to: u64) -> MetadataMap {
@@ -325,7 +339,7 @@ impl Links {
         urls.set(&[url.to_owned()]);
         let channel = self.connector.channel(member, urls, self.traffic(member));
         let mut request = Request::new(PingMessage {});
-        *request.metadata_mut() = with_introduction(self.headers(member), &self.handler.introduction());
+        *request.metadata_mut() = self.with_introduction(self.headers(member));
         let response =
             tokio::time::timeout(2 * self.connector.timeout, call(channel, wire::IDENTIFY, request));
         match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
@@ -438,13 +452,6 @@ impl Links {
         }
         status
     }
-}
-
-fn with_introduction(mut headers: MetadataMap, introduction: &[u8]) -> MetadataMap {
-    if !introduction.is_empty() {
-        headers.insert_bin(INTRODUCTION, MetadataValue::from_bytes(introduction));
-    }
-    headers
 }
 
 async fn call<Q, A>(channel: Channel, path: &'static str, request: Request<Q>) -> Result<A, Status>

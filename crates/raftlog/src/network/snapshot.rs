@@ -159,14 +159,19 @@ async fn blocking<T: Send + 'static>(
     host.blocking(work).await.map_err(internal)?.map_err(internal)
 }
 
-/// The files in `dir`, sorted by name. It contains no directories.
+/// The files in `dir` and below it, sorted by their relative paths.
 fn list(dir: &Path) -> io::Result<Vec<FileRecord>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().into_string();
         let name = name.map_err(|name| io::Error::other(format!("a file name is not UTF-8: {name:?}")))?;
-        files.push(FileRecord { name, size: entry.metadata()?.len() });
+        if entry.file_type()?.is_dir() {
+            let below = list(&entry.path())?.into_iter();
+            files.extend(below.map(|file| FileRecord { name: format!("{name}/{}", file.name), ..file }));
+        } else {
+            files.push(FileRecord { name, size: entry.metadata()?.len() });
+        }
     }
     files.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(files)
@@ -271,7 +276,8 @@ impl Incoming {
     /// Accepts an offer from a member. Returns how much of each file exists already. Replaces an earlier
     /// offer. Fails with `ResourceExhausted` if the rest does not fit on the disk.
     pub(crate) fn accept(&mut self, from: u64, offer: SnapshotOffer) -> Result<SnapshotHave, Status> {
-        if offer.files.len() > FILES_MAX || !offer.files.iter().all(|file| is_plain(&file.name)) {
+        if offer.files.len() > FILES_MAX || !offer.files.iter().all(|file| file.name.split('/').all(is_plain))
+        {
             return Err(wire::malformed("list of files"));
         }
         let is_resumed = self.offer.as_ref().is_some_and(|(sender, _)| *sender == from);
@@ -362,6 +368,9 @@ async fn write_files(
     pieces: &mut mpsc::Receiver<SnapshotPiece>,
 ) -> io::Result<()> {
     let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
+    let folders: BTreeSet<_> =
+        files.iter().flat_map(|file| Path::new(&file.name).ancestors().skip(1)).collect();
+    folders.iter().try_for_each(|folder| fs::create_dir_all(dir.join(folder)))?;
     for (number, record) in files.iter().enumerate() {
         let path = dir.join(&record.name);
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
@@ -388,7 +397,7 @@ async fn write_files(
         }
         file.sync_all()?;
     }
-    File::open(dir)?.sync_all()
+    folders.iter().try_for_each(|folder| File::open(dir.join(folder))?.sync_all())
 }
 
 fn checksum_of(file: &mut File) -> io::Result<(u64, u32)> {
@@ -430,7 +439,8 @@ mod tests {
         let large: Vec<u8> = (0..PIECE_BYTES * 2 + 17).map(|n| u8::try_from(n % 251).unwrap()).collect();
         fs::write(dir.path().join("000001.sst"), large).unwrap();
         fs::write(dir.path().join("CURRENT"), "MANIFEST-1\n").unwrap();
-        fs::write(dir.path().join("empty"), "").unwrap();
+        fs::create_dir_all(dir.path().join("in/folders")).unwrap();
+        fs::write(dir.path().join("in/folders/empty"), "").unwrap();
         dir
     }
 
@@ -522,7 +532,7 @@ mod tests {
     fn a_file_outside_the_directory_is_refused() {
         let to = tempfile::tempdir().unwrap();
         let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
-        for name in ["../x", "/etc/x", "..", "", "a/b"] {
+        for name in ["../x", "/etc/x", "..", "", "a/../../b", "a//b", "a/"] {
             let file = FileRecord { name: name.to_owned(), size: 1 };
             assert!(incoming.accept(1, offer(vec![file])).is_err(), "{name:?}");
         }

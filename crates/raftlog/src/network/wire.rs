@@ -153,6 +153,9 @@ pub(crate) struct ProposeRequest {
     /// sender does not say.
     #[prost(uint64, tag = "2")]
     pub(crate) until: u64,
+    /// Entries to propose after `data`, in this order. Older versions ignore them.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) more: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -169,6 +172,9 @@ pub(crate) struct ProposeResponse {
     /// The entry was proposed, but another leader took over.
     #[prost(bool, tag = "4")]
     pub(crate) leader_changed: bool,
+    /// The responses for the further entries of the request. An entry without one was not proposed.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) more: Vec<Self>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -7,12 +7,13 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use host::Host;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::Inner;
-use crate::application::{Application, Applied, LogId};
+use crate::application::{Application, ApplicationError, Applied, LogId};
 use crate::apply_queue::ApplyQueue;
 use crate::config::{Config, Member};
 use crate::dial::RequestHandler;
@@ -26,6 +27,7 @@ use crate::leader::leadership::{Follower, Leadership};
 use crate::leader::transfer::{self, Transfer};
 use crate::leader::unreachable_leader::Probe;
 use crate::log_store::lag::Lag;
+use crate::log_store::roster::Roster;
 use crate::log_store::sole_voter::SoleVoter;
 use crate::log_store::{LogStore, replay};
 use crate::metrics::ApplyMetrics;
@@ -42,10 +44,11 @@ use crate::raft::Raft;
 use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
 use crate::state_machine::StateMachine;
-use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
+use crate::state_machine::worker::{ApplyWorker, FlushPolicy, MEMBERSHIP_FORGOTTEN};
 use crate::types::membership::Membership;
 use crate::types::proposal::Pending;
 use crate::writes::forward::Proposer;
+use crate::writes::proposal_queue::ProposalQueue;
 
 /// Opens the log for the application, starts openraft and the tasks of the node, and adds them to `parts`.
 pub(super) async fn start(
@@ -59,16 +62,23 @@ pub(super) async fn start(
 ) -> Result<Inner> {
     let log = parts.log.clone();
     let state = application.applied();
+    log.state_flushed(state.last);
+    let incarnation = log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     let is_founded = prepare_log(&log, &state, &config).await?;
+    let roster =
+        if incarnation == 0 { Some(Arc::new(Roster::open(log.clone(), config.id).await?)) } else { None };
     let (applied, apply_metrics, flush_due) =
         start_application(parts, application, &state, &queue, config.snapshot_bytes)?;
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
-    let context = NodeContext::new(log.host(), &config, &parts.failure)?;
+    let context = NodeContext::new(log.host(), &config, &parts.failure, roster.clone()).await?;
     let (raft, snapshots_installed) = context.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
     parts.spawn("flushes", flush_when_due(raft.clone(), flush_due));
+    if let Some(roster) = roster {
+        parts.spawn("roster", follow_memberships(raft.clone(), roster));
+    }
 
     let (publish_leadership, leadership) = watch::channel(Leadership::default());
     let (publish_membership, membership) = watch::channel(Membership::default());
@@ -98,7 +108,6 @@ pub(super) async fn start(
         ReadIndex::new(raft.clone(), log.clone(), links, confirmations, leadership.clone());
     parts.spawn("read indexes", rounds);
     let proposer = Arc::new(Proposer {
-        id: config.id,
         raft: raft.clone(),
         links: Arc::clone(&context.links),
         pending: Arc::new(Pending::new(config.pending_bytes_max)),
@@ -109,6 +118,8 @@ pub(super) async fn start(
         runtime: Handle::current(),
         leader_timeout: config.proposal_timeout,
     });
+    let (proposal_queue, forwarding) = ProposalQueue::new(Arc::clone(&proposer));
+    parts.spawn("proposals", forwarding);
     Ok(Inner {
         id: config.id,
         peers: context.peer_service(&config, &raft, failover, &read_index, &proposer),
@@ -118,6 +129,7 @@ pub(super) async fn start(
         sole_voter,
         read_index,
         proposer,
+        proposal_queue,
         links: context.links,
         confirmations: context.confirmations,
         handler: context.handler,
@@ -136,10 +148,15 @@ pub(super) async fn start(
 /// Brings the log into a state that can be replayed. Returns whether this created a cluster from an existing
 /// state.
 async fn prepare_log(log: &LogStore, state: &Applied, config: &Config) -> Result<bool> {
-    log.state_flushed(state.last);
-    log.identify(config.cluster_id, config.id, &*config.handler()).await?;
     let is_founded = founding::begin(&mut log.clone(), state, config).await?;
     replay::check(log, state.last).await?;
+    if state.membership.is_none()
+        && state.last.is_some_and(|last| last.index > 0)
+        && config.force_new_cluster.is_none()
+    {
+        let source = ApplicationError::from(MEMBERSHIP_FORGOTTEN).into();
+        return Err(Error::Application { operation: "opening the state", source });
+    }
     replay::skip_to_state(&mut log.clone(), state.last).await?;
     if let Some(data) = config.force_new_cluster.clone() {
         let advertised = || Member { peer_urls: config.advertised_urls.clone() };
@@ -191,8 +208,17 @@ struct NodeContext {
 }
 
 impl NodeContext {
-    fn new(host: Host, config: &Config, failure: &Failure) -> Result<Self> {
-        let links = Arc::new(Links::new(config, host.random(), failure.clone()));
+    async fn new(
+        host: Host,
+        config: &Config,
+        failure: &Failure,
+        roster: Option<Arc<Roster>>,
+    ) -> Result<Self> {
+        let dir = config.dir.clone();
+        let snapshot_dir = host.blocking(move || clear_snapshots(&dir)).await.map_err(Error::of_task)??;
+        let mut links = Links::new(config, host.random(), failure.clone());
+        links.roster = roster;
+        let links = Arc::new(links);
         Ok(Self {
             host,
             callers: Callers::new(Arc::clone(&links)),
@@ -202,7 +228,7 @@ impl NodeContext {
             confirmations: Arc::default(),
             clock: Arc::new(LeaderClock::start()),
             reach: Arc::default(),
-            snapshot_dir: clear_snapshots(&config.dir)?,
+            snapshot_dir,
         })
     }
 
@@ -364,6 +390,20 @@ async fn found(raft: &Raft, members: BTreeMap<u64, Member>) -> Result<()> {
 /// Creates a snapshot whenever one is due. Ends with the application or with openraft.
 async fn flush_when_due(raft: Raft, mut due: mpsc::Receiver<()>) {
     while due.recv().await.is_some() && raft.trigger().snapshot().await.is_ok() {}
+}
+
+/// Passes each committed membership to the roster. Ends with openraft.
+async fn follow_memberships(raft: Raft, roster: Arc<Roster>) {
+    let mut metrics = raft.server_metrics();
+    loop {
+        let committed = Arc::clone(&metrics.borrow_watched().committed_membership_config);
+        if let Some(position) = committed.log_id() {
+            roster.follow(crate::types::from_raft(position), committed.nodes().map(|(id, _)| *id).collect());
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Greets the other members after each change of the membership, and once per election timeout while there is no

@@ -10,6 +10,7 @@ use crate::{Awaited, Change, Node, ProposeError, Submission};
 
 mod abandoned_change;
 mod deposed;
+mod guards;
 mod late_entries;
 pub(crate) mod members;
 mod rolled_back;

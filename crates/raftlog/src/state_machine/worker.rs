@@ -108,7 +108,8 @@ impl<A: Application> ApplyWorker<A> {
             self.failure.set(Error::Core("a flush panicked".to_owned()));
         }
         if self.failure.get().is_none()
-            && let Err(error) = self.application.flush()
+            && let Err(error) =
+                self.application.flush().and_then(|flushed| with_membership(flushed, &self.applied))
         {
             self.fail("flushing the application", error);
         }
@@ -213,13 +214,14 @@ impl<A: Application> ApplyWorker<A> {
     fn flush(&mut self, reply: oneshot::Sender<Result<Applied>>) -> Result<()> {
         self.flush_policy.bytes = 0;
         let Some(finish) = self.application.begin_flush() else {
-            let flushed = self.application.flush();
+            let flushed =
+                self.application.flush().and_then(|flushed| with_membership(flushed, &self.applied));
             let flushed = flushed.map_err(|error| self.fail("flushing the application", error))?;
             drop(reply.send(Ok(flushed)));
             return Ok(());
         };
         let (before, failure) = (self.flushing.take(), self.failure.clone());
-        let host = self.host;
+        let (host, applied) = (self.host, self.applied.clone());
         let run = async move {
             if let Some(before) = before
                 && before.join().await.is_err()
@@ -227,7 +229,7 @@ impl<A: Application> ApplyWorker<A> {
                 failure.set(Error::Core("a flush panicked".to_owned()));
             }
             host.stall(Work::Disk).await;
-            match finish() {
+            match finish().and_then(|flushed| with_membership(flushed, &applied)) {
                 Ok(flushed) => drop(reply.send(Ok(flushed))),
                 // The caller gets an error when the sender is dropped.
                 Err(error) => {
@@ -266,6 +268,22 @@ impl ApplyBatch {
             responder.send(());
         }
     }
+}
+
+/// The error for an application that has not stored a membership.
+pub(crate) const MEMBERSHIP_FORGOTTEN: &str = "the state lacks the membership: call `Applied::advance` for each entry, also for an empty one, and store all of `Applied`";
+
+/// Refuses a flushed state that has passed the newest membership in `applied` without storing it. The log would be
+/// purged, and the member would have the wrong voters after a restart.
+fn with_membership(flushed: Applied, applied: &Applied) -> Result<Applied, ApplicationError> {
+    let index = |state: &Applied| {
+        let stored = record::decode_stored_membership(state.membership.as_deref()?).ok()?;
+        stored.log_id().as_ref().map(|log_id| log_id.index)
+    };
+    if index(&flushed) < index(applied) && index(applied) <= flushed.last.map(|last| last.index) {
+        return Err(MEMBERSHIP_FORGOTTEN.into());
+    }
+    Ok(flushed)
 }
 
 /// Creates `dir` as an empty directory, deleting its old content.

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
 use crate::application::LogId;
 use crate::error::ProposeError;
@@ -71,8 +70,7 @@ pub struct Proposal(ProposalState);
 enum ProposalState {
     Refused(ProposeError),
     Waiting(oneshot::Receiver<ClientWriteResult<TypeConfig>>),
-    /// The proposal was forwarded to another member.
-    Routed(JoinHandle<Result<LogId, ProposeError>>),
+    Routed(Pin<Box<dyn Future<Output = Result<LogId, ProposeError>> + Send + Sync>>),
 }
 
 impl fmt::Debug for Proposal {
@@ -90,8 +88,10 @@ impl Proposal {
         Self(ProposalState::Waiting(outcome))
     }
 
-    pub(crate) fn routed(outcome: JoinHandle<Result<LogId, ProposeError>>) -> Self {
-        Self(ProposalState::Routed(outcome))
+    pub(crate) fn routed(
+        outcome: impl Future<Output = Result<LogId, ProposeError>> + Send + Sync + 'static,
+    ) -> Self {
+        Self(ProposalState::Routed(Box::pin(outcome)))
     }
 }
 
@@ -106,9 +106,7 @@ impl Future for Proposal {
                 Ok(Err(error)) => Err(failure(&error)),
                 Err(_) => Err(ProposeError::Stopped),
             }),
-            ProposalState::Routed(outcome) => {
-                Pin::new(outcome).poll(context).map(|outcome| outcome.unwrap_or(Err(ProposeError::Stopped)))
-            }
+            ProposalState::Routed(outcome) => outcome.as_mut().poll(context),
         }
     }
 }

@@ -22,22 +22,19 @@ use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{Links, Purpose, never_sent};
 use crate::network::wire::{self, ProposeRequest, ProposeResponse};
 use crate::raft::Raft;
-use crate::types::proposal::{
-    Awaited, Pending, Proposal, Responder, Share, Submission, UnconditionalSubmission,
-};
+use crate::types::proposal::{Awaited, Pending, Proposal, Responder, Share, Submission};
 use crate::types::record::LogIdRecord;
 use crate::types::{Data, TypeConfig};
 
 /// How often to check for a leader and for waiting callers. There are no notifications of callers that stop
 /// waiting.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the response of a leader after another member has replaced it.
 const REPLACED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes proposals on this member or on the leader.
 pub(crate) struct Proposer {
-    pub(crate) id: u64,
     pub(crate) raft: Raft,
     pub(crate) links: Arc<Links>,
     pub(crate) pending: Arc<Pending>,
@@ -53,34 +50,8 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    fn leads(&self) -> bool {
+    pub(super) fn leads(&self) -> bool {
         self.leadership.borrow().is_leader
-    }
-
-    /// Proposes an entry; see [`Node::propose`](crate::Node::propose).
-    pub(crate) fn propose(self: &Arc<Self>, data: Bytes) -> Proposal {
-        if *self.stopped.borrow() {
-            return Proposal::refused(ProposeError::Stopped);
-        }
-        if self.leads() || self.links_to_nobody() {
-            return self.propose_here(data);
-        }
-        let share = match self.pending.take(data.len()) {
-            Ok(share) => share,
-            Err(error) => return Proposal::refused(error),
-        };
-        let (this, mut submission) = (Arc::clone(self), UnconditionalSubmission { data, on_failure: drop });
-        Proposal::routed(self.runtime.spawn(async move {
-            let position = this.route(&mut submission).await?;
-            drop(share);
-            this.wait_applied(position.index).await?;
-            Ok(position)
-        }))
-    }
-
-    /// Whether this member is the only voter. Then there is no other member to forward to.
-    fn links_to_nobody(&self) -> bool {
-        self.raft.voter_ids().eq([self.id])
     }
 
     /// Proposes an entry on this member, which should be the leader.
@@ -158,7 +129,7 @@ impl Proposer {
         }
     }
 
-    async fn until_stopped<T>(
+    pub(super) async fn until_stopped<T>(
         &self,
         work: impl Future<Output = Result<T, ProposeError>>,
     ) -> Result<T, ProposeError> {
@@ -178,13 +149,18 @@ impl Proposer {
         submission: &mut impl Submission,
     ) -> Result<LogId, ProposeError> {
         let until = awaited.patience.map_or(0, |patience| self.clock.after(leader, patience));
-        let request = ProposeRequest { data: awaited.data, until };
+        let request = ProposeRequest { data: awaited.data, until, more: Vec::new() };
         let answer = self.links.unary(leader, Purpose::Bulk, wire::PROPOSE, request);
         let answer: Result<ProposeResponse, _> = tokio::select! {
             answer = answer => answer,
             () = self.replaced(leader) => return Err(ProposeError::LeaderChanged),
             () = abandoned(submission) => return Err(ProposeError::Abandoned),
         };
+        Self::outcome(answer)
+    }
+
+    /// What a leader's response says about an entry.
+    pub(super) fn outcome(answer: Result<ProposeResponse, tonic::Status>) -> Result<LogId, ProposeError> {
         match answer {
             Ok(ProposeResponse { log_id: Some(log_id), .. }) => Ok(log_id.into_log_id()),
             Ok(ProposeResponse { not_leader: true, .. }) => Err(ProposeError::NotLeader { leader: None }),
@@ -197,7 +173,7 @@ impl Proposer {
 
     /// Returns some time after another member has become the leader. A leader without a connection to the
     /// others may keep running and never respond.
-    async fn replaced(&self, leader: u64) {
+    pub(super) async fn replaced(&self, leader: u64) {
         let mut leadership = self.leadership.clone();
         drop(leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await);
         tokio::time::sleep(REPLACED_TIMEOUT).await;
@@ -209,7 +185,17 @@ impl Proposer {
             // If a caller still waits, the sender retries.
             return ProposeResponse { not_leader: true, ..ProposeResponse::default() };
         }
-        match self.propose_here(request.data).await {
+        let first = self.propose_here(request.data);
+        let proposals: Vec<_> = request.more.into_iter().map(|data| self.propose_here(data)).collect();
+        let mut response = Self::response(first.await);
+        for proposal in proposals {
+            response.more.push(Self::response(proposal.await));
+        }
+        response
+    }
+
+    fn response(outcome: Result<LogId, ProposeError>) -> ProposeResponse {
+        match outcome {
             Ok(log_id) => {
                 ProposeResponse { log_id: Some(LogIdRecord::new(log_id)), ..ProposeResponse::default() }
             }
@@ -221,12 +207,6 @@ impl Proposer {
             }
             Err(_) => ProposeResponse { leader_changed: true, ..ProposeResponse::default() },
         }
-    }
-
-    async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
-        let mut applied = self.applied.clone();
-        let reached = applied.wait_for(|last| last.is_some_and(|last| last.index >= index)).await;
-        reached.map(|_| ()).map_err(|_| ProposeError::Stopped)
     }
 
     fn send(

@@ -12,6 +12,7 @@ mod elections;
 mod membership;
 mod peers;
 mod proposals;
+mod replicas;
 mod snapshots;
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftlog::{Change, ChangeError, Config};
 
 use crate::network::Listener;
-use crate::{Cluster, ELECTION, applied, soon};
+use crate::{Cluster, applied, soon};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_that_is_not_running_does_not_block_writes() {
@@ -27,22 +27,19 @@ async fn a_learner_that_is_not_running_does_not_block_writes() {
     cluster.shutdown().await;
 }
 
-/// Why a learner is only promoted once it has caught up: with openraft a new voter counts at once.
+/// Regression: a new voter counts at once, so the promotion cost the cluster its quorum.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_voter_that_is_not_running_blocks_writes() {
+async fn a_learner_that_is_not_running_is_not_promoted() {
     let mut cluster = Cluster::start(1).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
     let member = cluster.site(2).await;
     soon("adding", node.change_membership(Change::AddLearner { id: 2, member }, Bytes::new())).await.unwrap();
-    let promoting = node.change_membership(Change::Promote { id: 2 }, Bytes::new());
-    let mut promoting = std::pin::pin!(promoting);
-    assert!(
-        tokio::time::timeout(ELECTION, &mut promoting).await.is_err(),
-        "one of two voters is not a majority"
-    );
+    let promote = || soon("promoting", node.change_membership(Change::Promote { id: 2 }, Bytes::new()));
+    assert!(matches!(promote().await, Err(ChangeError::Refused(_))));
+    soon("a proposal", node.propose("alone".into())).await.unwrap();
     cluster.open(2).await;
-    soon("promoting", promoting).await.unwrap();
+    soon("catching up", async { while promote().await.is_err() {} }).await;
     soon("a proposal", node.propose("with two".into())).await.unwrap();
     assert_eq!(node.membership().borrow().voters, [1, 2].into());
     cluster.shutdown().await;
@@ -70,6 +67,8 @@ async fn a_member_can_be_demoted_and_removed() {
     applied(&cluster.node(victim), demoted.unwrap().index).await;
     assert_eq!(cluster.data(victim), ["bye"]);
     soon("removing", node.change_membership(Change::Remove { id: victim }, Bytes::new())).await.unwrap();
+    let told = soon("a stop", cluster.node(victim).failed()).await;
+    assert!(matches!(told, raftlog::Error::Removed { .. }), "{told}");
     cluster.stop(victim).await;
     soon("a proposal", node.propose("two are left".into())).await.unwrap();
     assert_eq!(node.membership().borrow().members.len(), 2);
@@ -159,5 +158,34 @@ async fn a_forced_new_cluster_accepts_new_members() {
     let last = soon("a proposal", node.propose("to both".into())).await.unwrap();
     applied(&cluster.node(4), last.index).await;
     assert_eq!(cluster.data(4), cluster.data(survivor));
+    cluster.shutdown().await;
+}
+
+/// Regression: an emptied member and a lagging one elected a leader without the acknowledged entries.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_new_log_stops_and_elects_nobody() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let (emptied, behind) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    for id in [emptied, behind] {
+        soon("a proposal", cluster.node(id).propose("before".into())).await.unwrap();
+    }
+    soon("a call", cluster.node(leader).call(behind, "hello".into(), crate::TIMEOUT)).await.unwrap();
+    cluster.stop(behind).await;
+    let last = soon("a proposal", cluster.node(leader).propose("acknowledged".into())).await.unwrap();
+    cluster.stop(emptied).await;
+    cluster.stop(leader).await;
+    let site = cluster.at(emptied);
+    (site.dir, site.journal) = (tempfile::tempdir().unwrap(), Default::default());
+    cluster.open(behind).await;
+    for _ in 0..2 {
+        cluster.open(emptied).await;
+        let failed = soon("a stop", cluster.node(emptied).failed()).await;
+        assert!(matches!(failed, raftlog::Error::LogReplaced { .. }), "{failed}");
+        cluster.stop(emptied).await;
+    }
+    cluster.open(leader).await;
+    applied(&cluster.node(behind), last.index).await;
+    assert_eq!(cluster.data(behind), ["before", "before", "acknowledged"]);
     cluster.shutdown().await;
 }

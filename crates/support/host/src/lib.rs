@@ -19,6 +19,7 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod joined_thread;
 mod thread;
 mod worker;
 
@@ -28,6 +29,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::task::JoinHandle;
 
+pub use joined_thread::JoinedThread;
 pub use thread::block_on;
 pub use worker::Worker;
 

@@ -1,0 +1,69 @@
+//! The errors of a database.
+
+use std::error::Error as StdError;
+use std::sync::Arc;
+
+use mvcc::LeaseId;
+
+/// The result of a call.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The revision has been compacted.
+    #[error("the required revision has been compacted")]
+    Compacted,
+    /// The revision is in the future.
+    #[error("the required revision is a future revision")]
+    FutureRevision,
+    /// The lease was never granted, or has ended.
+    #[error("lease {0} not found")]
+    LeaseNotFound(LeaseId),
+    /// An argument is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The application has [aborted](Self::abort) its transaction.
+    #[error(transparent)]
+    Aborted(Arc<dyn StdError + Send + Sync>),
+    /// The directory is in use or damaged, or the system has failed. A failed write closes the database, and its
+    /// transaction may be there after the next open.
+    #[error(transparent)]
+    Storage(Arc<dyn StdError + Send + Sync>),
+    /// The database was closed.
+    #[error("the database is closed")]
+    Closed,
+}
+
+impl Error {
+    /// An error of the application, with which it undoes a transaction.
+    pub fn abort(reason: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        Self::Aborted(reason.into().into())
+    }
+
+    pub(crate) fn storage(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        Self::Storage(error.into().into())
+    }
+}
+
+impl From<mvcc::Error> for Error {
+    fn from(error: mvcc::Error) -> Self {
+        match error {
+            mvcc::Error::Compacted => Self::Compacted,
+            mvcc::Error::FutureRevision => Self::FutureRevision,
+            mvcc::Error::TooLarge { .. } => Self::Invalid(error.to_string()),
+            error => Self::storage(error),
+        }
+    }
+}
+
+impl From<lease::Error> for Error {
+    fn from(error: lease::Error) -> Self {
+        match error {
+            lease::Error::NotFound(id) | lease::Error::Expired(id) => Self::LeaseNotFound(id),
+            lease::Error::TtlTooLarge(_) => Self::Invalid(error.to_string()),
+            error => Self::storage(error),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! etcd's data model in a process: durable transactions, revisions, watches and leases.
+//!
+//! ```
+//! # #[tokio::main]
+//! # async fn main() -> etcd_rs_db::Result<()> {
+//! let db = etcd_rs_db::Db::in_memory().await?;
+//! let mut events = db.watch("job/").prefix().await?;
+//! db.transact(|txn| if txn.get("job/1")?.is_none() { txn.put("job/1", "new") } else { Ok(()) }).await?;
+//! assert_eq!(events.recv().await?.kv.value, "new");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! One thread owns the keyspace of `etcd-rs-mvcc`, the leases of `etcd-rs-lease` and the hub of `etcd-rs-watch`. It runs
+//! all waiting transactions, and syncs their changes to a journal at once. Only then do readers, watchers and callers
+//! see them. Reads run on tokio's threads for blocking work, and do not wait for that thread.
+
+mod db;
+mod error;
+#[cfg(all(feature = "rocksdb", any(test, feature = "fuzzing")))]
+#[doc(hidden)]
+pub mod fuzzing;
+#[cfg(feature = "rocksdb")]
+mod journal;
+#[cfg(feature = "rocksdb")]
+mod journaled_backend;
+#[cfg(all(test, feature = "rocksdb"))]
+mod tests;
+mod txn;
+mod watcher;
+mod writer;
+
+pub use db::{Db, DbBuilder, Listing};
+pub use error::{Error, Result};
+pub use mvcc::{ChangeKind, KeyValue, LeaseId, Order, RangeOptions, Target};
+pub use txn::Txn;
+pub use watcher::{Event, WatchBuilder, Watcher};

@@ -1,0 +1,155 @@
+//! Passes a change of the membership from any replica to the leader.
+//!
+//! A request names the wanted result, and the leader takes the steps that are missing. So a request can be repeated
+//! after any failure. A late one undoes nothing, because the id of a removed member is refused.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use tokio::time::sleep;
+
+use super::ReplicaError;
+use crate::config::Member;
+use crate::dial::RequestHandler;
+use crate::error::{CallError, Error};
+use crate::node::Node;
+use crate::writes::change::{Change, ChangeError};
+
+/// A step on the leader waits for up to five seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// The response is empty on success. Otherwise it says what the change waits for. An error is final.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ChangeRequest {
+    #[prost(uint64, tag = "1")]
+    pub(super) id: u64,
+    /// The URL of a new voter; `None` removes the member.
+    #[prost(string, optional, tag = "2")]
+    pub(super) url: Option<String>,
+    /// An earlier attempt may have removed the member.
+    #[prost(bool, tag = "3")]
+    pub(super) is_repeated: bool,
+}
+
+impl ChangeRequest {
+    /// Repeats the request until a leader has completed or refused it.
+    pub(super) async fn send(mut self, node: &Node, timeout: Duration) -> Result<(), ReplicaError> {
+        let mut obstacle = "no leader has responded, or the new member has not caught up".to_owned();
+        let removes_itself = self.url.is_none() && self.id == node.status().id;
+        let attempts = async {
+            loop {
+                let leader = node
+                    .leadership()
+                    .wait_for(|now| now.leader.is_some())
+                    .await
+                    .ok()
+                    .and_then(|now| now.leader);
+                let leader = leader.ok_or(ReplicaError::Stopped)?;
+                obstacle = match node.call(leader, self.encode_to_vec().into(), CALL_TIMEOUT).await {
+                    Ok(response) if response.is_empty() => return Ok(()),
+                    Ok(response) => String::from_utf8_lossy(&response).into_owned(),
+                    Err(CallError::Refused(why)) => return Err(ReplicaError::Refused(why)),
+                    Err(error) => error.to_string(),
+                };
+                self.is_repeated = true;
+                sleep(BACKOFF).await;
+            }
+        };
+        let outcome = tokio::time::timeout(timeout, attempts).await;
+        if removes_itself && matches!(node.failed().now_or_never(), Some(Error::Removed { .. })) {
+            return Ok(());
+        }
+        outcome.unwrap_or(Err(ReplicaError::Unfinished(obstacle)))
+    }
+
+    /// Takes the missing steps on the leader.
+    async fn execute(self, node: &Node, election_timeout: Duration) -> Result<(), ReplicaError> {
+        let waits = |error: ChangeError| ReplicaError::Unfinished(error.to_string());
+        let failed = |error| match error {
+            ChangeError::Refused(why) => ReplicaError::Refused(why),
+            error => waits(error),
+        };
+        let refuse = |why: String| Err(ReplicaError::Refused(why));
+        // The membership that decides is committed, and includes all changes that succeeded before the request.
+        node.read_index_as_leader().await.ok_or(ChangeError::NotLeader).map_err(waits)?;
+        let (basis, membership) = node.settled_membership().await.map_err(waits)?;
+        let (id, own) = (self.id, node.status().id);
+        let Some(url) = self.url else {
+            if self.is_repeated && !membership.members.contains_key(&id) {
+                return Ok(());
+            }
+            let progress = node.progress();
+            let age = |voter: u64| progress.get(&voter)?.acknowledged;
+            let responds =
+                |voter: &u64| *voter == own || age(*voter).is_some_and(|age| age < election_timeout);
+            let (up, down): (Vec<u64>, Vec<u64>) =
+                membership.voters.into_iter().filter(|voter| *voter != id).partition(responds);
+            if !down.is_empty() && up.len() <= down.len() {
+                return Err(ReplicaError::Unfinished(format!(
+                    "the voters {down:x?} do not respond, so no quorum would remain"
+                )));
+            }
+            return node
+                .change_membership_after(basis, Change::Remove { id }, Bytes::new())
+                .await
+                .map(drop)
+                .map_err(failed);
+        };
+        for (&other, member) in &membership.members {
+            if member.peer_urls.is_empty() {
+                return refuse(format!(
+                    "member {other:x} has no URL; a cluster that grows needs URLs in its `bootstrap`"
+                ));
+            }
+            if (other == id) != member.peer_urls.contains(&url) {
+                return refuse(format!("member {other:x} exists already, at {}", member.peer_urls.join(" ")));
+            }
+        }
+        if !membership.members.contains_key(&id) {
+            let change = Change::AddLearner { id, member: Member { peer_urls: vec![url] } };
+            node.guard_change(&change).await.map_err(failed)?;
+            node.change_membership_after(basis, change, Bytes::new()).await.map_err(failed)?;
+        }
+        if !membership.voters.contains(&id) {
+            node.change_membership(Change::Promote { id }, Bytes::new()).await.map_err(waits)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct ChangeHandler {
+    /// The node owns its handler, and must stop with the last handle of the application.
+    node: OnceLock<Weak<Node>>,
+    election_timeout: Duration,
+}
+
+impl ChangeHandler {
+    pub(super) fn new(election_timeout: Duration) -> Self {
+        Self { node: OnceLock::new(), election_timeout }
+    }
+
+    pub(super) fn connect(&self, node: &Arc<Node>) {
+        self.node.get_or_init(|| Arc::downgrade(node));
+    }
+}
+
+impl RequestHandler for ChangeHandler {
+    fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (node, election_timeout) = (self.node.get().and_then(Weak::upgrade), self.election_timeout);
+        async move {
+            let request = ChangeRequest::decode(request).map_err(|error| error.to_string())?;
+            let Some(node) = node else { return Ok("the leader has stopped".into()) };
+            match request.execute(&node, election_timeout).await {
+                Ok(()) => Ok(Bytes::new()),
+                Err(ReplicaError::Unfinished(obstacle)) => Ok(obstacle.into()),
+                Err(error) => Err(error.to_string()),
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,39 @@
+//! A port for the calls of other members, for applications without an HTTP server of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serve::{MemoryLimit, Port, TcpSource};
+use tls::{Acceptor, Settings, Side};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use super::PeerService;
+use crate::error::{Error, Result};
+
+const CONNECTIONS_MAX: usize = 512;
+/// A connection without calls is closed after this time.
+const IDLE: Duration = Duration::from_secs(5 * 60);
+const KEEPALIVE: Duration = Duration::from_secs(10);
+
+impl PeerService {
+    /// Serves the other members in a task, which closes the port and ends when the node stops. With `tls`, the other
+    /// members need [`Tls`](crate::Tls) as their [`Config::dial`](crate::Config::dial).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the certificates cannot be loaded.
+    pub async fn listen(self, listener: TcpListener, tls: Option<Settings>) -> Result<JoinHandle<()>> {
+        let load = |settings| Acceptor::new(settings, Side::Peer { skip_san_verification: false });
+        let acceptor = self.inner.log.host().blocking(move || tls.map(load).transpose()).await;
+        let acceptor = acceptor.map_err(Error::of_task)?.map_err(|error| Error::Config(error.to_string()))?;
+        let (source, stopped) =
+            (TcpSource::new(listener, acceptor.map(Arc::new)), self.inner.proposer.stopped.clone());
+        let respond = move |request| {
+            let service = self.clone();
+            async move { service.serve(request).await }
+        };
+        let port = Port::peers(CONNECTIONS_MAX, IDLE, KEEPALIVE);
+        Ok(tokio::spawn(port.serve(source, MemoryLimit::default(), respond, stopped)))
+    }
+}

@@ -46,7 +46,7 @@ pub fn write<W: Write>(view: &dyn ReadTx, mut writer: Writer<W>) -> Result<(W, S
     if export.scheduled > reached.max(1) {
         writer.put(&Revision::new(export.scheduled, 0).etcd_key(), &[])?;
     }
-    copied(&mut writer, LEASE, view, Table::Lease)?;
+    leases(&mut writer, view)?;
     sorted(&mut writer, MEMBERS, member_records(&members)?)?;
     sorted(&mut writer, MEMBERS_REMOVED, removed(view)?)?;
     sorted(&mut writer, META, meta(view, &members, &export)?)?;
@@ -63,6 +63,17 @@ fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: SortedRecord
         writer.put(&key, &value)?;
     }
     Ok(())
+}
+
+/// Writes the leases without their checkpoints. A renewal may follow the snapshot, and by default etcd never clears a
+/// checkpoint: each renewal there would promise the full TTL and give only the remaining time.
+fn leases<W: Write>(writer: &mut Writer<W>, view: &dyn ReadTx) -> Result<()> {
+    writer.bucket(LEASE)?;
+    each(view, Table::Lease, |key, value| {
+        let lease = state::records::Lease::decode(value)
+            .map_err(|error| Error::DataDir(format!("the record of a lease is damaged: {error}")))?;
+        Ok(writer.put(key, &lease.encode_to_vec())?)
+    })
 }
 
 /// Copies a table whose records have etcd's format.
@@ -190,6 +201,21 @@ fn conf_state(members: &[MemberRecord]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: an etcd that was restored from a snapshot renewed a lease only to its checkpoint.
+    #[test]
+    fn leases_lose_their_checkpoints() {
+        use backend::Backend as _;
+        let exported = |record: &[u8]| {
+            let backend = backend::MemBackend::new();
+            let mut tx = backend.begin();
+            tx.put(Table::Lease, &1_i64.to_be_bytes(), record);
+            backend.commit(tx).unwrap();
+            write(&*backend.read().unwrap(), Writer::new(Vec::new()).unwrap()).unwrap().0
+        };
+        assert_eq!(exported(&[0x08, 1, 0x10, 90, 0x18, 5]), exported(&[0x08, 1, 0x10, 90]));
+        assert_ne!(exported(&[0x08, 1, 0x10, 91]), exported(&[0x08, 1, 0x10, 90]));
+    }
 
     #[test]
     fn voters_and_learners_have_etcds_json_format() {

@@ -1,12 +1,14 @@
 //! Standbys, which etcd does not have.
 
+use api::MemberId;
 use api::etcdrs::v1::{
     StandbyChangeResponse, StandbyFenceRequest, StandbyFollowRequest, StandbyPromoteRequest,
     StandbyStatusRequest, StandbyStatusResponse,
 };
+use api::etcdserverpb::{AlarmResponse, AlarmType};
 
 use crate::retry::{Repeat, unary};
-use crate::{Client, Result};
+use crate::{Client, Code, Result};
 
 impl Client {
     /// The role of the cluster, and how far a standby is behind its source.
@@ -26,6 +28,17 @@ impl Client {
     /// Makes the cluster refuse writes, so that a snapshot has all of them.
     pub async fn standby_fence(&self) -> Result<StandbyChangeResponse> {
         unary!(self, Repeat::Unsafe, store.standby_fence(StandbyFenceRequest {})).await
+    }
+
+    /// Like [`disarm`](Self::disarm), but also lifts the fence of a cluster that has taken over. That cluster must not
+    /// take writes any more.
+    pub async fn force_disarm(&self, member: MemberId, alarm: AlarmType) -> Result<AlarmResponse> {
+        match self.disarm(member, alarm).await {
+            Err(error) if error.code() == Some(Code::FailedPrecondition) => {
+                self.disarm(member, AlarmType::None).await
+            }
+            result => result,
+        }
     }
 
     /// Makes a fenced cluster the standby of the cluster with these client URLs, or gives a standby other URLs.

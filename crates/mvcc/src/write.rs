@@ -45,6 +45,8 @@ pub struct WriteTxn<'a> {
     /// CRC-32C of the messages stored since the last fingerprint.
     stored: u32,
     scratch: Scratch,
+    /// Whether the history of this transaction is incomplete.
+    has_gap: bool,
     committed: bool,
 }
 
@@ -83,7 +85,19 @@ impl<'a> WriteTxn<'a> {
         let base = store.shared.view.load_full();
         let (tx, state) = (store.shared.backend.begin(), store.state);
         let (edits, scratch) = (Vec::new(), Scratch::default());
-        Self { store, base, tx, edits, open: 0, put_bytes: 0, state, stored: 0, scratch, committed: false }
+        Self {
+            store,
+            base,
+            tx,
+            edits,
+            open: 0,
+            put_bytes: 0,
+            state,
+            stored: 0,
+            scratch,
+            has_gap: false,
+            committed: false,
+        }
     }
 
     /// The revision of the last finished request that changed something, including those of this transaction.
@@ -290,6 +304,42 @@ impl<'a> WriteTxn<'a> {
         Deleted { key, previous }
     }
 
+    /// Stores a change of a compacted history as it is, at the revision `kv.mod_revision` and `sub`. The version 0 is a
+    /// delete. Returns the key's previous metadata. The caller must [compact](Self::compact) at or after the last such
+    /// change in this transaction.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put).
+    ///
+    /// # Panics
+    /// The change is not later than all others.
+    pub fn copy_change(&mut self, kv: &api::mvccpb::KeyValue, sub: i64) -> Result<Option<KeyMeta>> {
+        self.store.shared.check_failed()?;
+        check_size(kv.key.len(), kv.value.len())?;
+        assert!((kv.mod_revision - 1, sub) >= (self.state.revision, self.open), "changes ascend");
+        (self.state.revision, self.open, self.has_gap) = (kv.mod_revision - 1, sub, true);
+        let (key, revision) = (kv.key.clone(), self.next_revision());
+        let meta = (kv.version != 0).then(|| KeyMeta {
+            create_revision: kv.create_revision,
+            mod_revision: revision,
+            version: kv.version,
+            lease: LeaseId::new(kv.lease),
+            value_size: kv.value.len(),
+        });
+        self.scratch.value.clear();
+        let (before, message) = if let Some(meta) = meta {
+            index_entry::encode_put(&meta, &mut self.scratch.value);
+            (self.store.tree.upsert(&key, |_| meta), KeyValue::new(&key, &meta, &kv.value))
+        } else {
+            index_entry::encode_tombstone(&mut self.scratch.value);
+            (self.store.tree.remove(&key), KeyValue { key: &key, ..KeyValue::default() })
+        };
+        let kv = self.write(&key, revision, &message, meta.is_none(), before);
+        let previous = before.map(|before| before.mod_revision);
+        self.edits.push(Edit { revision, key, meta, kv, previous, history_bytes: 0 });
+        Ok(before)
+    }
+
     fn next_revision(&mut self) -> Revision {
         let revision = Revision::new(self.state.revision + 1, self.open);
         self.open += 1;
@@ -406,6 +456,10 @@ impl<'a> WriteTxn<'a> {
 
     fn publish(&mut self, shared: &Shared) {
         self.store.state = self.state;
+        if self.has_gap {
+            // No reader may see the revisions of the gap, not even for a moment.
+            shared.compact_revision.store(self.state.scheduled, Ordering::Release);
+        }
         shared.written.store(self.state.written, Ordering::Release);
         shared.view.store(Arc::new(View { tree: self.store.tree.clone(), revision: self.state.revision }));
         shared.compact_revision.store(self.state.scheduled, Ordering::Release);

@@ -89,13 +89,15 @@ impl Applier {
     /// Applies and publishes the entries up to the next change of auth rules. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
         let observer = MemberObserver::new(&self.member);
-        let outcome =
+        let mut outcome =
             self.machine.apply(entries.iter().map(state_entry), || self.member.clock.now(), &observer)?;
         let (counters, ended) = (&self.member.counters, self.member.clock.now());
         counters.times.commits.add(ended.saturating_sub(observer.commit_began.get()));
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
         if observer.has_skipped.get() {
+            // The hub reads what is left of these changes from the history.
+            outcome.commit.changes.clear();
             self.member.watches.installed();
         }
         self.publish(outcome, began);

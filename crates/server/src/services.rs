@@ -272,11 +272,13 @@ impl GrpcServer {
         let last_words =
             if method == Method::HealthWatch { texts::HEALTH_STREAM_ENDED } else { texts::STOPPED };
         let (mut stopping, leaderless) = (self.stopping.clone(), self.leaderless.clone());
+        let cut_off = self.standby.cut_off();
         let stopped = async move {
             tokio::select! {
                 // An error means that the sender was dropped, because the member has stopped.
                 _ = stopping.wait_for(|stop| *stop) => last_words,
                 () = leaderless.ends_streams(), if wants_leader => texts::NO_LEADER,
+                () = cut_off, if wants_leader => texts::NO_LEADER,
                 () = deadline::passed(timeout) => texts::CONTEXT_DEADLINE_EXCEEDED,
             }
         };

@@ -11,9 +11,13 @@
 //! | `first_copy` | creates the state of the first member from a snapshot of the source |
 //! | `dialer`, `link` | connects to the source, and keeps one member of it that responds |
 //! | `forward` | reads, writes and renewals of clients |
-//! | `leader` | proposes the changes of the source, and disarms obsolete fences |
+//! | `alarms` | shows the alarms of the source, and protects the fences of this cluster |
+//! | `leader`, `gap` | proposes the changes of the source, and disarms obsolete fences |
 //! | `compare` | compares the data |
+//! | `renewals` | keeps the leases of a fenced source alive |
+//! | `versions` | knows whether members of version 0.1.0 are left |
 //! | `obstacles`, `promote` | takes over from the source |
+//! | `guard` | keeps the old source fenced |
 //! | `handover` | fences this cluster, and makes it a standby again |
 //!
 //! # Why only one cluster takes writes
@@ -24,31 +28,38 @@
 //! late request to disarm cannot hit a later attempt. Of two standbys of one source, at least one finds the fence of the
 //! other, and gives up. Timers only decide when an attempt is aborted, so pauses and late messages cost time alone.
 
+mod alarms;
 mod compare;
 mod dialer;
 pub(crate) mod first_copy;
 mod forward;
+mod gap;
+mod guard;
 mod handover;
 mod leader;
 mod link;
 mod obstacles;
 mod promote;
+mod renewals;
+mod versions;
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::state::standby::{Fence, FenceKind, Phase};
+use ::state::standby::Phase;
 use ::state::{Command, Output};
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::status::{self, Status};
-use changes::Source;
 use raftlog::Node;
+use tokio::sync::watch;
 
 pub(crate) use self::dialer::SourceDialer;
 pub(crate) use self::forward::Forwarded;
 use self::link::Link;
+use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::grpc::Failure;
 use crate::propose;
@@ -61,10 +72,19 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Standby {
     member: Arc<MemberState>,
     node: Node,
+    peer_client: PeerClient,
     link: Link,
     request_timeout: Duration,
     /// The interval of polls: an election timeout.
     tick: Duration,
+    /// The members that knew `STANDBY_GAPS` when they last responded.
+    upgraded: watch::Sender<BTreeSet<u64>>,
+    /// The number of the last attempt to promote whose command has ended on this member.
+    abandoned: watch::Sender<u32>,
+    /// What is wrong with the old source.
+    breach: watch::Sender<Option<String>>,
+    /// Whether this member has long been waiting for the source without any progress.
+    is_cut_off: watch::Sender<bool>,
 }
 
 /// The result of a command that changes the role.
@@ -76,31 +96,57 @@ pub(crate) struct RoleChange {
 }
 
 impl Standby {
-    pub(crate) fn new(config: &Config, member: Arc<MemberState>, node: Node, dialer: SourceDialer) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        member: Arc<MemberState>,
+        node: Node,
+        peer_client: PeerClient,
+        dialer: SourceDialer,
+    ) -> Self {
         let link = Link::new(dialer, member.clock, 2 * config.election_timeout);
-        Self { member, node, link, request_timeout: config.request_timeout(), tick: config.election_timeout }
+        let (request_timeout, tick) = (config.request_timeout(), config.election_timeout);
+        let (upgraded, abandoned, breach, is_cut_off) = Default::default();
+        Self {
+            member,
+            node,
+            peer_client,
+            link,
+            request_timeout,
+            tick,
+            upgraded,
+            abandoned,
+            breach,
+            is_cut_off,
+        }
     }
 
     /// Runs until the member stops.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut has_followed = false;
         loop {
-            let record = self.record_where(|record| record.phase() != Phase::Primary).await;
+            let record = self.record_where(|record| record.generation > 0).await;
             // Members spread their writes over the members of the source.
             let first = usize::try_from(self.member.member_id.get() % 255).unwrap_or(0);
-            let follow = async {
+            let work = async {
+                if record.phase() == Phase::Primary {
+                    return self.guard(&record, has_followed).await;
+                }
+                has_followed = true;
                 tokio::join!(
                     self.keep_link(&record, first),
-                    self.watch_other_standbys(&record),
+                    self.watch_alarms(&record),
                     self.measure_lag(record.generation),
                     self.abort_stalled_attempts(),
                     self.lead(record.generation),
-                )
+                );
             };
             tokio::select! {
                 biased;
                 _ = self.record_where(|now| now.generation != record.generation) => self.link.reset(),
-                _ = Box::pin(follow) => return,
+                _ = Box::pin(async { tokio::join!(work, self.watch_versions()) }) => return,
             }
+            self.breach.send_replace(None);
+            self.set_cut_off(false);
         }
     }
 
@@ -114,38 +160,31 @@ impl Standby {
         }
     }
 
-    /// Looks for the fences of other standbys at an etcd once a tick. An etcd-rs refuses stale reads by itself.
-    async fn watch_other_standbys(&self, record: &StandbyRecord) {
-        let is_foreign = |fence: Fence| fence.kind == FenceKind::Promotion && fence.tag != record.tag;
-        loop {
-            let member = self.link.member(record.generation).await;
-            if member.source.is_etcd()
-                && let Ok(fences) = self.fences_of(&member.source).await
-            {
-                self.link.is_superseded.store(fences.into_iter().any(is_foreign), Ordering::SeqCst);
-            }
-            tokio::time::sleep(self.tick).await;
-        }
-    }
-
-    async fn fences_of(&self, source: &Source) -> Result<Vec<Fence>, Failure> {
-        // The status lists the alarms as text. Unlike the call for alarms, it is no entry in the source's log.
-        if within(self.link.patience, source.client().status()).await?.errors.is_empty() {
-            return Ok(Vec::new());
-        }
-        Ok(self.alarms_of(source).await?.iter().filter_map(Fence::of).collect())
-    }
-
     /// Waits for a revision of the source once a tick. That also shows the link whether its connection works.
     async fn measure_lag(&self, generation: u64) {
         loop {
-            let measured =
-                self.link.measure(async { self.reach(self.link.revision(generation).await).await });
-            if measured.await.is_err() {
-                return;
+            let mut measured =
+                pin!(self.link.measure(async { self.reach(self.link.revision(generation).await).await }));
+            loop {
+                let before = self.member.reader.revision();
+                match tokio::time::timeout(self.request_timeout, &mut measured).await {
+                    Ok(Ok(())) => break self.set_cut_off(false),
+                    Ok(Err(_)) => return,
+                    Err(_) => self.set_cut_off(self.member.reader.revision() == before),
+                }
             }
             tokio::time::sleep(self.tick).await;
         }
+    }
+
+    fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.send_if_modified(|now| std::mem::replace(now, is_cut_off) != is_cut_off);
+    }
+
+    /// Waits until this member gets no more changes from its source. It is then like a member without a leader.
+    pub(crate) fn cut_off(&self) -> impl Future<Output = ()> + use<> {
+        let mut is_cut_off = self.is_cut_off.subscribe();
+        async move { drop(is_cut_off.wait_for(|is_cut_off| *is_cut_off).await) }
     }
 
     /// The last revision that this member has seen at the source, and how long the member needs to reach one.

@@ -15,9 +15,11 @@ pub const PREFIX_QUOTAS: u64 = 1;
 pub const HISTORY_QUOTAS: u64 = 2;
 /// The feature of the state of a standby.
 pub const STANDBY: u64 = 4;
+/// A member knows gaps in the history of a standby, regrants at a promotion, and marked tokens. No state depends on it.
+pub const STANDBY_GAPS: u64 = 8;
 /// All features that this version knows: what a state may have that members of the first version cannot apply
 /// entries to. The bits are those of `MemberStatus.features`.
-pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY;
+pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | STANDBY_GAPS;
 
 /// The position of the last applied entry, and a rolling hash.
 ///

@@ -33,7 +33,7 @@ pub enum Event {
     LeaseExpired,
     /// The record of the standby has changed, or was loaded.
     StandbyChanged,
-    /// The revision was raised without changes of keys, so the commit does not continue the previous one.
+    /// Revisions were skipped, so the commit does not continue the previous one.
     RevisionRaised,
     /// The requests of the batch are applied, and the backend is about to commit them.
     CommitStarted,

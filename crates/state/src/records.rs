@@ -5,7 +5,7 @@
 mod apply;
 
 use api::internal::HistoryQuota;
-use api::mvccpb::Event;
+use api::mvccpb::{Event, KeyValue};
 use bytes::Buf;
 use prost::{DecodeError, Message};
 
@@ -22,12 +22,15 @@ pub enum Record {
     /// The time, and the changes that have no revision.
     #[prost(message, boxed, tag = "2")]
     Observation(Box<Observation>),
+    /// The result of revisions that the source has compacted. Only the log of a standby has this record.
+    #[prost(message, boxed, tag = "20")]
+    Gap(Box<Gap>),
 }
 
 /// The encoding of a [`Record`].
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    #[prost(oneof = "Record", tags = "1, 2")]
+    #[prost(oneof = "Record", tags = "1, 2, 20")]
     record: Option<Record>,
 }
 
@@ -68,6 +71,36 @@ impl Revision {
     pub const fn new(revision: i64, events: Vec<Event>) -> Self {
         Self { revision, events, leases: Vec::new() }
     }
+}
+
+/// What a copy needs to get from its revision to the compacted revision of its source.
+#[derive(Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct Gap {
+    /// The revision of the copy.
+    #[prost(int64, tag = "1")]
+    pub after: i64,
+    /// The compacted revision.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The changes in ascending order. A delete has the version 0.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: Vec<KeyValue>,
+    /// The place of each change within its revision.
+    #[prost(uint32, repeated, tag = "4")]
+    pub subs: Vec<u32>,
+    /// The leases that the changes name.
+    #[prost(message, repeated, tag = "5")]
+    pub leases: Vec<Lease>,
+}
+
+/// Ids that were granted again with a shorter TTL. A promotion appends this message to its encoded [`Observation`].
+#[derive(Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct Regrants {
+    /// The leases, as the source has them behind its fence.
+    #[prost(message, repeated, tag = "100")]
+    pub leases: Vec<Lease>,
 }
 
 /// A lease.

@@ -16,11 +16,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmType};
-use api::internal::StandbyRecord;
 use api::internal::auth_change::Change;
 use api::internal::request::Command;
 use api::internal::standby_command::Step;
 pub use api::internal::standby_record::Phase;
+use api::internal::{StandbyRecord, StandbySource};
 use api::status::{self, Status};
 use backend::{Backend, Table, WriteTx};
 use prost::Message as _;
@@ -29,6 +29,8 @@ use crate::{Event, Fatal, Observer, STANDBY, Unobserved, alarms};
 
 /// The key of the record in `Table::Meta`. Snapshots in etcd's format lack it, so a restored cluster is no standby.
 const KEY: &[u8] = b"standby";
+/// The key of the record from before the last promotion. Version 0.1.0 does not write it, so no entry depends on it.
+const FORMER_KEY: &[u8] = b"standby_former";
 
 /// The role of the cluster. Only the state machine changes it.
 ///
@@ -38,6 +40,8 @@ const KEY: &[u8] = b"standby";
 pub struct Standby {
     /// Held only briefly.
     record: RwLock<Arc<StandbyRecord>>,
+    /// The record from before the last promotion. Held only briefly.
+    former: RwLock<StandbyRecord>,
     /// Whether the phase is that of a standby. Each write and each linearizable read asks for it.
     is_active: AtomicBool,
 }
@@ -61,6 +65,8 @@ impl Standby {
                     .to_owned(),
             )
         })?;
+        let former = StandbyRecord::decode(backend.get(Table::Meta, FORMER_KEY)?.unwrap_or_default());
+        *self.former.write().unwrap_or_else(PoisonError::into_inner) = former.unwrap_or_default();
         if record != *self.record() {
             self.publish(record, observer);
         }
@@ -78,6 +84,17 @@ impl Standby {
         *current = Arc::new(record);
         drop(current);
         observer.notify(Event::StandbyChanged);
+    }
+
+    pub(crate) fn keep_former(&self, tx: &mut WriteTx, record: &StandbyRecord) {
+        tx.put(Table::Meta, FORMER_KEY, &record.encode_to_vec());
+        self.former.write().unwrap_or_else(PoisonError::into_inner).clone_from(record);
+    }
+
+    /// The source from which the primary of this generation has taken over.
+    pub fn old_source(&self, generation: u64) -> Option<StandbySource> {
+        let former = self.former.read().unwrap_or_else(PoisonError::into_inner);
+        former.source.clone().filter(|_| Some(former.generation) == generation.checked_sub(1))
     }
 
     /// The current record.
@@ -133,7 +150,7 @@ pub struct Fence {
     pub kind: FenceKind,
     /// The tag of the cluster that has raised it.
     pub tag: u32,
-    /// Counts the fences of that cluster, from 1.
+    /// Counts the fences of that cluster, from 1. The [seal](Self::seal) has 0.
     pub number: u32,
 }
 
@@ -157,6 +174,12 @@ impl Fence {
     #[must_use]
     pub const fn last(kind: FenceKind, record: &StandbyRecord) -> Self {
         Self { kind, tag: record.tag, number: record.fences }
+    }
+
+    /// The fence by which the cluster with this tag tells its old source that it has taken over.
+    #[must_use]
+    pub const fn seal(tag: u32) -> Self {
+        Self { kind: FenceKind::Promotion, tag, number: 0 }
     }
 
     /// The fence that an alarm is, if it is one.

@@ -1,4 +1,7 @@
-//! What a standby takes from a snapshot of its source: the state of its first member, and later the users.
+//! What a standby takes from a snapshot of its source: the state of its first member, and later the users and
+//! the revisions that it has missed.
+
+mod gap;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -11,6 +14,7 @@ use boltdb::Reader;
 use prost::Message as _;
 use state::Standby;
 
+pub use self::gap::gap;
 use crate::error::{Error, Result};
 use crate::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS, Founder, import};
 

@@ -1,7 +1,11 @@
 //! `alarm list` and `alarm disarm`.
 
+use api::MemberId;
+use api::etcdserverpb::AlarmResponse;
+
 use super::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Flag;
 use crate::printer::Answer;
 
 pub(super) static COMMAND: Command =
@@ -9,7 +13,10 @@ pub(super) static COMMAND: Command =
 
 static LIST: Command = Command::new("list", "", "Lists all alarms", run!(list));
 
-static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(disarm));
+static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(disarm)).flags(&[Flag::bool(
+    "force",
+    "also lift the fence of a cluster that has taken over; stop that cluster for good first",
+)]);
 
 async fn list(invocation: Invocation) -> Outcome {
     no_arguments(&invocation, "list")?;
@@ -20,8 +27,17 @@ async fn list(invocation: Invocation) -> Outcome {
 
 async fn disarm(invocation: Invocation) -> Outcome {
     no_arguments(&invocation, "disarm")?;
+    let force = invocation.parsed.on("force");
     let (session, client) = invocation.connect().await?;
-    let response = session.within(client.disarm_all()).await?;
+    let forced = async {
+        let mut alarms = Vec::new();
+        for raised in client.alarms().await?.alarms {
+            alarms.extend(client.force_disarm(MemberId::new(raised.member_id), raised.alarm()).await?.alarms);
+        }
+        Ok(AlarmResponse { header: None, alarms })
+    };
+    let response =
+        session.within(async { if force { forced.await } else { client.disarm_all().await } }).await?;
     session.print(&Answer::Alarms(&response))
 }
 

@@ -24,25 +24,21 @@ pub(super) static COMMAND: Command = Command::new(
 static STATUS: Command =
     Command::new("status", "", "Shows the role, the lag, and what would stop a promotion", run!(status));
 
-static PROMOTE: Command = Command::new(
-    "promote",
-    "[options]",
-    "Lets a standby take over from its source",
-    run!(promote),
-)
-.long(
-    "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
+static PROMOTE: Command =
+    Command::new("promote", "[options]", "Lets a standby take over from its source", run!(promote))
+        .long(
+            "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
          revision, and takes over the writes. If that fails, the source takes writes\n\
          again. Do not disarm the alarm of the old source: two clusters would take writes.\n\
          If the old source is an etcd, stop it right after the promotion.",
-)
-.flags(&[
-    Flag::bool(
-        "force",
-        "take over without the source, which is lost; the writes that the standby lacks are lost, too",
-    ),
-    Flag::bool("ignore-watchers", "take over although other clients watch the source"),
-]);
+        )
+        .flags(&[
+            Flag::bool(
+                "force",
+                "take over even if the source cannot be fenced; the writes that the standby lacks are lost",
+            ),
+            Flag::bool("ignore-watchers", "take over although other clients watch the source"),
+        ]);
 
 static FENCE: Command = Command::new("fence", "", "Makes this cluster refuse writes", run!(fence)).long(
     "A snapshot then has all writes, and a cluster that is restored from it refuses\n\
@@ -92,7 +88,14 @@ async fn status(invocation: Invocation) -> Outcome {
     let status = call(&session, &client, client.standby_status(request)).await?;
     match session.format() {
         Format::Json => say(json_message("etcdrs.v1.StandbyStatusResponse", &status)),
-        _ => lines(&status).into_iter().try_for_each(|line| say(printable(line.as_bytes()))),
+        _ => {
+            let mut lines = lines(&status);
+            if !status.source.is_empty() {
+                let errors = session.within(client.status()).await?.errors;
+                lines.extend(errors.iter().map(|error| format!("warning: {error}")));
+            }
+            lines.into_iter().try_for_each(|line| say(printable(line.as_bytes())))
+        }
     }
 }
 
@@ -101,6 +104,7 @@ fn lines(status: &StandbyStatusResponse) -> Vec<String> {
     let mut lines = vec![format!("role: {}", status.role().as_str_name().to_ascii_lowercase())];
     if [Role::Primary, Role::Fenced].contains(&status.role()) {
         lines.push(format!("revision: {revision}"));
+        lines.extend(status.obstacles.iter().map(|warning| format!("warning: {warning}")));
         return lines;
     }
     lines.push(format!("source: {}", status.source.join(",")));
@@ -137,8 +141,8 @@ async fn promote(invocation: Invocation) -> Outcome {
             .await?;
     if force && response.changed {
         err_line(
-            "Warning: the source is not fenced. If it runs again, two clusters take writes. The revision was raised \
-             and the history compacted, so clients read their keys again.",
+            "Warning: a source that did not respond is not fenced. If it runs again, two clusters take writes until \
+             this one has fenced it. The revision was raised and the history compacted, so clients read their keys again.",
         );
     }
     print(&session, &response, ["Promoted at revision {}", "Already promoted at revision {}"])

@@ -64,7 +64,11 @@ impl Check {
     async fn failure(&self, server: &GrpcServer) -> Option<String> {
         let member = &server.member;
         match self.kind {
-            CheckKind::DataCorruption => (!member.alarms.list(AlarmType::Corrupt).is_empty())
+            CheckKind::DataCorruption => server
+                .standby
+                .alarms()
+                .iter()
+                .any(|alarm| alarm.alarm() == AlarmType::Corrupt)
                 .then(|| "alarm activated: CORRUPT".to_owned()),
             // The index is in memory, so this cannot fail while the member runs.
             CheckKind::SerializableRead => None,

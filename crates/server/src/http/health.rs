@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::AlarmType;
 use http::{Response, StatusCode};
 
 use super::text;
@@ -38,7 +37,7 @@ pub(super) fn answer(reason: &str) -> Response<Body> {
 async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     let parameters: Vec<(&str, &str)> = query.split('&').filter_map(|pair| pair.split_once('=')).collect();
     let excluded = |alarm: &str| parameters.contains(&("exclude", alarm));
-    for alarm in server.member.alarms.list(AlarmType::None) {
+    for alarm in server.standby.alarms() {
         let name = alarm.alarm().as_str_name();
         if !excluded(name) {
             return format!("ALARM {name}");

@@ -10,7 +10,6 @@ mod standby;
 
 use std::sync::atomic::Ordering;
 
-use api::etcdserverpb::AlarmType;
 use http::{Response, StatusCode};
 use mvcc::RangeOptions;
 use raftlog::{PeerMetrics, SnapshotMetrics};
@@ -169,7 +168,7 @@ fn health(page: &mut Page, server: &GrpcServer) {
             ));
         }
     }
-    let alarms = server.member.alarms.list(AlarmType::None);
+    let alarms = server.standby.alarms();
     if !alarms.is_empty() {
         page.about("etcd_debugging_server_alarms", "gauge", "Raised alarms.");
     }

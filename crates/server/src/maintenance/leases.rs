@@ -47,7 +47,12 @@ pub(crate) struct LeaseExpirer {
 impl LeaseExpirer {
     /// Creates the expirer and takes the first step.
     pub(crate) fn new(member: Arc<MemberState>, node: Node, election_timeout: Duration) -> Arc<Self> {
-        let leader_term = Mutex::new(LeaderTerm { term: 0, generation: 0, extend: election_timeout });
+        let leader_term = Mutex::new(LeaderTerm {
+            term: 0,
+            generation: 0,
+            stepped: Duration::ZERO,
+            extend: election_timeout,
+        });
         let this = Self { member, node, leader_term };
         this.step();
         Arc::new(this)
@@ -88,6 +93,8 @@ struct LeaderTerm {
     term: u64,
     /// The newest known generation of the standby's record.
     generation: u64,
+    /// The time of the last step.
+    stepped: Duration,
     /// How much each lease is extended when this member becomes the leader, so that clients have time to find it. At
     /// least an election timeout: a predecessor of an older version renews leases for that long after it was
     /// replaced.
@@ -113,6 +120,11 @@ impl LeaderTerm {
         if std::mem::replace(&mut self.generation, standby.generation) != standby.generation {
             // The source has renewed leases meanwhile.
             lessor.demote();
+        }
+        // Behind a fence the holders may be unable to renew, so the time since the last step does not count.
+        let stepped = std::mem::replace(&mut self.stepped, now);
+        if !member.alarms.fences().is_empty() && !member.host.acts_as_etcd() {
+            lessor.pause(stepped);
         }
         // The source of a standby measures the TTLs.
         if !leadership.is_leader || member.applied.term() != term || standby.phase() != Phase::Primary {
@@ -350,7 +362,10 @@ mod tests {
     impl Member {
         fn new() -> Self {
             let replica = testing::Member::new(1, &Arc::default());
-            Self { replica, leader_term: LeaderTerm { term: 0, generation: 0, extend: at(1) } }
+            Self {
+                replica,
+                leader_term: LeaderTerm { term: 0, generation: 0, stepped: Duration::ZERO, extend: at(1) },
+            }
         }
 
         /// Creates the leader of term 1 from 0 s on, with a lease of 100 s that was renewed at 0 s.
@@ -409,6 +424,23 @@ mod tests {
         // For 45 seconds in total the lease could not be renewed, so it expires that much later.
         assert!(lessor.expired(at(144), 10).is_empty());
         assert_eq!(lessor.expired(at(145), 10), [LEASE]);
+    }
+
+    /// Regression: leases ran out behind the fence of a promotion, and ended when the promotion was aborted.
+    #[test]
+    fn the_time_of_leases_stands_still_behind_a_fence() {
+        let mut member = Member::leading();
+        let member_id = ::state::standby::Fence::seal(7).id();
+        for (action, until) in [(1, 500), (2, 510)] {
+            member.apply(
+                1,
+                Command::alarm(&api::etcdserverpb::AlarmRequest { action, member_id, alarm: 2 }).entry(),
+            );
+            member.step(leads(1), at(until));
+        }
+        let lessor = &member.replica.state.lessor;
+        assert!(lessor.expired(at(599), 10).is_empty());
+        assert_eq!(lessor.expired(at(600), 10), [LEASE]);
     }
 
     /// After a brief loss of the quorum, a lease could be renewed although its revocation was already

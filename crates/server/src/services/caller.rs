@@ -78,7 +78,14 @@ impl Caller {
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = headers.get(&header::TOKEN).or_else(|| headers.get(http::header::AUTHORIZATION))?;
     let token = String::from_utf8_lossy(value.as_bytes());
-    Some(token.strip_prefix("Bearer ").unwrap_or(&token).into())
+    let token = token.strip_prefix("Bearer ").unwrap_or(&token);
+    Some(if token.contains('+') { token.replacen(".+", ".", 1).into() } else { token.into() })
+}
+
+/// Puts a sign before the index of a simple token, so that an etcd refuses the token at once. Otherwise etcd would
+/// wait for that index in its own log, and a client that moves there would never log in again.
+pub(super) fn marked(token: &str) -> String {
+    token.replacen('.', ".+", 1)
 }
 
 impl GrpcServer {
@@ -99,17 +106,24 @@ impl GrpcServer {
     }
 
     /// Waits until this member has applied the entry that announces the caller's token, because another
-    /// member may have issued the token just before. The token may also be forged, so this fails after the
-    /// request timeout.
+    /// member may have issued the token just before. The token may also be forged, or from another cluster. So the
+    /// wait also ends with a read barrier, after which this member knows all issued tokens.
     async fn wait_for_token(&self, caller: &Caller) -> Result<(), Failure> {
         let users = &self.member.users;
         let Some(token) = caller.token.as_ref().filter(|_| users.enabled()) else { return Ok(()) };
         if let Some(index) = users.tokens.awaits(token)?
             && index > self.member.applied.index()
         {
+            let known = async {
+                tokio::select! {
+                    biased;
+                    applied = self.node.wait_applied(index) => applied.map(drop).map_err(|_| status::STOPPED),
+                    Ok(()) = self.read(ReadScope::Cluster) => Ok(()),
+                }
+            };
             // This is rare. The box keeps the future of each call small.
-            let applied = tokio::time::timeout(self.limits.request_timeout, self.node.wait_applied(index));
-            Box::pin(applied).await.map_err(|_| status::INVALID_AUTH_TOKEN)?.map_err(|_| status::STOPPED)?;
+            let known = Box::pin(tokio::time::timeout(self.limits.request_timeout, known));
+            known.await.map_err(|_| status::INVALID_AUTH_TOKEN)??;
         }
         Ok(())
     }

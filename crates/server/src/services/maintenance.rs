@@ -34,7 +34,7 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
     if raft.leader.is_none() {
         errors.push(status::NO_LEADER.text().to_owned());
     }
-    errors.extend(member.alarms.list(AlarmType::None).iter().map(shown));
+    errors.extend(server.standby.alarms().iter().map(shown));
     encode::response(
         &server.member,
         &StatusResponse {
@@ -87,8 +87,10 @@ pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes
     if request.action != i32::from(AlarmAction::Get) {
         server.root(caller).await?;
     }
+    let request = server.standby.admit_alarm(request).await?;
     match server.member.proposals.propose(caller.command(Command::alarm(&request))).await? {
-        Output::Alarms { revision, alarms } => {
+        Output::Alarms { revision, mut alarms } => {
+            alarms.extend(Box::pin(server.standby.forward_alarm(&request)).await?);
             let header = Some(server.member.header(revision));
             encode::response(&server.member, &AlarmResponse { header, alarms })
         }

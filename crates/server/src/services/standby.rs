@@ -36,7 +36,7 @@ pub(crate) fn known_status(server: &GrpcServer) -> StandbyStatusResponse {
         compared_time: comparison.time,
         compared_revision: comparison.revision,
         obstacles: if record.phase() == Phase::Primary {
-            Vec::new()
+            server.standby.breach().into_iter().collect()
         } else {
             server.standby.known_obstacles(&record)
         },
@@ -71,12 +71,12 @@ pub(super) async fn promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -
 
 pub(super) async fn fence(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StandbyFenceRequest>(raw)?;
-    change(server, server.standby.fence(&server.peer_client)).await
+    change(server, server.standby.fence()).await
 }
 
 pub(super) async fn follow(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let StandbyFollowRequest { source } = decode(raw)?;
-    change(server, server.standby.follow_source(&server.peer_client, &source)).await
+    change(server, server.standby.follow_source(&source)).await
 }
 
 async fn change(

@@ -1,6 +1,7 @@
 //! Compares the data of this member with that of a source.
-
-use std::time::Duration;
+//!
+//! etcd applies no write while it computes `HashKV`, so the comparison reads the keys in small pages instead. Each page has
+//! the current revision of this member, so that compactions cannot keep a long comparison from ending.
 
 use api::internal::StandbyComparison;
 use api::internal::standby_command::Step;
@@ -15,10 +16,9 @@ use super::link::SourceMember;
 use super::{Standby, within};
 use crate::grpc::{Failure, blocking};
 
-/// The timeout for a hash of the whole history.
-const HASH_TIMEOUT: Duration = Duration::from_secs(600);
-/// The number of keys in a page.
-const PAGE_KEYS: usize = 256;
+/// The limits of a page. A single key may be larger.
+const PAGE_KEYS: usize = 1000;
+const PAGE_BYTES: u64 = 1 << 20;
 
 impl Standby {
     /// Compares the data, and records the result. A difference stops the standby.
@@ -34,7 +34,7 @@ impl Standby {
         Ok(())
     }
 
-    /// Compares the data at a revision that this member has. The inner error describes a difference.
+    /// Compares the data from a revision on that this member has. The inner error describes a difference.
     pub(super) async fn compare(
         &self,
         source: &Source,
@@ -44,10 +44,7 @@ impl Standby {
         if reached < revision {
             return Ok(Err(format!("the source has revision {reached}, and this cluster {revision}")));
         }
-        // Hashes also differ after different compactions, and after a restore that has raised the revision.
-        if !self.has_same_hash(source, revision).await?
-            && let Some(difference) = self.first_difference(source, revision).await?
-        {
+        if let Some(difference) = self.first_difference(source).await? {
             return Ok(Err(difference));
         }
         Ok(Ok(StandbyComparison { revision, time: self.unix_seconds() }))
@@ -57,37 +54,56 @@ impl Standby {
         self.member.clock.unix().as_secs().cast_signed()
     }
 
-    async fn has_same_hash(&self, source: &Source, revision: i64) -> Result<bool, Failure> {
-        let reader = self.member.reader.clone();
-        let own =
-            async { Ok::<_, Failure>(blocking(self.member.host, move || reader.hash_kv(revision)).await??) };
-        match tokio::try_join!(own, within(HASH_TIMEOUT, source.client().hash_kv(revision))) {
-            Ok((own, found)) => {
-                Ok((own.hash, own.compact_revision.max(0)) == (found.hash, found.compact_revision.max(0)))
-            }
-            // The compacted revision itself can be read, but not hashed.
-            Err(failure) if failure == status::COMPACTED.into() => Ok(false),
-            Err(failure) => Err(failure),
-        }
+    /// Whether this member soon gets a later revision.
+    async fn passes(&self, revision: i64) -> bool {
+        self.member.standby.is_active()
+            && within(self.request_timeout, self.reach(revision + 1)).await.is_ok()
     }
 
     /// Compares all keys. The description does not name a key, because any user may read the status.
-    async fn first_difference(&self, source: &Source, revision: i64) -> Result<Option<String>, Failure> {
+    async fn first_difference(&self, source: &Source) -> Result<Option<String>, Failure> {
         let limit = i64::try_from(self.member.host.limit("compared keys", PAGE_KEYS)).unwrap_or(i64::MAX);
         let mut from = Bytes::from_static(b"\0");
         loop {
             let (reader, mut options) = (self.member.reader.clone(), RangeOptions::new(from.clone(), "\0"));
-            (options.limit, options.revision) = (limit, revision);
-            let page = blocking(self.member.host, move || reader.range(&options)).await??;
+            options.limit = limit;
+            let page = blocking(self.member.host, move || {
+                while options.limit > 1 && reader.weigh(&options) > PAGE_BYTES {
+                    options.limit /= 2;
+                }
+                reader.range(&options)
+            });
+            let page = page.await??;
+            let revision = page.revision;
             let own: Result<Vec<_>, _> = page.kvs.into_iter().map(KeyValue::decode).collect();
             let own = own.map_err(|error| Failure::internal(error.to_string()))?;
             // etcd counts all keys of a range, so the range ends with the page.
             let next =
                 own.last().filter(|_| page.more).map(|last| Bytes::from([&last.key[..], b"\0"].concat()));
             let end = next.clone().unwrap_or(Bytes::from_static(b"\0"));
-            let read =
-                source.client().get(from).range_end(end).revision(revision).limit(limit + 1).serializable();
-            let found = within(self.request_timeout, read).await?.kvs;
+            let read = source
+                .client()
+                .get(from.clone())
+                .range_end(end)
+                .revision(revision)
+                .limit(limit + 1)
+                .serializable();
+            let began = tokio::time::Instant::now();
+            let found = within(self.request_timeout, read).await;
+            // A busy source responds later, and so gets longer pauses. The clients of a fenced cluster cannot wait.
+            if self.member.standby.is_active() && (page.more || found.is_err()) {
+                tokio::time::sleep(began.elapsed()).await;
+            }
+            let found = match found {
+                Ok(found) => found.kvs,
+                Err(failure) => {
+                    let lags = failure == status::FUTURE_REV.into() && source.revision().await? >= revision;
+                    if lags || failure == status::COMPACTED.into() && self.passes(revision).await {
+                        continue;
+                    }
+                    return Err(failure);
+                }
+            };
             if let Some(at) = (0..own.len().max(found.len())).find(|at| own.get(*at) != found.get(*at)) {
                 let changed = |kvs: &[KeyValue]| kvs.get(at).map_or(0, |kv| kv.mod_revision);
                 let (here, there) = (changed(&own), changed(&found));

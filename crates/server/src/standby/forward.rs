@@ -10,14 +10,14 @@
 use std::sync::Arc;
 
 use ::state::standby::Phase;
-use api::etcdserverpb::ResponseHeader;
+use api::etcdserverpb::{AlarmType, ResponseHeader};
 use api::internal::StandbyRecord;
 use api::status::{self, Code};
 use bytes::Bytes;
 use client::Client;
 use prost::Message as _;
 
-use super::link::check_cluster;
+use super::link::{check_cluster, explained};
 use super::{RETRY, Standby, within};
 use crate::grpc::Failure;
 
@@ -42,6 +42,7 @@ impl Standby {
                     biased;
                     () = self.ends(&record) => {}
                     reached = async { self.reach(self.link.revision(record.generation).await).await } => return reached,
+                    refusal = self.link.refused() => return Err(refusal),
                 }
             }
         };
@@ -78,23 +79,29 @@ impl Standby {
                     biased;
                     () = self.changes(&record) => continue,
                     member = self.link.member(record.generation) => member,
+                    refusal = self.link.refused() => return Err(refusal),
                 };
                 authorize().await?;
                 let floor = self.member.reader.revision();
                 match member.source.client().call_encoded(path, request.clone()).await {
                     Ok(response) => return self.applied(&record, floor, response).await.map(Some),
-                    Err(error) if had_no_effect(&error) => {
+                    Err(error) if had_no_effect(&error) && !self.has_corrupt_source() => {
                         self.link.doubt();
                         drop(tokio::time::timeout(RETRY, self.changes(&record)).await);
                     }
                     Err(error) => {
                         self.link.doubt();
-                        return Err(Failure::from(error));
+                        return Err(explained(error.into()));
                     }
                 }
             }
         };
         within(self.request_timeout, written).await
+    }
+
+    /// Whether the source has an alarm CORRUPT that no promotion will end.
+    fn has_corrupt_source(&self) -> bool {
+        self.link.alarms.borrow().iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt)
     }
 
     /// Waits until this member has the revision of a response. `floor` is its revision from before the request.
@@ -144,6 +151,7 @@ impl Standby {
                     biased;
                     () = self.changes(&record) => continue,
                     member = self.link.member(record.generation) => member,
+                    refusal = self.link.refused() => return Err(refusal),
                 };
                 let response = tokio::select! {
                     biased;
@@ -162,7 +170,7 @@ impl Standby {
                         self.link.doubt();
                         drop(tokio::time::timeout(RETRY, self.changes(&record)).await);
                     }
-                    Err(failure) => return Err(failure),
+                    Err(failure) => return Err(explained(failure)),
                 }
             }
         };

@@ -2,19 +2,16 @@
 
 use ::state::standby::{Fence, FenceKind, Phase};
 use ::state::{Output, STANDBY};
+use api::etcdserverpb::AlarmType;
 use api::internal::standby_command::Step;
-use api::internal::{StandbyFollow, StandbyRecord, StandbySource};
-use api::status;
+use api::internal::{StandbyComparison, StandbyFollow, StandbyRecord, StandbySource};
+use api::{MemberId, status};
 use changes::Source;
 use host::Host;
 
 use super::{RoleChange, Standby, cause, obstacles, within};
 use crate::cluster::features;
-use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
-
-/// The number of leases that one call renews.
-const RENEWED_MAX: usize = 1000;
 
 /// A random tag other than 0.
 pub(super) fn new_tag(host: Host) -> u32 {
@@ -23,7 +20,7 @@ pub(super) fn new_tag(host: Host) -> u32 {
 
 impl Standby {
     /// Makes this cluster refuse writes.
-    pub(crate) async fn fence(&self, peer_client: &PeerClient) -> Result<RoleChange, Failure> {
+    pub(crate) async fn fence(&self) -> Result<RoleChange, Failure> {
         let record = self.learn_role().await?;
         if record.phase() != Phase::Primary {
             return Err(Failure::precondition(
@@ -39,7 +36,7 @@ impl Standby {
                 "etcd-rs: cannot fence: another cluster has fenced this one, and may have taken over",
             ));
         }
-        features::require(&self.member, peer_client, STANDBY, "standbys").await?;
+        features::require(&self.member, &self.peer_client, STANDBY, "standbys").await?;
         match self.propose(record.generation, Step::Fence(new_tag(self.member.host))).await? {
             Output::Revision(revision) => Ok(RoleChange { is_new: true, revision }),
             _ => Err(status::STANDBY_ROLE_CHANGED.into()),
@@ -47,11 +44,7 @@ impl Standby {
     }
 
     /// Makes this cluster the standby of the source with these endpoints.
-    pub(crate) async fn follow_source(
-        &self,
-        peer_client: &PeerClient,
-        endpoints: &[String],
-    ) -> Result<RoleChange, Failure> {
+    pub(crate) async fn follow_source(&self, endpoints: &[String]) -> Result<RoleChange, Failure> {
         let urls = self
             .link
             .dialer
@@ -68,24 +61,35 @@ impl Standby {
             if self.member.alarms.fences().is_empty() {
                 return Err(refusal("this cluster takes writes; fence it first with `standby fence`"));
             }
-            features::require(&self.member, peer_client, STANDBY, "standbys").await?;
+            features::require(&self.member, &self.peer_client, STANDBY, "standbys").await?;
         }
         let source = self.link.dialer.connect_any(&urls).await?;
         let named = StandbySource { urls, cluster_id: source.cluster() };
         let is_new = record.source.as_ref() != Some(&named) || !record.stopped.is_empty();
         if is_new {
-            self.check_source(&source, &record).await?;
-            let comparison = match self.compare(&source, revision).await {
-                Err(failure) if failure == status::COMPACTED.into() => Err(format!(
-                    "the source has compacted revision {revision}; start a new standby with --standby-of"
-                )),
-                compared => compared?,
+            let is_fenced = self.check_source(&source, &record).await?;
+            let comparison = match self
+                .member
+                .alarms
+                .fences()
+                .into_iter()
+                .find(|fence| fence.kind == FenceKind::Handover)
+            {
+                None => self.compare_or_refuse(&source, revision).await?,
+                Some(fence) => {
+                    let leader = self.leader_of(&source, &named.urls).await;
+                    tokio::select! {
+                        biased;
+                        never = self.keep_leases(&leader) => match never {},
+                        compared = self.hand_over(&leader, revision, is_fenced.then_some(fence)) => compared?,
+                    }
+                }
             };
-            let comparison = Some(comparison.map_err(|difference| refusal(&difference))?);
-            if self.member.alarms.fences().iter().any(|fence| fence.kind == FenceKind::Handover) {
-                self.renew_all(&source).await.map_err(|failure| refusal(cause(&failure)))?;
-            }
-            let follow = StandbyFollow { source: Some(named), comparison, tag: new_tag(self.member.host) };
+            let follow = StandbyFollow {
+                source: Some(named),
+                comparison: Some(comparison),
+                tag: new_tag(self.member.host),
+            };
             self.propose(record.generation, Step::Follow(follow)).await?;
         }
         // The leader disarms the source, too, so a client that goes now leaves nothing undone but the users.
@@ -99,7 +103,39 @@ impl Standby {
         Ok(RoleChange { is_new, revision })
     }
 
-    async fn check_source(&self, source: &Source, record: &StandbyRecord) -> Result<(), Failure> {
+    async fn compare_or_refuse(&self, source: &Source, revision: i64) -> Result<StandbyComparison, Failure> {
+        match self.compare(source, revision).await {
+            Err(failure) if failure == status::COMPACTED.into() => Err(refusal(&format!(
+                "the source has compacted revision {revision}; start a new standby with --standby-of"
+            ))),
+            compared => compared?.map_err(|difference| refusal(&difference)),
+        }
+    }
+
+    /// Checks that the source has the keys and the leases of this cluster, which has fenced itself.
+    async fn hand_over(
+        &self,
+        source: &Source,
+        revision: i64,
+        fence: Option<Fence>,
+    ) -> Result<StandbyComparison, Failure> {
+        let comparison = self.compare_or_refuse(source, revision).await?;
+        if let Some(lost) = self.renew_all(source).await.map_err(|failure| refusal(cause(&failure)))? {
+            return Err(refusal(&format!("the source lacks the lease {lost:x}")));
+        }
+        // This fence makes the leader renew the leases once more. A source that was not restored lacks it.
+        if let Some(fence) = fence {
+            within(
+                self.request_timeout,
+                source.client().raise_alarm(MemberId::new(fence.id()), AlarmType::Corrupt),
+            )
+            .await?;
+        }
+        Ok(comparison)
+    }
+
+    /// Returns whether this cluster has fenced the source.
+    async fn check_source(&self, source: &Source, record: &StandbyRecord) -> Result<bool, Failure> {
         let status = self.status_of(source.client()).await?;
         if status.as_ref().is_some_and(|status| status.tag != 0 && status.tag == record.tag) {
             return Err(refusal("the URL belongs to this cluster"));
@@ -120,26 +156,7 @@ impl Standby {
                 "this cluster has fenced the source, and a third one has taken over since; follow that one",
             ));
         }
-        Ok(())
-    }
-
-    /// Renews all leases of this cluster at a source that was restored from its snapshot.
-    pub(super) async fn renew_all(&self, source: &Source) -> Result<(), Failure> {
-        for ids in self.member.lessor.leases().chunks(RENEWED_MAX) {
-            let renewed = match within(self.request_timeout, source.client().lease_keep_alive_each(ids)).await
-            {
-                // The renewal waits for a revocation, which the fence refuses.
-                Err(failure) if failure == status::TIMEOUT.into() => Err(Failure::precondition(
-                    "leases have run out at the source. Restart its members, which gives each lease its full TTL, and \
-                     repeat this command at once",
-                )),
-                renewed => renewed,
-            };
-            if let Some(lost) = renewed?.iter().find(|lease| lease.ttl <= 0) {
-                return Err(Failure::precondition(format!("the source lacks the lease {:x}", lost.id)));
-            }
-        }
-        Ok(())
+        Ok(!alarms.is_empty())
     }
 }
 

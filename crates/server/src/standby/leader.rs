@@ -1,13 +1,13 @@
 //! The work of the leader of a standby: it proposes the changes of the source, and keeps the source free of obsolete
 //! fences.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::state::Command;
 use ::state::standby::{Fence, FenceKind, Phase};
 use api::etcdserverpb::AlarmType;
+use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -24,13 +24,15 @@ use crate::grpc::{Failure, blocking};
 /// An entry takes further revisions until it has this size.
 const ENTRY_BYTES: usize = 512 * 1024;
 /// A larger revision, such as the delete of millions of keys, would not fit into a message between members.
-const REVISION_BYTES_MAX: usize = 128 << 20;
+pub(super) const REVISION_BYTES_MAX: usize = 128 << 20;
 /// The number of its own last revisions that a new leader compares with those of the source.
 const COMPARED_REVISIONS: i64 = 16;
 /// The users are compared once in this many ticks, because `AuthStatus` is an entry in etcd's log.
 const USERS_TICKS: u32 = 5;
-/// The interval at which the data is compared. Each side then reads its whole history.
+/// The interval at which the data is compared.
 const COMPARISON_SECONDS: usize = 3600;
+/// The longest pause after work that reads all data of the source has failed.
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 impl Standby {
     /// Does the leader's work in each term that this member leads, until the log stops.
@@ -40,11 +42,11 @@ impl Standby {
             let work = async {
                 // Then this member has all revisions that its predecessors have committed.
                 drop(applied.wait_for(|_| self.member.applied.term() == term).await);
-                let follow = |member| self.follow(member, term).map(|Err(failure)| Err(failure));
                 tokio::join!(
-                    self.repeat(generation, RETRY, follow),
+                    self.repeat(generation, RETRY, |member| self.follow_or_bridge(member, term)),
                     self.repeat(generation, self.tick, |member| self.watch_fences(member)),
-                    self.repeat(generation, USERS_TICKS * self.tick, |member| self.check_copy(member)),
+                    self.repeat(generation, USERS_TICKS * self.tick, |member| self.check_users(member)),
+                    self.repeat(generation, USERS_TICKS * self.tick, |member| self.check_data(member)),
                 )
             };
             tokio::select! {
@@ -55,26 +57,63 @@ impl Standby {
         }
     }
 
-    /// Repeats some work with the current member of the source.
-    async fn repeat<F>(&self, generation: u64, pause: Duration, work: impl Fn(Arc<SourceMember>) -> F)
+    /// Repeats some work with the current member of the source. Each failure doubles the pause.
+    async fn repeat<F>(&self, generation: u64, shortest: Duration, work: impl Fn(Arc<SourceMember>) -> F)
     where
         F: Future<Output = Result<(), Failure>>,
     {
+        let mut pause = shortest;
         loop {
             let member = self.link.member(generation).await;
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
-                () = self.link.loses(&member) => continue,
-                result = Box::pin(work(Arc::clone(&member))) => {
-                    result.unwrap_or_else(|failure| self.link.report(format!("{}: {}", member.url, cause(&failure))));
-                }
-            }
+                result = Box::pin(work(Arc::clone(&member))) => result,
+                failure = self.falls_silent(&member) => Err(failure),
+            };
+            pause = if result.is_ok() { shortest } else { (2 * pause).max(self.tick).min(BACKOFF_MAX) };
+            result.unwrap_or_else(|failure| self.report(&member, &failure));
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Proposes the records of the source until something fails. The next attempt begins at this member's revision.
-    async fn follow(&self, member: Arc<SourceMember>, term: u64) -> Result<Infallible, Failure> {
+    fn report(&self, member: &SourceMember, failure: &Failure) {
+        self.link.report(format!("{}: {}", member.url, cause(failure)));
+    }
+
+    /// Waits until a member does not respond any more. The link also gives up a slow member, but work that began anew
+    /// each time would keep the source slow.
+    async fn falls_silent(&self, member: &Arc<SourceMember>) -> Failure {
+        self.link.loses(member).await;
+        loop {
+            if let Err(failure) = within(self.request_timeout, member.source.client().status()).await {
+                return failure;
+            }
+            tokio::time::sleep(self.tick).await;
+        }
+    }
+
+    /// Runs cheap and urgent work while the link has this member. A failure is only reported, and so causes no backoff.
+    async fn urgently(
+        &self,
+        member: &Arc<SourceMember>,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> bool {
+        tokio::select! {
+            biased;
+            () = self.link.loses(member) => false,
+            result = work => result.inspect_err(|failure| self.report(member, failure)).is_ok(),
+        }
+    }
+
+    async fn follow_or_bridge(&self, member: Arc<SourceMember>, term: u64) -> Result<(), Failure> {
+        if self.urgently(&member, self.follow(&member, term)).await {
+            self.bridge_gap(&member).await?;
+        }
+        Ok(())
+    }
+
+    /// Proposes the records of the source from this member's revision on, until the next one is compacted.
+    async fn follow(&self, member: &SourceMember, term: u64) -> Result<(), Failure> {
         self.record_where(|record| record.stopped.is_empty()).await;
         // An observation of an earlier leader must not replace a later one.
         let propose = |step| {
@@ -95,19 +134,26 @@ impl Standby {
             },
             Err(error) => error,
         };
-        // Another URL may lead to the right cluster.
-        if let changes::Error::Discontinued(reason) = &error
-            && !matches!(reason, Discontinuity::OtherCluster(_))
-        {
-            propose(Step::Stop(reason.to_string())).await?;
+        match &error {
+            // Another URL may lead to the right cluster.
+            changes::Error::Discontinued(reason) if !matches!(reason, Discontinuity::OtherCluster(_)) => {
+                propose(Step::Stop(reason.to_string())).await?;
+            }
+            _ => {}
         }
         Err(error.into())
     }
 
     /// A request to raise a fence may reach the source at any time after its attempt was aborted.
     async fn watch_fences(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
-        if self.record().fences > 0 && !self.fences_of(&member.source).await?.is_empty() {
-            self.disarm(&member).await?;
+        let disarmed = async {
+            if !self.fences_of(&member.source).await?.is_empty() {
+                self.disarm(&member).await?;
+            }
+            Ok(())
+        };
+        if self.record().fences > 0 {
+            self.urgently(&member, disarmed).await;
         }
         Ok(())
     }
@@ -120,34 +166,51 @@ impl Standby {
         if record.generation != member.generation {
             return Err(status::STANDBY_ROLE_CHANGED.into());
         }
-        for fence in alarms.iter().filter_map(Fence::of).filter(|fence| fence.is_obsolete(&record)) {
-            // The source has not seen the renewals that this cluster served since its snapshot.
-            if fence.kind == FenceKind::Handover
-                && let Err(failure) = self.renew_all(&member.source).await
-            {
-                tracing::warn!(error = cause(&failure), "cannot renew the leases at the source");
-            }
-            within(self.request_timeout, client.disarm(MemberId::new(fence.id()), AlarmType::Corrupt))
+        let mut fences: Vec<_> = alarms.iter().filter_map(Fence::of).collect();
+        fences.retain(|fence| fence.is_obsolete(&record));
+        // The source has not seen the renewals that this cluster has served. It stays fenced until it has made up for them.
+        if fences.iter().any(|fence| fence.kind == FenceKind::Handover) {
+            let leader =
+                self.leader_of(&member.source, &record.source.clone().unwrap_or_default().urls).await;
+            tokio::select! {
+                biased;
+                never = self.keep_leases(&leader) => match never {},
+                renewed = self.renew_all(&leader) => renewed?,
+            };
+        }
+        for fence in fences {
+            within(self.request_timeout, client.force_disarm(MemberId::new(fence.id()), AlarmType::Corrupt))
                 .await?;
             tracing::info!(fence = format!("{:x}", fence.id()), "disarmed a fence at the source");
         }
         Ok(())
     }
 
-    /// Copies the users if they have changed, and compares the data if that is due.
-    async fn check_copy(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
-        let record =
-            self.record_where(|record| record.phase() == Phase::Following && record.stopped.is_empty()).await;
-        let interval = self.member.host.limit("standby comparison seconds", COMPARISON_SECONDS) as u64;
-        let is_due = record.comparison.is_none_or(|last| last.time.abs_diff(self.unix_seconds()) >= interval);
-        if self.has_users_of(&member.source).await?.map_or(is_due && record.comparison.is_some(), |has| !has)
-        {
+    async fn following(&self) -> Arc<StandbyRecord> {
+        self.record_where(|record| record.phase() == Phase::Following && record.stopped.is_empty()).await
+    }
+
+    /// Copies the users if they have changed.
+    async fn check_users(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
+        self.following().await;
+        // The link reports a source that does not respond, which is no reason for a backoff.
+        if self.has_users_of(&member.source).await == Ok(Some(false)) {
             self.copy_users(&member).await?;
         }
-        if is_due {
-            self.verify(&member).await?;
-        }
         Ok(())
+    }
+
+    /// Compares the data if that is due, and then also copies the users of an etcd 3.4.
+    async fn check_data(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
+        let last = self.following().await.comparison;
+        let interval = self.member.host.limit("standby comparison seconds", COMPARISON_SECONDS) as u64;
+        if last.is_some_and(|last| last.time.abs_diff(self.unix_seconds()) < interval) {
+            return Ok(());
+        }
+        if last.is_some() && self.has_users_of(&member.source).await?.is_none() {
+            self.copy_users(&member).await?;
+        }
+        self.verify(&member).await
     }
 
     /// Whether the users and roles are those of the source; `None` for etcd 3.4, which does not tell.

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::Method;
-use api::etcdserverpb::{RangeRequest, RangeResponse};
+use api::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
 use api::internal::StandbyRecord;
-use api::status::{self, Code};
+use api::status;
 use changes::Source;
 use prost::Message as _;
 use tokio::sync::{Notify, watch};
@@ -22,7 +22,7 @@ use crate::grpc::Failure;
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a refusal, such as that of a wrong password, whose check is expensive for the source.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// A member of the source that has responded.
 #[derive(Debug)]
@@ -64,13 +64,17 @@ pub(super) struct Link {
     round: watch::Sender<SourceRound>,
     /// Whether another standby has fenced the source.
     pub(super) is_superseded: AtomicBool,
+    /// The alarms of the source, except fences.
+    pub(super) alarms: watch::Sender<Vec<AlarmMember>>,
+    /// The source's refusal of the credentials, until it accepts them.
+    pub(super) refusal: watch::Sender<Option<Failure>>,
     /// Held only briefly.
     health: Mutex<LinkHealth>,
 }
 
 impl Link {
     pub(super) fn new(dialer: SourceDialer, clock: Clock, patience: Duration) -> Self {
-        let (member, round, health) = Default::default();
+        let (member, round, alarms, refusal, health) = Default::default();
         Self {
             dialer,
             clock,
@@ -80,6 +84,8 @@ impl Link {
             wanted: Notify::new(),
             round,
             is_superseded: AtomicBool::new(false),
+            alarms,
+            refusal,
             health,
         }
     }
@@ -93,6 +99,8 @@ impl Link {
         self.member.send_replace(None);
         self.round.send_replace(SourceRound::default());
         self.is_superseded.store(false, Ordering::SeqCst);
+        self.alarms.send_replace(Vec::new());
+        self.refusal.send_replace(None);
         *self.health() = LinkHealth::default();
     }
 
@@ -107,9 +115,13 @@ impl Link {
                 Err(failure) => failure,
             };
             self.report(format!("{url}: {}", cause(&failure)));
-            let is_refusal = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated]
-                .contains(&failure.code);
-            tokio::time::sleep(if is_refusal { REFUSED_PAUSE } else { RETRY }).await;
+            let pause = if is_refusal(&failure) {
+                self.refusal.send_replace(Some(explained(failure)));
+                REFUSED_PAUSE
+            } else {
+                RETRY
+            };
+            tokio::time::sleep(pause).await;
         }
         std::future::pending().await
     }
@@ -119,6 +131,7 @@ impl Link {
         let (generation, source) = (record.generation, self.dialer.connect(url).await?);
         let cluster_id = record.source.as_ref().map_or(0, |source| source.cluster_id);
         check_cluster(source.cluster(), cluster_id)?;
+        self.refusal.send_replace(None);
         let member = Arc::new(SourceMember { source, url: url.to_owned(), generation });
         let publish = || self.member.send_if_modified(|now| now.replace(Arc::clone(&member)).is_none());
         // Unlike `Source::revision`, this read fails at an etcd-rs from which another standby has taken over.
@@ -178,6 +191,22 @@ impl Link {
         found.await.ok().and_then(|member| member.clone()).expect("the link has the sender")
     }
 
+    /// The member of the source, if one responds.
+    pub(super) fn current(&self) -> Option<Arc<SourceMember>> {
+        self.member.borrow().clone()
+    }
+
+    /// Waits until the source refuses the credentials.
+    pub(super) async fn refused(&self) -> Failure {
+        let mut refusals = self.refusal.subscribe();
+        refusals
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|refusal| refusal.clone())
+            .expect("the link has the sender")
+    }
+
     /// Waits until the link has given up this member.
     pub(super) async fn loses(&self, member: &Arc<SourceMember>) {
         let mut members = self.member.subscribe();
@@ -223,4 +252,23 @@ pub(super) fn check_cluster(found: u64, expected: u64) -> Result<(), Failure> {
     Err(Failure::unavailable(format!(
         "etcd-rs: cluster {found:x} responds instead of the source, {expected:x}"
     )))
+}
+
+/// Whether the source has refused the standby's own user.
+pub(super) fn is_refusal(failure: &Failure) -> bool {
+    [status::AUTH_FAILED, status::AUTH_NO_PASSWORD_USER, status::USER_EMPTY, status::PERMISSION_DENIED]
+        .iter()
+        .any(|refusal| failure.text == refusal.text())
+}
+
+/// Rewords a refusal, which a client would take for one of its own user.
+pub(super) fn explained(failure: Failure) -> Failure {
+    if !is_refusal(&failure) {
+        return failure;
+    }
+    Failure::unavailable(format!(
+        "etcd-rs: the source refuses the credentials of the standby ({}); check --standby-user, --standby-password and \
+         --standby-cert",
+        failure.text.trim_start_matches("etcdserver: ")
+    ))
 }

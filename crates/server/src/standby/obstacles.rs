@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::state::standby::Fence;
+use ::state::standby::{Fence, FenceKind};
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{StandbyStatusRequest, StandbyStatusResponse};
 use api::etcdserverpb::{AlarmMember, AlarmType};
@@ -41,13 +41,14 @@ impl Standby {
         let is_spent = record.fences == Fence::NUMBER_MAX;
         let spent =
             is_spent.then(|| format!("the standby has made its {} attempts; start a new one", record.fences));
-        stopped.into_iter().chain(alarms).chain(spent).collect()
+        let refusal = self.link.refusal.borrow().as_ref().map(|refusal| cause(refusal).to_owned());
+        stopped.into_iter().chain(refusal).chain(alarms).chain(spent).collect()
     }
 
     /// All obstacles for the standby with this record.
     pub(crate) async fn obstacles(&self, record: &StandbyRecord, counts_watchers: bool) -> Vec<String> {
         let mut obstacles = self.own_obstacles(record);
-        if !record.stopped.is_empty() {
+        if !record.stopped.is_empty() || self.link.refusal.borrow().is_some() {
             return obstacles;
         }
         let Ok(member) = tokio::time::timeout(self.link.patience, self.link.member(record.generation)).await
@@ -61,6 +62,13 @@ impl Standby {
             let status = self.status_of(client).await?;
             let alarms = self.alarms_of(&member.source).await?;
             obstacles.extend(refusal_of(status.as_ref(), &alarms, record));
+            if alarms
+                .iter()
+                .filter_map(Fence::of)
+                .any(|fence| fence.kind == FenceKind::Handover && fence.tag == record.tag)
+            {
+                obstacles.push("the source is still fenced; repeat `standby follow`".to_owned());
+            }
             if counts_watchers && !(status.is_some() && self.refuses_stale_reads(client).await?) {
                 obstacles.extend(self.other_watchers(client, record).await?);
             }

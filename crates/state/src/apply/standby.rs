@@ -11,11 +11,11 @@ use api::internal::{PrefixQuota, StandbyFollow, StandbyPromotion, StandbyRecord}
 use api::{LeaseId, status};
 use bytes::Bytes;
 use lease::Checkpoint;
-use mvcc::WriteTxn;
+use mvcc::{Compaction, WriteTxn};
 use prost::Message as _;
 
 use super::Context;
-use crate::records::{self, Lease, Observation, QuotaList, Record, RecordError};
+use crate::records::{self, Lease, Observation, QuotaList, Record, RecordError, Regrants};
 use crate::standby::{Fence, FenceKind, Phase};
 use crate::{Error, Event, Fatal, Output, Standby, prefix_quotas};
 
@@ -35,9 +35,11 @@ pub(super) fn apply(
     let mut record = StandbyRecord::clone(&before);
     let (phase, has_next_fence) = (record.phase(), record.fences < Fence::NUMBER_MAX);
     let follows = phase != Phase::Primary && record.stopped.is_empty();
-    let mut compacted = None;
+    let (mut compacted, mut running) = (None, None);
     match step {
-        Step::Revisions(bytes) if follows => record.stopped = revisions(cx, txn, bytes)?.unwrap_or_default(),
+        Step::Revisions(bytes) if follows => {
+            record.stopped = revisions(cx, txn, bytes, &mut running)?.unwrap_or_default()
+        }
         Step::Observation(bytes) if follows => compacted = observe(cx, txn, decode(bytes)?)?,
         // A promotion has compared the users, so they must stay.
         Step::Users(users) if follows && phase == Phase::Following => {
@@ -97,10 +99,10 @@ pub(super) fn apply(
         }
     }
     let revision = txn.revision();
-    Ok(match compacted.filter(|at| (txn.compact_revision().max(0) + 1..=revision).contains(at)) {
-        Some(at) => Output::Compaction { revision, running: txn.compact(at)? },
-        None => Output::Revision(revision),
-    })
+    if let Some(at) = compacted.filter(|at| (txn.compact_revision().max(0) + 1..=revision).contains(at)) {
+        running = Some(txn.compact(at)?);
+    }
+    Ok(running.map_or(Output::Revision(revision), |running| Output::Compaction { revision, running }))
 }
 
 fn log(before: &StandbyRecord, after: &StandbyRecord) {
@@ -128,30 +130,43 @@ fn decode(bytes: Bytes) -> Result<Observation, Fatal> {
 }
 
 /// Applies the revisions that the state lacks. Returns why the standby must stop, if one of them does not fit.
-fn revisions(cx: Context<'_>, txn: &mut WriteTxn<'_>, mut bytes: Bytes) -> Result<Option<String>, Error> {
+/// `running` gets the compaction of a gap.
+fn revisions(
+    cx: Context<'_>,
+    txn: &mut WriteTxn<'_>,
+    mut bytes: Bytes,
+    running: &mut Option<Compaction>,
+) -> Result<Option<String>, Error> {
     while !bytes.is_empty() {
-        let Ok(Some(Record::Revision(mut next))) = Record::read(&mut bytes) else {
-            return Err(undecodable("a revision").into());
+        let mut record = Record::read(&mut bytes).ok().flatten().ok_or_else(|| undecodable("a revision"))?;
+        let (after, leases) = match &mut record {
+            Record::Revision(next) => (next.revision.saturating_sub(1), &mut next.leases),
+            Record::Gap(gap) => (gap.after, &mut gap.leases),
+            Record::Observation(_) => return Err(undecodable("a revision").into()),
         };
         // A proposal that has failed may still be applied, and its revisions are then proposed twice.
-        if next.revision <= txn.revision() {
+        if after < txn.revision() {
             continue;
         }
-        if next.revision > txn.revision() + 1 {
+        if after > txn.revision() {
             return Err(OVERTAKEN);
         }
-        next.leases.iter_mut().for_each(|lease| keep_longer_ttl(cx, lease));
-        match records::apply(txn, &cx.state.lessor, &Record::Revision(next), (cx.now)()) {
+        leases.iter_mut().for_each(|lease| keep_longer_ttl(cx, lease));
+        match records::apply(txn, &cx.state.lessor, &record, (cx.now)()) {
             Err(RecordError::Fatal(fatal)) => return Err(fatal.into()),
             Err(mismatch) => return Ok(Some(mismatch.to_string())),
-            Ok(_) => {}
+            Ok(None) => {}
+            Ok(compaction) => {
+                *running = compaction;
+                cx.observer.notify(Event::RevisionRaised);
+            }
         }
     }
     Ok(None)
 }
 
 /// A client may grant the id of an ended lease again, and a lookup of the old lease may arrive after that grant. So the
-/// TTL of a lease on a standby never shrinks.
+/// TTL of a lease on a standby shrinks only at the promotion.
 fn keep_longer_ttl(cx: Context<'_>, lease: &mut Lease) {
     lease.ttl = lease.ttl.max(cx.state.lessor.granted_ttl(LeaseId::new(lease.id)).unwrap_or(0));
 }
@@ -187,6 +202,7 @@ fn promote(
     record: &mut StandbyRecord,
     promotion: StandbyPromotion,
 ) -> Result<(), Error> {
+    let regrants = Regrants::decode(promotion.observation.clone()).map_err(|_| undecodable("a promotion"))?;
     let observation = decode(promotion.observation)?;
     let has_leases = observation.leases.as_ref().is_some_and(|list| {
         let is_granted = |id: &i64| list.granted.binary_search_by_key(id, |lease| lease.id).is_ok();
@@ -196,6 +212,7 @@ fn promote(
         return Err(OVERTAKEN);
     }
     observe(cx, txn, observation)?;
+    regrants.leases.into_iter().for_each(|lease| records::grant(txn, &cx.state.lessor, lease, (cx.now)()));
     take_over(cx, txn, record, &promotion.remaining);
     Ok(())
 }
@@ -214,6 +231,7 @@ fn take_over(
     {
         lessor.checkpoint(txn.tx(), Checkpoint { id, remaining_ttl }, (cx.now)());
     }
+    cx.state.standby.keep_former(txn.tx(), record);
     *record = StandbyRecord {
         generation: record.generation + 1,
         tag: record.tag,

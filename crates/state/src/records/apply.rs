@@ -1,6 +1,6 @@
 //! Applies records to a copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::LeaseId;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use lease::{Lessor, MAX_TTL_SECONDS};
 use mvcc::{Compaction, WriteTxn};
 
-use super::{Lease, LeaseList, Observation, Record, Revision};
+use super::{Gap, Lease, LeaseList, Observation, Record, Revision};
 use crate::Fatal;
 
 /// Why a record was not applied.
@@ -54,7 +54,42 @@ pub fn apply(
     match record {
         Record::Revision(revision) => change_keys(txn, lessor, revision, now).map(|()| None),
         Record::Observation(observation) => observe(txn, lessor, observation, now),
+        Record::Gap(gap) => bridge(txn, lessor, gap, now).map(Some),
     }
+}
+
+fn bridge(txn: &mut WriteTxn<'_>, lessor: &Lessor, gap: &Gap, now: Duration) -> Result<Compaction> {
+    if gap.after != txn.revision() || !is_valid(gap) {
+        return Err(RecordError::Mismatch {
+            revision: gap.revision,
+            detail: "the gap is invalid".to_owned(),
+        });
+    }
+    gap.leases.iter().for_each(|lease| grant(txn, lessor, *lease, now));
+    for (kv, sub) in gap.changes.iter().zip(&gap.subs) {
+        if let Some(previous) = txn.copy_change(kv, (*sub).into())? {
+            lessor.detach(previous.lease, &kv.key);
+        }
+        lessor.attach_many((kv.version != 0).then_some((LeaseId::new(kv.lease), &kv.key)));
+    }
+    let reached = txn.end_request();
+    txn.raise_revision(gap.revision - reached);
+    Ok(txn.compact(gap.revision)?)
+}
+
+fn is_valid(gap: &Gap) -> bool {
+    let named: BTreeSet<i64> = gap.leases.iter().map(|lease| lease.id).chain([0]).collect();
+    (gap.after + 1..i64::MAX / 2).contains(&gap.revision)
+        && gap.changes.len() == gap.subs.len()
+        && gap.changes.iter().map(|kv| kv.mod_revision).zip(&gap.subs).is_sorted_by(|one, next| one < next)
+        && gap.changes.iter().all(|kv| {
+            (gap.after + 1..=gap.revision).contains(&kv.mod_revision)
+                && (0..i64::MAX / 2).contains(&kv.version)
+                && (kv.version == 0 || (1..=kv.mod_revision).contains(&kv.create_revision))
+                && named.contains(&kv.lease)
+                && !kv.key.is_empty()
+                && mvcc::check_size(kv.key.len(), kv.value.len()).is_ok()
+        })
 }
 
 fn change_keys(txn: &mut WriteTxn<'_>, lessor: &Lessor, record: &Revision, now: Duration) -> Result<()> {

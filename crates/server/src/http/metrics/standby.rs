@@ -19,6 +19,11 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer) {
         "Time that this member needs to reach a revision of the source.",
         status.lag_seconds,
     );
+    page.gauge(
+        "etcd_rs_standby_fence_breached",
+        "Whether the old source of this cluster still runs, and has lost its fence or taken writes.",
+        usize::from(server.standby.breach().is_some()),
+    );
     if [Role::Primary, Role::Fenced].contains(&status.role()) {
         return;
     }

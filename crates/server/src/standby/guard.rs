@@ -1,0 +1,141 @@
+//! Keeps the old source of a primary fenced.
+//!
+//! An etcd-rs gets a [seal](Fence::seal), and then refuses `alarm disarm`. An etcd cannot refuse, so the guard raises a
+//! fence again. The guard looks first, and then learns from a quorum that its own cluster still takes writes. A request
+//! that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a standby.
+
+use std::time::Duration;
+
+use ::state::standby::Fence;
+use api::etcdrs::v1::standby_status_response::Role;
+use api::etcdserverpb::AlarmType;
+use api::internal::StandbyRecord;
+use api::{LeaseId, MemberId, status};
+use changes::Source;
+use tokio::time::Instant;
+
+use super::link::{REFUSED_PAUSE, check_cluster, is_refusal};
+use super::promote::FORCED_RAISE;
+use super::{Standby, within};
+use crate::grpc::Failure;
+
+/// The guard ends when the old source has not responded for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+impl Standby {
+    /// What is wrong with the old source, while it responds.
+    pub(crate) fn breach(&self) -> Option<String> {
+        self.breach.borrow().clone()
+    }
+
+    /// Watches the old source until it is gone or follows. `is_known` says whether this process has followed it.
+    pub(super) async fn guard(&self, record: &StandbyRecord, mut is_known: bool) {
+        let Some(old) = self.member.standby.old_source(record.generation) else { return };
+        let mut responded = Instant::now();
+        for url in old.urls.iter().cycle() {
+            let watched = async {
+                let source = self.link.dialer.connect(url).await?;
+                check_cluster(source.cluster(), old.cluster_id)?;
+                while within(self.request_timeout, self.inspect(&source, record, &mut is_known)).await? {
+                    responded = Instant::now();
+                    tokio::time::sleep(self.tick).await;
+                }
+                Ok::<_, Failure>(())
+            };
+            let Err(failure) = watched.await else { break };
+            if responded.elapsed() > SILENCE_MAX {
+                break;
+            }
+            if responded.elapsed() > self.request_timeout {
+                self.breach.send_replace(None);
+            }
+            if is_refusal(&failure) {
+                self.link
+                    .report(format!("{url}: cannot watch the fence of the old source: {}", failure.text));
+                tokio::time::sleep(REFUSED_PAUSE).await;
+            }
+            tokio::time::sleep(self.tick).await;
+        }
+        self.breach.send_replace(None);
+        tracing::info!("stopped watching the old source");
+    }
+
+    /// Checks and repairs the fence. Returns whether the cluster at the URL is still the old source.
+    async fn inspect(
+        &self,
+        source: &Source,
+        record: &StandbyRecord,
+        is_known: &mut bool,
+    ) -> Result<bool, Failure> {
+        let (revision, last) = (source.revision().await?, record.final_revision);
+        let mut fences = self.fences_of(source).await?;
+        fences.retain(|fence| fence.tag == record.tag);
+        // After the fences, which a cluster drops when it begins to follow.
+        if let Some(status) = self.status_of(source.client()).await?
+            && (status.tag == record.tag || ![Role::Primary, Role::Fenced].contains(&status.role()))
+        {
+            return Ok(false);
+        }
+        // A new or restored cluster may have the same URLs, and so the same id.
+        *is_known |= !fences.is_empty() || revision == last;
+        if !*is_known || !(last..last + FORCED_RAISE).contains(&revision) {
+            tracing::warn!(revision, "a cluster with another history runs at the URLs of the old source");
+            return Ok(false);
+        }
+        let is_open = fences.is_empty() || ignores_fence(source).await?;
+        let lacks_seal = !source.is_etcd() && !fences.contains(&Fence::seal(record.tag));
+        if !(is_open || lacks_seal || revision > last)
+            || self.learn_role().await?.generation != record.generation
+            || !self.member.alarms.fences().is_empty()
+        {
+            return Ok(true);
+        }
+        if revision > last {
+            self.alert(format!(
+                "the old source has the revisions {} to {revision}, which this cluster lacks; stop it",
+                last + 1
+            ));
+        } else if is_open {
+            self.alert("the old source was found without a working fence; stop it".to_owned());
+        }
+        if is_open && !fences.is_empty() {
+            // Only the first alarm of a type takes effect. One member must not undo the repair of another.
+            if !self.node.leadership().borrow().is_leader {
+                return Ok(true);
+            }
+            for fence in fences {
+                source.client().disarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
+            }
+        }
+        if is_open || lacks_seal {
+            self.seal(source).await?;
+        }
+        Ok(true)
+    }
+
+    /// Tells the old source that this cluster has taken over. That also fences it.
+    pub(super) async fn seal(&self, source: &Source) -> Result<(), Failure> {
+        let seal = MemberId::new(Fence::seal(self.record().tag).id());
+        within(self.link.patience, source.client().raise_alarm(seal, AlarmType::Corrupt)).await?;
+        tracing::info!(fence = %seal, "fenced the old source");
+        Ok(())
+    }
+
+    fn alert(&self, problem: String) {
+        if self.breach.send_replace(Some(problem.clone())).as_ref() != Some(&problem) {
+            tracing::error!(problem, "two clusters may have taken writes");
+        }
+    }
+}
+
+/// Before 3.6, etcd enforces only the type of alarm that has changed last. A write without an effect shows that.
+async fn ignores_fence(source: &Source) -> Result<bool, Failure> {
+    if !(source.is_etcd() && source.is_before_3_6()) {
+        return Ok(false);
+    }
+    match source.client().lease_revoke(LeaseId::NONE).await {
+        Err(error) if error.is(status::CORRUPT) => Ok(false),
+        Err(error) if !error.is(status::LEASE_NOT_FOUND) => Err(error.into()),
+        _ => Ok(true),
+    }
+}

@@ -83,6 +83,12 @@ groups:
     annotations:
       summary: "The standby {{ $labels.job }} has stopped following its source."
       description: etcd-rs-ctl standby status shows the cause. docs/standby.md says how to replace the standby.
+  - alert: EtcdFenceBreached
+    expr: max by (job) (etcd_rs_standby_fence_breached) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: "The old source of {{ $labels.job }} has lost its fence."
+      description: Stop the old source. etcd-rs-ctl standby status shows whether it has taken writes.
   - alert: EtcdFenced
     expr: max by (job) (etcd_debugging_server_alarms{server_id=~"fe4ce[de].{10}"}) > 0
     for: 1m

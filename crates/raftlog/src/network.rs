@@ -47,7 +47,7 @@ use crate::network::leader_clock::LeaderClock;
 use crate::network::reachability::{Reachability, Report};
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
-use crate::types::{CommittedLeaderId, TypeConfig, Vote};
+use crate::types::{self, CommittedLeaderId, TypeConfig, Vote};
 
 mod answers;
 pub(crate) mod callers;
@@ -296,17 +296,25 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
             };
             let (links, lag, member) = (Arc::clone(&self.links), Arc::clone(&self.lag), self.target);
+            let log = self.log.clone();
             let responses = responses.flat_map(move |response| {
                 let answer = response.map(AppendResponse::into_raft);
                 if let Ok(Ok(Some(matching))) = &answer {
                     lag.reached(member, matching.index);
                 }
                 let is_far = matches!(&answer, Ok(Ok(Some(matching))) if lag.is_too_great(matching.index));
+                // openraft may open a stream that it has replaced by a snapshot. That stream would ask for purged entries
+                // for ever, and keep its successor from starting.
+                let is_obsolete = answer.as_ref().is_ok_and(|answer| {
+                    answer.as_ref().is_ok_and(|matching| {
+                        matching.as_ref().map(types::from_raft) < log.positions().purged
+                    })
+                });
                 let answer =
                     answer.map_err(|status| rpc_error(&links.heard(member, Purpose::Entries, status)));
                 // Pass on the answer first. Otherwise the member would receive the same entries again and
                 // again.
-                let end = is_far.then(|| {
+                let end = (is_far || is_obsolete).then(|| {
                     let slow = "the member receives entries more slowly than they are written";
                     Err(RPCError::Network(NetworkError::from_string(slow)))
                 });

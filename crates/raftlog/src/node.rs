@@ -318,8 +318,8 @@ impl Node {
         self.inner.raft.server_metrics().borrow_watched().committed_membership_config.voter_ids().collect()
     }
 
-    /// Whether entries wait while the leader has committed none for five election timeouts, and at least five seconds.
-    /// Reads may still succeed then, so a health check needs this, too.
+    /// Whether entries wait while the leader has committed none for five election timeouts, and at least five seconds,
+    /// or a write of this member takes that long. Reads may still succeed then, so a health check needs this, too.
     pub fn is_stuck(&self) -> bool {
         self.inner.transfer.reach.is_stuck.load(Ordering::Relaxed)
     }

@@ -26,9 +26,11 @@ pub(crate) async fn watch(
         let Positions { last, committed, .. } = log.positions();
         checks = if committed == before && committed < last { checks.saturating_add(1) } else { 0 };
         before = committed;
-        // A follower gets the result with the heartbeats.
+        // A follower gets the result with the heartbeats, but accepts none while its own disk hangs.
         if leadership.borrow().is_leader {
             reach.is_stuck.store(checks >= CHECKS, Ordering::Relaxed);
+        } else if log.pace().writing_for() > Some(limit) {
+            reach.is_stuck.store(true, Ordering::Relaxed);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::grpc::Body;
 use crate::services::{GrpcServer, ReadScope};
 
 /// The reason if reads may work, but writes do not.
-pub(super) const STUCK: &str = "the leader commits no entries";
+pub(super) const STUCK: &str = "no entries are committed";
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
     let reason = unhealthy(server, query).await;

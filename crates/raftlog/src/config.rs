@@ -144,7 +144,7 @@ impl Config {
         let heartbeat = millis("heartbeat", self.heartbeat)?;
         let election = millis("election timeout", self.election_timeout)?;
         // openraft starts an election after `max + rand(min..max)`: it adds its leader lease, which is `max`,
-        // to a random timeout. So a follower waits 1.2 to 2 election timeouts; in etcd it is 1 to 2.
+        // to a random timeout. That is 1.2 to 2 election timeouts, so `leader::silent_leader` makes the first attempt.
         let election_min = (election / 5).max(heartbeat + 1);
         if election_min >= election {
             return Err(Error::Config(format!(

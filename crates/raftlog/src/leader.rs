@@ -5,5 +5,6 @@ pub(crate) mod contact;
 pub(crate) mod failover;
 pub(crate) mod leadership;
 pub(crate) mod policy;
+pub(crate) mod silent_leader;
 pub(crate) mod transfer;
 pub(crate) mod unreachable_leader;

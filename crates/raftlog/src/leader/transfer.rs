@@ -113,6 +113,7 @@ impl Transfer {
     }
 
     async fn run(mut self, to: u64) -> Result<(), TransferError> {
+        self.log.host().stall(host::Work::Processor).await;
         self.raft.trigger().transfer_leader(to).await.map_err(|_| TransferError::Stopped)?;
         let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
         let (vote, last_log_id) = state.await.map_err(|_| TransferError::Stopped)?;

@@ -9,7 +9,7 @@
 //! leader    ◄─ X ─ proposal ─ follower      never arrives
 //! ```
 //!
-//! So each voter regularly calls its leader. If that fails for an election timeout, and the voter can reach a
+//! So each voter regularly calls its leader. If that fails for two thirds of an election timeout, and the voter can reach a
 //! majority of the voters without the leader, it reports this in its heartbeat responses. If too many voters
 //! do, the leader [transfers its leadership](crate::leader::transfer::Transfer) to one of them.
 
@@ -21,6 +21,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
+use crate::leader::contact::Contact;
 use crate::leader::leadership::Leadership;
 use crate::network::links::Links;
 use crate::network::reachability::Reachability;
@@ -31,6 +32,7 @@ use crate::types::membership::Membership;
 /// Regularly calls the leader.
 pub(crate) struct Probe {
     pub(crate) id: u64,
+    pub(crate) contact: Arc<Contact>,
     pub(crate) reach: Arc<Reachability>,
     pub(crate) links: Arc<Links>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -49,7 +51,7 @@ impl Probe {
                 _ => 0,
             };
             self.reach.lost_leader.store(lost, Ordering::Relaxed);
-            let changed = tokio::time::timeout(self.election_timeout / 2, self.leadership.changed()).await;
+            let changed = tokio::time::timeout(self.election_timeout / 4, self.leadership.changed()).await;
             if let Ok(Err(_)) = changed {
                 return;
             }
@@ -58,7 +60,11 @@ impl Probe {
 
     async fn has_lost(&self, leader: u64) -> bool {
         let voters = self.membership.borrow().voters.clone();
-        if !voters.contains(&self.id) || self.answers(leader, self.election_timeout).await {
+        if !voters.contains(&self.id) || self.answers(leader, self.election_timeout * 2 / 3).await {
+            return false;
+        }
+        // A leader that sends no heartbeats either has only paused, or is replaced by an election.
+        if self.contact.age(leader).is_none_or(|age| age > self.election_timeout / 2) {
             return false;
         }
         let others = voters.iter().filter(|id| **id != self.id && **id != leader);

@@ -66,11 +66,15 @@ pub(crate) struct Queue {
 impl Queue {
     /// Adds a change.
     pub(crate) fn push(&self, step: Step) {
+        self.push_for_later(step);
+        self.filled.notify_one();
+    }
+
+    /// Adds a change for which nobody waits. An idle writer leaves it to the next batch.
+    pub(crate) fn push_for_later(&self, step: Step) {
         let mut state = self.lock();
         state.bytes += step.bytes();
         state.drain.steps.push(step);
-        drop(state);
-        self.filled.notify_one();
     }
 
     /// Changes the positions to add to the next batch.

@@ -20,12 +20,12 @@ use crate::dial::RequestHandler;
 use crate::disk_space::{INCOMING, clear_snapshots};
 use crate::error::{Error, Result};
 use crate::failure::Failure;
-use crate::leader::commits;
 use crate::leader::contact::Contact;
 use crate::leader::failover::Failover;
 use crate::leader::leadership::{Follower, Leadership};
 use crate::leader::transfer::{self, Transfer};
 use crate::leader::unreachable_leader::Probe;
+use crate::leader::{commits, silent_leader};
 use crate::log_store::lag::Lag;
 use crate::log_store::roster::Roster;
 use crate::log_store::sole_voter::SoleVoter;
@@ -292,6 +292,7 @@ impl NodeContext {
         let (reach, limit) = (Arc::clone(&self.reach), config.confirm_timeout());
         parts.spawn("commits", commits::watch(log.clone(), leadership.clone(), reach, limit));
         let probe = Probe {
+            contact: Arc::clone(&self.contact),
             id: config.id,
             reach: Arc::clone(&self.reach),
             links: Arc::clone(&self.links),
@@ -314,6 +315,7 @@ impl NodeContext {
             is_enabled: config.immediate_failover,
             suspicion: Notify::new(),
         });
+        parts.spawn("silent leader", silent_leader::replace(Arc::clone(&failover)));
         parts.spawn("failover", Arc::clone(&failover).run());
         failover
     }

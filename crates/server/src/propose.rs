@@ -49,6 +49,10 @@ use crate::spans::Proposal;
 /// are fast.
 const IN_FLIGHT_MAX: usize = 32;
 
+/// How long after its deadline a request may reach the leader, if others in its entry are still awaited. Without this
+/// time, a client with very short deadlines would delay the writes of others.
+const SHARED_ENTRY_GRACE: Duration = Duration::from_millis(100);
+
 /// The proposals of this member, shared by all connections and the Applier.
 #[derive(Debug)]
 pub(crate) struct Proposals {
@@ -99,7 +103,11 @@ impl Submission for Sent {
     fn awaited(&mut self) -> Option<Awaited> {
         let now = self.proposals.clock.now();
         let waiting = self.proposals.waiting();
-        let until = self.entry.keep_awaited(|id| waiting.waiters.awaited_until(id, now))?;
+        let mut first = Duration::MAX;
+        let awaited_until =
+            |id| waiting.waiters.awaited_until(id, now).inspect(|until| first = first.min(*until));
+        // A leader refuses an entry that arrives later. The next attempt has only the requests that are still awaited.
+        let until = self.entry.keep_awaited(awaited_until)?.min(first + SHARED_ENTRY_GRACE);
         Some(Awaited { data: self.entry.bytes.clone(), patience: Some(until.saturating_sub(now)) })
     }
 

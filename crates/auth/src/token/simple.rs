@@ -6,8 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
-use ring::rand::{SecureRandom as _, SystemRandom};
-
 use super::secret::Secret;
 use crate::{Error, Identity, Result};
 
@@ -121,11 +119,10 @@ pub(super) fn format(prefix: &str, index: u64) -> String {
 
 /// Random letters, uniformly distributed over the 52.
 pub(super) fn prefix() -> Result<String> {
-    let random = SystemRandom::new();
     let mut prefix = String::with_capacity(PREFIX_LETTERS);
     let mut bytes = [0; 2 * PREFIX_LETTERS];
     while prefix.len() < PREFIX_LETTERS {
-        random.fill(&mut bytes).map_err(|_| Error::Crypto("draw a random token"))?;
+        getrandom::fill(&mut bytes).map_err(|_| Error::Crypto("draw a random token"))?;
         // 208 is 4 × 52; greater values would make some letters more likely.
         let fair =
             bytes.iter().filter(|byte| **byte < 208).map(|byte| char::from(LETTERS[usize::from(*byte) % 52]));

@@ -2,6 +2,7 @@
 
 pub(crate) mod keys;
 pub(crate) mod leases;
+pub(crate) mod users;
 pub(crate) mod watches;
 
 use api::etcdserverpb::ResponseHeader;
@@ -19,17 +20,22 @@ pub(crate) struct Caller {
     pub(crate) world: &'static World,
     name: String,
     client: Client,
-    is_patient: bool,
+    /// How long a patient caller waits.
+    patience: Option<u64>,
 }
 
 impl Caller {
     pub(crate) fn new(world: &'static World, name: String) -> Self {
-        Self { world, name, client: Client::of_any(world, CLIENTS), is_patient: false }
+        Self { world, name, client: Client::of_any(world, CLIENTS), patience: None }
     }
 
     /// A caller that stays with the member of `client`, and waits for each response.
     pub(crate) fn patient(world: &'static World, name: &str, client: Client) -> Self {
-        Self { world, name: name.to_owned(), client, is_patient: true }
+        Self { world, name: name.to_owned(), client, patience: Some(2 * world.scenario.election) }
+    }
+
+    pub(crate) fn waiting(self, millis: u64) -> Self {
+        Self { patience: Some(millis), ..self }
     }
 
     /// Makes a call. `what` describes it in the trace.
@@ -40,10 +46,10 @@ impl Caller {
         request: &impl Message,
     ) -> Result<R, CallError> {
         let (world, name, machine) = (self.world, &self.name, self.client.machine);
-        let patience = match () {
-            () if self.is_patient => 2 * world.scenario.election,
-            () if world.chance(world.scenario.impatience) => 1 + world.skewed(30),
-            () => world.pick(&[1, 2, 2, 4, 8]) * world.scenario.election / 2,
+        let patience = match self.patience {
+            Some(patience) => patience,
+            None if world.chance(world.scenario.impatience) => 1 + world.skewed(30),
+            None => world.pick(&[1, 2, 2, 4, 8]) * world.scenario.election / 2,
         };
         note!("{name} asks {machine}: {what}");
         let response = self.client.call(method, request, patience).await;
@@ -54,7 +60,7 @@ impl Caller {
                 trace::count(if error.says("quota") { "calls refused by a quota" } else { "calls failed" });
             }
         }
-        if !self.is_patient && world.chance(if response.is_ok() { 5 } else { 50 }) {
+        if self.patience.is_none() && world.chance(if response.is_ok() { 5 } else { 50 }) {
             self.client = Client::of_any(world, CLIENTS);
         }
         response

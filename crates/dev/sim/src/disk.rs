@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Backend, Cursor, Error, MemBackend, Operation, ReadTx, Result, Size, Table, WriteTx};
-use bytes::Bytes;
-use raftlog::MemoryLog;
+use bytes::{Buf as _, Bytes};
+use raftlog::{LogId, MemoryLog};
 
 use crate::world::{Shared, World};
 
@@ -67,6 +67,13 @@ impl StateDisk {
         self.is_in_history = false;
     }
 
+    /// The number of stored changes of keys.
+    pub(crate) fn changes(&self) -> usize {
+        let tables = Arc::clone(&self.drive.get().installed);
+        let mut records = tables.scan(Table::Rev, &[], None).expect("the state is in memory");
+        std::iter::from_fn(|| records.next().ok()?.map(drop)).count()
+    }
+
     pub(crate) fn fail_next_flush(&self) {
         self.drive.get().fails_next_flush = true;
     }
@@ -103,6 +110,14 @@ impl Backend for StateDisk {
             self.world.history.get().committed(&tx, &self.tables, self.cluster);
         }
         self.tables.commit(tx)?;
+        if let Some(mut applied) = self.tables.get(Table::Meta, b"applied")?.filter(|_| self.is_in_history) {
+            let applied = LogId { term: applied.get_u64(), index: applied.get_u64() };
+            self.world.rules.get().applies(applied);
+            let mut foremost = self.world.foremost.get();
+            if applied.index > foremost.0 {
+                *foremost = (applied.index, Arc::clone(&self.tables));
+            }
+        }
         // RocksDB also flushes by itself.
         if self.world.chance(1) { self.tables.flush() } else { Ok(()) }
     }

@@ -1,11 +1,14 @@
-//! The faults of a run. Each ends by itself; several are active at a time.
+//! The faults of a run. Several are active at a time. Each ends by itself, unless it is made [`lasting`].
 
 pub(crate) mod auto_join;
 mod copies;
+mod give_up;
+mod lasting;
 pub(crate) mod links;
 mod members;
 mod observers;
 mod restore;
+pub(crate) mod scenes;
 
 use api::etcdserverpb::{MoveLeaderRequest, MoveLeaderResponse};
 use futures_util::future::join_all;
@@ -13,8 +16,9 @@ use tokio::task::JoinSet;
 
 use crate::clients;
 use crate::disk::Disks;
-use crate::machine::{End, Machine};
+use crate::machine::{DISK_BYTES, End, Machine};
 use crate::operator::Operator;
+use crate::scenario::RESERVE_BYTES;
 use crate::system;
 use crate::trace::{self, note};
 use crate::world::{World, sleep};
@@ -55,6 +59,10 @@ faults! {
     /// The wall clock of a machine jumps.
     SetClock,
     MoveLeader,
+    /// Other files fill the disks of some machines, or nearly so.
+    FillDisks,
+    /// Clients give up their writes at a member that is cut off. No such write may take effect.
+    GiveUp,
     AddMember,
     RemoveMember,
     /// A member loses its disks, tries to start without them, and is replaced. With `--auto-join` it replaces itself.
@@ -116,12 +124,17 @@ impl Injector {
         while system::now() < end {
             sleep(world.number(1..=world.scenario.fault_interval)).await;
             while self.active.try_join_next().or_else(|| self.change.try_join_next()).is_some() {}
+            if self.change.is_empty() {
+                world.rules.get().learn_voters(world);
+            }
             if self.active.len() < 3 {
                 self.inject(world.pick(&world.scenario.faults)).await;
             }
         }
-        // What the faults have left behind must not slow down the next failover.
-        if world.chance(30) && self.time_failover().await {
+        if let Some(scene) = world.scenario.scene {
+            self.play(scene).await;
+        } else if world.chance(30) && !world.scenario.has_users && self.time_failover().await {
+            // What the faults have left behind must not slow down a failover.
             trace::count("fault: TimedFailover");
         }
         self.calm().await;
@@ -130,15 +143,19 @@ impl Injector {
 
     /// Waits until no fault is active and all members serve.
     async fn calm(&mut self) {
-        let operator = Operator(self.world);
         while self.active.join_next().await.is_some() {}
         note!("no fault is active");
+        self.finish_change().await;
+        Operator(self.world).settle().await;
+    }
+
+    async fn finish_change(&mut self) {
+        let operator = Operator(self.world);
         // A change has several steps.
         for _ in 0..2 {
             crate::world::timeout(operator.recovery_time(), self.change.join_next()).await;
         }
         operator.in_time("a change of the membership", self.change.join_next()).await;
-        operator.settle().await;
     }
 
     async fn inject(&mut self, fault: Fault) {
@@ -154,6 +171,7 @@ impl Injector {
             | Fault::Restore => self.change_members(fault, target).await,
             Fault::LoseObservers => self.lose_observers().await,
             Fault::CloneDisks => self.clone_disks(target).await,
+            Fault::GiveUp => self.give_up().await,
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,
             _ => {
@@ -226,6 +244,16 @@ pub(crate) async fn disturb(world: &'static World, fault: Fault, target: &'stati
             if target.state.get().has_failed_disk {
                 outage(target, End::Kill).await;
             }
+        }
+        Fault::FillDisks => {
+            let mut filled = world.machines();
+            filled.retain(|machine| machine.number == target.number || world.chance(70));
+            for machine in &filled {
+                machine.state.get().free_bytes = world.number(0..=RESERVE_BYTES * 3 / 2);
+            }
+            // A member checks its disk once a second.
+            sleep(1000 + millis).await;
+            filled.iter().for_each(|machine| machine.state.get().free_bytes = DISK_BYTES);
         }
         Fault::SetClock => target.state.get().clock_error = world.skewed(1 << 32),
         Fault::MoveLeader => {

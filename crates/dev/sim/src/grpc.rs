@@ -39,12 +39,16 @@ pub(crate) struct Client {
     world: &'static World,
     from: usize,
     pub(crate) machine: &'static Machine,
+    /// How often a call has a deadline, in percent.
+    pub(crate) tells_deadlines: u64,
+    /// The token of another user than root.
+    pub(crate) token: Option<String>,
     connection: Option<(SendRequest<Bytes>, JoinSet<()>)>,
 }
 
 impl Client {
     pub(crate) fn new(world: &'static World, from: usize, machine: &'static Machine) -> Self {
-        Self { world, from, machine, connection: None }
+        Self { world, from, machine, tells_deadlines: 70, token: None, connection: None }
     }
 
     /// A client of a random member.
@@ -59,8 +63,7 @@ impl Client {
         request: &impl Message,
         patience: u64,
     ) -> Result<R, CallError> {
-        // Not all clients tell their deadline.
-        let deadline = self.world.chance(70).then_some(patience);
+        let deadline = self.world.chance(self.tells_deadlines).then_some(patience);
         let call = async {
             let mut stream = self.open(method, request, deadline, true).await?;
             let response = stream.next().await?;
@@ -89,13 +92,23 @@ impl Client {
         if let Some(millis) = deadline {
             head = head.header("grpc-timeout", format!("{millis}m"));
         }
+        let token = self.token.clone().or_else(|| self.world.token.get().clone());
+        if let Some(token) = &token {
+            head = head.header("token", token);
+        }
         let head = head.body(()).expect("the headers are valid");
         let sent = self.connect().await?.ready().await.and_then(|mut ready| ready.send_request(head, false));
         let (response, mut requests) = sent.inspect_err(|_| self.connection = None).map_err(broken)?;
         requests.send_data(frame(request), is_last).map_err(broken)?;
         let (head, body) = response.await.map_err(broken)?.into_parts();
         if head.headers.contains_key("grpc-status") {
-            return Err(status(self.world, &head.headers));
+            let error = status(self.world, &head.headers);
+            // A member forgets its tokens when it restarts.
+            self.world
+                .token
+                .get()
+                .take_if(|root| error.says("invalid auth token") && Some(&*root) == token.as_ref());
+            return Err(error);
         }
         Ok(Stream { world: self.world, requests, body, buffer: BytesMut::new() })
     }
@@ -162,8 +175,9 @@ fn status(world: &World, headers: &HeaderMap) -> CallError {
     let (code, message) = (text("grpc-status"), text("grpc-message").replace("%20", " "));
     // InvalidArgument, Unimplemented, Internal and DataLoss. No fault may cause them for a valid request.
     let is_fenced = !world.scenario.standbys.is_empty() && message == api::status::CORRUPT.text();
+    let lacks_login = world.scenario.has_users && message.contains("user name is empty");
     check!(
-        is_fenced || !["3", "12", "13", "15"].contains(&code),
+        is_fenced || lacks_login || !["3", "12", "13", "15"].contains(&code),
         "a valid call failed with code {code}: {message}"
     );
     CallError(message)

@@ -22,6 +22,9 @@ use crate::trace::{check, note};
 /// The keys from the first one up to the second one.
 pub(crate) type KeyRange = (Bytes, Bytes);
 
+/// The key of writes that must not take effect.
+pub(crate) const GIVEN_UP: &str = "given up";
+
 pub(crate) struct History {
     /// The changes of each revision. A deletion has the version 0.
     revisions: BTreeMap<i64, Vec<KeyValue>>,
@@ -87,9 +90,13 @@ impl History {
         value
     }
 
+    pub(crate) fn refused(&mut self, value: &Bytes) {
+        check!(self.unapplied.remove(value), "a write is refused although it was applied: {value:?}");
+    }
+
     /// Records what a member commits to its state.
     pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>, cluster: usize) {
-        let before = self.news;
+        let (before, last) = (self.news, self.last());
         let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
         let mut ended = Vec::new();
         let role = |record: &[u8]| StandbyRecord::decode(record).expect("a record is valid");
@@ -122,8 +129,21 @@ impl History {
         revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
         ended.into_iter().for_each(|id| self.lease_ends(id));
         if self.news != before {
+            self.check_leased_keys(last + 1);
             self.newest_state = Arc::clone(state);
         }
+    }
+
+    /// No client deletes the keys of leases. They end exactly with the lease that they had last.
+    fn check_leased_keys(&self, from: i64) {
+        let range = ("l".into(), "m".into());
+        let has_ended = |kv: &KeyValue| self.leases.get(&kv.lease).is_some_and(|lease| lease.ended.is_some());
+        for deleted in self.changes(&range, from, self.last()).iter().filter(|change| change.version == 0) {
+            let before = self.get(&deleted.key, deleted.mod_revision - 1);
+            check!(before.is_some_and(has_ended), "a key ends before its lease: {before:?}");
+        }
+        let orphan = self.range(&range, self.last()).into_iter().find(has_ended);
+        check!(orphan.is_none(), "a key outlives its lease: {orphan:?}");
     }
 
     /// The state of the member that was the first to apply the newest change of a key or a lease.
@@ -141,6 +161,7 @@ impl History {
         }
         check!(revision == self.last() + 1, "revision {revision} follows {}", self.last());
         for change in &changes {
+            check!(change.key != GIVEN_UP, "a write was proposed after its client had given up");
             let before = self.get(&change.key, revision - 1);
             if change.version == 0 {
                 check!(
@@ -152,7 +173,10 @@ impl History {
                 let expected =
                     before.map_or((revision, 1), |before| (before.create_revision, before.version + 1));
                 check!((change.create_revision, change.version) == expected, "{change:?} follows {before:?}");
-                check!(self.unapplied.remove(&change.value), "a write is applied twice: {change:?}");
+                check!(
+                    self.unapplied.remove(&change.value),
+                    "a write is applied twice, or after its refusal: {change:?}"
+                );
             }
             self.keys.entry(change.key.clone()).or_default().push(change.clone());
         }

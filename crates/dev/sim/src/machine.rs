@@ -18,6 +18,9 @@ use crate::trace::{self, check, note};
 use crate::world::{self, Shared, World, until};
 use crate::{ids, network, system};
 
+/// The free space of a disk that no fault has filled.
+pub(crate) const DISK_BYTES: u64 = 1 << 40;
+
 /// A machine. Faults change its state; its [`Process`] follows at the next step.
 #[derive(Debug)]
 pub(crate) struct Machine {
@@ -47,6 +50,9 @@ pub(crate) struct MachineState {
     pub(crate) pause_stops_clock: bool,
     /// The longest delay of the disks.
     pub(crate) disk_delay: u64,
+    /// Added to each sync of the log.
+    pub(crate) slow_sync: u64,
+    pub(crate) free_bytes: u64,
     /// Added to the wall clock.
     pub(crate) clock_error: u64,
     /// Whether the member was asked to leave, or may be refused. Any error may then end it.
@@ -98,6 +104,8 @@ impl Machine {
             pauses: 0,
             pause_stops_clock: false,
             disk_delay: world.scenario.disk_delay,
+            slow_sync: 0,
+            free_bytes: DISK_BYTES,
             clock_error: 0,
             is_leaving: false,
             has_failed_disk: false,
@@ -173,6 +181,15 @@ impl Machine {
         world::timeout(200, until(|| self.is_down())).await;
         self.state.get().armed = None;
         self.take_down(end).await
+    }
+
+    /// Ends the faults of the process and its disks. A write that hangs or will fail needs a restart.
+    pub(crate) fn heal(&self) {
+        let (mut state, scenario) = (self.state.get(), &self.world.scenario);
+        if state.has_failed_disk || state.slow_sync > scenario.request_timeout() {
+            state.end = Some(End::Kill);
+        }
+        (state.armed, state.pauses, state.disk_delay, state.slow_sync) = (None, 0, scenario.disk_delay, 0);
     }
 
     /// Takes the machine away for ever.
@@ -300,6 +317,15 @@ impl Simulation for Machine {
         })
     }
 
+    fn sync_delay(&self) -> Duration {
+        let delay = self.delay(Work::Disk);
+        delay + Duration::from_millis(self.state.get().slow_sync)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.state.get().free_bytes)
+    }
+
     fn unix_time(&self) -> Duration {
         Duration::from_millis(system::EPOCH + system::now() + self.state.get().clock_error)
     }
@@ -359,6 +385,7 @@ impl Process {
         trace::enter(self.machine.number);
         if self.running.is_some() {
             self.run();
+            self.machine.world.rules.get().stepped(self.machine);
         } else {
             self.start_if_due();
         }

@@ -20,6 +20,7 @@ mod ids;
 mod machine;
 mod network;
 mod operator;
+mod rules;
 mod run;
 mod scenario;
 mod search;

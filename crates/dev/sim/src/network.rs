@@ -2,6 +2,7 @@
 //!
 //! Machines have the numbers from 1. Each direction of each connection is a [`Pipe`] of its own.
 
+mod news;
 mod socket;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use raftlog::{Dial, Io};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use self::news::News;
 pub(crate) use self::socket::Socket;
 use self::socket::{Packet, Pipe};
 use crate::scenario::Scenario;
@@ -61,6 +63,7 @@ pub(crate) struct Network {
     listeners: BTreeMap<(usize, u16), Listening>,
     /// The machines without power.
     off: BTreeSet<usize>,
+    news: BTreeMap<usize, News>,
     latency: u64,
     socket_bytes: usize,
     random: fastrand::Rng,
@@ -75,6 +78,7 @@ impl Network {
             links: BTreeMap::new(),
             listeners: BTreeMap::new(),
             off: BTreeSet::new(),
+            news: BTreeMap::new(),
             latency: scenario.latency,
             socket_bytes: scenario.socket_bytes,
             random,
@@ -83,6 +87,33 @@ impl Network {
 
     pub(crate) fn link(&mut self, route: Route) -> &mut Link {
         self.links.entry(route).or_default()
+    }
+
+    /// What a member can know now. Clients carry no news.
+    pub(crate) fn news(&self, machine: usize) -> News {
+        match machine {
+            CLIENTS | OPERATOR => News::default(),
+            _ => self.news.get(&machine).copied().unwrap_or_default().with_own(machine),
+        }
+    }
+
+    /// Makes the present faults of some routes permanent, and ends all others.
+    pub(crate) fn keep_faults(&mut self, lasts: impl Fn(Route) -> bool) {
+        let keep = |route, until: &mut u64| {
+            *until = if lasts(route) && *until > system::now() { u64::MAX } else { 0 }
+        };
+        for (route, link) in &mut self.links {
+            keep(*route, &mut link.held_until);
+            keep(*route, &mut link.refused_until);
+            keep(*route, &mut link.slow_until);
+        }
+        self.pipes.values_mut().for_each(|pipe| keep(pipe.route, &mut pipe.held_until));
+    }
+
+    /// The longest delay of a link that works.
+    pub(crate) fn latency_max(&self) -> u64 {
+        let slow = self.links.values().filter(|link| link.slow_until > system::now());
+        slow.map(|link| link.slow_latency).fold(self.latency, u64::max)
     }
 
     /// The open pipes, with their routes.
@@ -142,7 +173,7 @@ impl Network {
         for number in std::mem::take(&mut self.busy) {
             let Some(pipe) = self.pipes.get_mut(&number) else { continue };
             let is_held = self.links.get(&pipe.route).is_some_and(|link| link.held_until > system::now());
-            let is_unwanted = !is_held && pipe.deliver();
+            let is_unwanted = !is_held && pipe.deliver(self.news.entry(pipe.route.1).or_default());
             if pipe.is_busy() {
                 self.busy.insert(number);
             }

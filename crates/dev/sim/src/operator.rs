@@ -6,13 +6,26 @@ use api::etcdserverpb::{
 };
 use futures_util::future::join_all;
 use prost::Message;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::clients::{Caller, keys};
 use crate::grpc::{CallError, Client};
-use crate::machine::Machine;
-use crate::network::OPERATOR;
+use crate::machine::{End, Machine};
+use crate::network::{self, CLIENT_PORT, OPERATOR};
 use crate::trace::{check, fail, note};
 use crate::world::{World, sleep, timeout};
+
+/// The gauges that must return to zero. A sole member lacks the first two.
+const GAUGES: [&str; 8] = [
+    "etcd_network_snapshot_send_inflights_total",
+    "etcd_network_snapshot_receive_inflights_total",
+    "etcd_debugging_mvcc_slow_watcher_total",
+    "etcd_debugging_mvcc_watch_stream_total",
+    "etcd_debugging_mvcc_watcher_total",
+    "etcd_rs_admitted_bytes",
+    "etcd_rs_entries_in_flight",
+    "etcd_server_proposals_pending",
+];
 
 #[derive(Clone, Copy)]
 pub(crate) struct Operator(pub(crate) &'static World);
@@ -41,6 +54,44 @@ impl Operator {
             (status.leader == status.header?.member_id).then_some((status.raft_term, machine))
         });
         leaders.max_by_key(|(term, _)| *term).map(|(_, machine)| machine)
+    }
+
+    pub(crate) async fn await_leader(self) -> &'static Machine {
+        loop {
+            if let Some(leader) = self.leader().await {
+                return leader;
+            }
+        }
+    }
+
+    /// Reads a page over HTTP. Returns `None` unless its status is 200.
+    async fn page(self, machine: &Machine, path: &str) -> Option<String> {
+        let mut socket = network::connect(self.0, (OPERATOR, machine.number), CLIENT_PORT).await.ok()?;
+        let request = format!("GET {path} HTTP/1.1\r\nHost: member\r\nConnection: close\r\n\r\n");
+        socket.write_all(request.as_bytes()).await.ok()?;
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.ok()?;
+        response.starts_with("HTTP/1.1 200").then_some(response)
+    }
+
+    /// Whether `/readyz` soon responds with 200.
+    pub(crate) async fn is_ready(self, machine: &'static Machine) -> bool {
+        timeout(self.0.scenario.election, self.page(machine, "/readyz")).await.flatten().is_some()
+    }
+
+    /// Waits until a member is ready, and its gauges show no work. No client may be connected.
+    pub(crate) async fn await_idle(self, machine: &'static Machine) {
+        let is_busy = |line: &&str| GAUGES.iter().any(|name| line.starts_with(name)) && !line.ends_with(" 0");
+        loop {
+            if self.is_ready(machine).await
+                && let Some(page) = self.page(machine, "/metrics").await
+            {
+                check!(GAUGES[2..].iter().all(|name| page.contains(name)), "a gauge is missing");
+                let Some(busy) = page.lines().find(is_busy) else { return };
+                note!("{machine} has {busy}");
+            }
+            sleep(self.0.scenario.election).await;
+        }
     }
 
     /// Reads the members until one responds.
@@ -78,9 +129,8 @@ impl Operator {
     /// Waits until each member has served a write and a linearizable read. No fault may be active.
     pub(crate) async fn settle(self) {
         let serve = async |machine| {
-            let caller = || Caller::patient(self.0, "operator", Client::new(self.0, OPERATOR, machine));
             let served = async || {
-                let mut caller = caller();
+                let mut caller = self.caller(machine);
                 caller.put("k0".into(), 0).await?;
                 caller.read(keys::all_keys()).await
             };
@@ -107,6 +157,33 @@ impl Operator {
         // A voter must keep up for ten seconds, and for up to 32 times as long after failed transfers.
         let limit = 32 * 11_000 + self.recovery_time();
         check!(timeout(limit, reached).await.is_some(), "no progress: the leader lacks the highest priority");
+    }
+
+    pub(crate) fn caller(self, machine: &'static Machine) -> Caller {
+        Caller::patient(self.0, "operator", Client::new(self.0, OPERATOR, machine))
+    }
+
+    /// Lets a member miss some writes, and reads there. No later write may help it to catch up.
+    pub(crate) async fn read_after_snapshot(self) {
+        let voters = self.0.voters();
+        let outage = voters[0].take_down(End::Stop).await;
+        for _ in 0..25 {
+            drop(self.caller(voters[1]).put("k0".into(), 0).await);
+        }
+        drop(outage);
+        while self.caller(voters[0]).read(keys::all_keys()).await.is_err() {
+            sleep(self.0.scenario.heartbeat).await;
+        }
+    }
+
+    /// Compacts at the last put, and waits until each member stores only the live keys.
+    pub(crate) async fn compact_all(self) {
+        let (members, last) = (self.0.members(), self.0.history.get().last());
+        let live = self.0.history.get().range(&("a".into(), "z".into()), last).len();
+        while members.iter().any(|member| member.state.get().disks.state.changes() != live) {
+            drop(self.caller(members[0]).compact_at(last).await);
+            sleep(self.0.scenario.election).await;
+        }
     }
 
     /// Compares the hashes of all members. No client may write or compact any more.

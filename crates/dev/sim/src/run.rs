@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use server::ClusterState;
 use tokio::task::JoinSet;
 
-use crate::clients::watches::Watcher;
-use crate::clients::{Caller, keys, leases};
+use crate::clients::watches::{self, Watcher};
+use crate::clients::{Caller, keys, leases, users};
 use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
 use crate::trace::{self, check, note};
-use crate::world::{World, timeout, until};
+use crate::world::{World, sleep, timeout, until};
 use crate::{standby, system};
 
 /// Runs a seed in the current directory, and ends the process with the verdict.
@@ -35,13 +36,19 @@ async fn plan(world: &'static World) {
         operator.in_time("the founding", auto_join::lose_founder(world)).await;
     }
     // Some clusters are founded under faults.
-    if world.chance(80) {
+    if world.chance(80) || scenario.has_users {
         operator.settle().await;
+    }
+    if scenario.has_users {
+        users::enable(world).await;
     }
 
     let (clients, watchers) = start_clients(world);
     Injector::new(world).run().await;
     stop_clients(world, clients).await;
+    if scenario.snapshot_entries <= 10 && world.voters().len() > 2 && world.chance(20) {
+        operator.in_time("a read after a snapshot", operator.read_after_snapshot()).await;
+    }
     check_end(world, &watchers).await;
 }
 
@@ -54,10 +61,19 @@ pub(crate) fn start_clients(world: &'static World) -> (JoinSet<()>, Vec<Arc<Watc
     for number in 1..=scenario.lease_holders {
         clients.spawn(leases::run(Caller::new(world, format!("holder {number}"))));
     }
+    if scenario.has_users {
+        clients.spawn(users::run(world));
+    }
+    if world.chance(15) {
+        clients.spawn(async move {
+            sleep(world.number(0..=scenario.duration)).await;
+            timeout(2 * scenario.election, watches::catch_up_together(world)).await;
+        });
+    }
     let watchers: Vec<_> =
         (1..=scenario.watchers).map(|number| Watcher::new(world, format!("watcher {number}"))).collect();
     for watcher in &watchers {
-        tokio::spawn(watcher.clone().run());
+        tokio::spawn(watcher.clone().run(world.pick(&world.endpoints())));
     }
     (clients, watchers)
 }
@@ -83,9 +99,18 @@ pub(crate) async fn check_end(world: &'static World, watchers: &[Arc<Watcher>]) 
     let operator = Operator(world);
     operator.in_time("the comparison of hashes", operator.compare_hashes()).await;
     let last = world.history.get().last();
-    let orphans = world.history.get().range(&("l".into(), "m".into()), last);
-    let live = world.history.get().live_leases();
-    check!(orphans.iter().all(|kv| live.contains(&kv.lease)), "keys outlive their leases: {orphans:?}");
     operator.in_time("a watch", until(|| watchers.iter().all(|watcher| watcher.has_reached(last)))).await;
+    if world.chance(15) {
+        operator.in_time("a crowd of watchers", watches::catch_up_together(world)).await;
+    }
+    // A standby never stops watching.
+    if world.scenario.standbys.is_empty() {
+        watchers.iter().for_each(|watcher| watcher.stop());
+        if world.chance(20) {
+            operator.in_time("the end of a compaction", operator.compact_all()).await;
+        }
+        let idle = join_all(world.members().into_iter().map(|member| operator.await_idle(member)));
+        operator.in_time("the return of the gauges to zero", idle).await;
+    }
     trace::pass();
 }

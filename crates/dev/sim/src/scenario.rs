@@ -2,8 +2,10 @@ use fastrand::Rng;
 use server::Config;
 
 use crate::faults::Fault;
+use crate::faults::scenes::Scene;
 
 pub(crate) const OBSERVERS_MAX: usize = 2;
+pub(crate) const RESERVE_BYTES: u64 = 1 << 20;
 
 /// What a seed draws before its run. Times are in milliseconds.
 ///
@@ -45,6 +47,9 @@ pub(crate) struct Scenario {
     /// How often a client gives up early or disconnects, in percent.
     pub(crate) impatience: u64,
     pub(crate) compacts: bool,
+    pub(crate) compaction_batch: usize,
+    /// The interval of progress notifications, each of which also wakes the watch hub.
+    pub(crate) progress_interval: u64,
     pub(crate) sets_quotas: bool,
     /// Whether all members have `--auto-join`.
     pub(crate) auto_join: bool,
@@ -54,6 +59,12 @@ pub(crate) struct Scenario {
     pub(crate) observers: usize,
     /// Whether the members have different values of `--leader-priority`.
     pub(crate) has_priorities: bool,
+    /// Whether authentication is enabled, and users and permissions change.
+    pub(crate) has_users: bool,
+    /// How the lasting faults begin, if the run has any.
+    pub(crate) scene: Option<Scene>,
+    /// What a sync may then take within the majority.
+    pub(crate) slow_sync: u64,
     /// The number of members of each standby.
     pub(crate) standbys: Vec<usize>,
     /// Whether the first cluster stands in for an etcd. Clients then use only its standby.
@@ -74,7 +85,7 @@ impl Scenario {
         faults.extend(Fault::ALL.iter().filter(|_| random.u32(..100) < share));
         let request_bytes = pick(random, &[300, 1 << 20, 1 << 20, 1 << 20]);
         let mut scenario = Self {
-            founders: pick(random, &[1, 3, 3, 3, 3, 5]),
+            founders: pick(random, &[1, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5]),
             heartbeat,
             election,
             duration: random.u64(4000..=12_000),
@@ -99,11 +110,16 @@ impl Scenario {
             value_bytes: if request_bytes < 1000 { 16 } else { pick(random, &[16, 16, 600]) },
             impatience: pick(random, &[0, 5, 30]),
             compacts: random.bool(),
+            compaction_batch: pick(random, &[5, 20]),
+            progress_interval: pick(random, &[500, 600_000]),
             sets_quotas: random.u8(..3) == 0,
             auto_join: random.u8(..5) < 2,
             lists_all: random.bool(),
             observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
             has_priorities: random.u8(..4) == 0,
+            has_users: false,
+            scene: None,
+            slow_sync: 0,
             standbys: Vec::new(),
             has_etcd: false,
         };
@@ -115,6 +131,41 @@ impl Scenario {
         }
         scenario.faults.extend((scenario.observers > 0).then_some(Fault::LoseObservers));
         scenario
+    }
+
+    /// Adds users to some runs of one cluster, and lasting faults to others.
+    pub(crate) fn add_theme(&mut self, random: &mut Rng) {
+        match random.u8(..10) {
+            0 => {
+                (self.has_users, self.request_bytes) = (true, 1 << 20);
+                (self.auto_join, self.observers, self.has_priorities) = (false, 0, false);
+                self.faults.retain(|fault| fault.is_disturbance());
+                self.faults.push(pick(random, &[Fault::Isolate, Fault::SlowLinks, Fault::Kill]));
+            }
+            1..5 => self.add_scene(pick(random, Scene::CHOICES), random),
+            _ => {}
+        }
+    }
+
+    fn add_scene(&mut self, scene: Scene, random: &mut Rng) {
+        (self.scene, self.duration) = (Some(scene), random.u64(..self.duration / 2));
+        // As in etcd, the alarm of a member that never returns needs an operator.
+        self.faults.retain(|fault| {
+            *fault != Fault::FillDisks && (scene == Scene::AnyMoment || fault.is_disturbance())
+        });
+        self.faults.push(pick(random, &[Fault::Isolate, Fault::Partition, Fault::Kill, Fault::MoveLeader]));
+        self.founders = pick(random, scene.founders());
+        match scene {
+            Scene::Snapshot => (self.snapshot_entries, self.kept_entries) = (3, 0),
+            Scene::Replacement => (self.auto_join, self.observers) = (false, 0),
+            Scene::TransferAndRemoval => (self.auto_join, self.observers, self.busy) = (false, 0, 90),
+            _ => {}
+        }
+        if scene == Scene::SlowDisks || scene == Scene::AnyMoment && random.u8(..3) == 0 {
+            // With tiny batches, a slow disk could not keep up with any load.
+            (self.limits, self.has_priorities) = (0, false);
+            self.slow_sync = random.u64(self.election * 2 / 3..=2 * self.election);
+        }
     }
 
     /// Adds one or two standbys. The members of each cluster then stay the same.
@@ -142,13 +193,13 @@ impl Scenario {
             pre_vote: self.pre_vote,
             initial_election_tick_advance: self.early_election,
             immediate_failover: self.immediate_failover,
-            watch_progress_notify_interval: millis(500),
+            watch_progress_notify_interval: millis(self.progress_interval),
             auto_join: self.auto_join,
             // A new voter may begin as a learner.
             max_learners: OBSERVERS_MAX + 1,
-            compaction_batch_limit: 20,
-            // The free space of the real disk must not matter.
-            disk_reserve_bytes: 0,
+            compaction_batch_limit: self.compaction_batch,
+            disk_reserve_bytes: if self.faults.contains(&Fault::FillDisks) { RESERVE_BYTES } else { 0 },
+            bcrypt_cost: 4,
             ..Config::default()
         }
     }

@@ -14,11 +14,14 @@ use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 /// Milliseconds since the run began.
 static NOW: AtomicU64 = AtomicU64::new(0);
 
+/// Counts the draws of a run, from 1. It is the seed for the threads that the run waits for, such as those of bcrypt.
+static DRAWS: AtomicU64 = AtomicU64::new(0);
+
 /// The wall clock when a run begins, in milliseconds since 1970.
 pub(crate) const EPOCH: u64 = 1_800_000_000_000;
 
 thread_local! {
-    /// Set on the thread of a run. Other threads and processes get the answers of the system.
+    /// Set on the thread of a run. Other threads get the clock of the system.
     static RANDOM: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
 }
 
@@ -26,6 +29,7 @@ thread_local! {
 pub(crate) fn begin(seed: u64) {
     RANDOM.set(Some(fastrand::Rng::with_seed(!seed)));
     fastrand::seed(seed);
+    DRAWS.store(1, Ordering::Relaxed);
 }
 
 /// The true time in milliseconds, which the clients have. The clocks of members differ from it.
@@ -41,7 +45,10 @@ pub(crate) fn tick() {
 /// `buffer` has room for `length` bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
-    RANDOM.with_borrow_mut(|random| match random {
+    let draws =
+        DRAWS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |draws| (draws > 0).then_some(draws + 1));
+    let mut foreign = draws.ok().map(fastrand::Rng::with_seed);
+    RANDOM.with_borrow_mut(|random| match random.as_mut().or(foreign.as_mut()) {
         Some(random) => {
             for at in 0..length {
                 // SAFETY: the byte is within the buffer.

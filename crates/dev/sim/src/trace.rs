@@ -38,9 +38,12 @@ const COUNTED: &[&str] = &[
     "disarmed a fence at the source",
     "fenced the source",
     "finished scheduled compaction",
+    "less than a majority of the members has enough disk space; raising alarm",
     "membership changed",
     "replaying committed entries",
     "the process of the leader has ended; starting an election",
+    "transferring the leadership",
+    "transferring the leadership of a removed member",
     "transferring the leadership to a higher priority",
 ];
 
@@ -64,15 +67,18 @@ pub(crate) use {check, note};
 /// this cannot happen. Without the assertion it reads nothing, notices the new leader and ends the stream.
 const WRONG_ASSERTION: &str = "read_log_entries received reversed range";
 
+/// The verdict of a run that has ended there. It has neither passed nor failed.
+pub(crate) const UNFINISHED: &str = "unfinished: a wrong debug assertion of openraft";
+
 /// Collects the log of the members, and makes a panic a finding.
 pub(crate) fn begin(is_printed: bool) {
     trace().is_printed = is_printed;
-    tracing::subscriber::set_global_default(MemberLog).expect("a process has one run");
+    let log = MemberLog { is_verbose: std::env::var_os("DEBUG_LOG").is_some() };
+    tracing::subscriber::set_global_default(log).expect("a process has one run");
     std::panic::set_hook(Box::new(|panic| {
         let text = panic.to_string().replace('\n', " ");
         if text.contains(WRONG_ASSERTION) {
-            count("runs that a wrong debug assertion of openraft has ended early");
-            pass();
+            end(UNFINISHED, 0);
         }
         fail(format_args!("{text}"))
     }));
@@ -133,16 +139,24 @@ fn print(text: &str) {
     }
 }
 
-struct MemberLog;
+/// With the variable `DEBUG_LOG`, the trace also has the debug logs of the members and of openraft.
+struct MemberLog {
+    is_verbose: bool,
+}
 
 impl Subscriber for MemberLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_ours = ["etcd_rs", "raftlog"].iter().any(|name| metadata.target().starts_with(name));
-        metadata.is_event() && *metadata.level() <= if is_ours { Level::INFO } else { Level::ERROR }
+        let level = match () {
+            () if self.is_verbose && (is_ours || metadata.target().starts_with("openraft")) => Level::DEBUG,
+            () if is_ours => Level::INFO,
+            () => Level::ERROR,
+        };
+        metadata.is_event() && *metadata.level() <= level
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::INFO)
+        Some(if self.is_verbose { LevelFilter::DEBUG } else { LevelFilter::INFO })
     }
 
     fn event(&self, event: &Event<'_>) {

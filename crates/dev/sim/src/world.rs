@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use backend::MemBackend;
 use host::Simulation as _;
 use tokio::runtime::{Builder, Runtime};
 
@@ -12,6 +13,7 @@ use crate::history::History;
 use crate::ids::Ids;
 use crate::machine::{Machine, Process};
 use crate::network::Network;
+use crate::rules::Rules;
 use crate::scenario::Scenario;
 use crate::{standby, system};
 
@@ -43,6 +45,11 @@ pub(crate) struct World {
     pub(crate) network: Shared<Network>,
     pub(crate) history: Shared<History>,
     pub(crate) ids: Shared<Ids>,
+    pub(crate) rules: Shared<Rules>,
+    /// The highest index that a member has applied, and its state.
+    pub(crate) foremost: Shared<(u64, Arc<MemBackend>)>,
+    /// The token of root, which all clients share; `None` without a valid one.
+    pub(crate) token: Shared<Option<String>>,
     machines: Shared<Vec<&'static Machine>>,
     random: Shared<fastrand::Rng>,
 }
@@ -53,11 +60,16 @@ impl World {
         let mut scenario = Scenario::draw(&mut random);
         if seed >= standby::FIRST_SEED {
             scenario.add_standbys(&mut random);
+        } else {
+            scenario.add_theme(&mut random);
         }
         Box::leak(Box::new(Self {
             network: Shared::new(Network::new(&scenario, random.fork())),
             history: Shared::new(History::new(scenario.drift)),
             ids: Shared::default(),
+            rules: Shared::default(),
+            foremost: Shared::default(),
+            token: Shared::default(),
             machines: Shared::default(),
             random: Shared::new(random),
             scenario,

@@ -13,10 +13,13 @@ use bytes::Bytes;
 use super::{Caller, revision};
 use crate::grpc::CallError;
 use crate::history::KeyRange;
+use crate::system;
 use crate::trace::{check, note};
 use crate::world::{World, sleep};
 
 const KEYS: [&str; 5] = ["k0", "k1", "k2", "k3", "k4"];
+/// The errors after which a write has no effect.
+const REFUSALS: [&str; 4] = ["too many requests", "quota", "lease not found", "permission denied"];
 
 /// A range of these keys.
 pub(crate) fn some_range(world: &World) -> KeyRange {
@@ -68,7 +71,12 @@ impl Caller {
 
     pub(crate) async fn put(&mut self, key: Bytes, lease: i64) -> Result<(), CallError> {
         let (floor, request) = (self.floor(), PutRequest { lease, prev_kv: true, ..self.new_put(key) });
-        let response: PutResponse = self.call(&format!("put {:?}", request.key), "KV/Put", &request).await?;
+        let response = self.call(&format!("put {:?}", request.key), "KV/Put", &request).await;
+        let response: PutResponse = response.inspect_err(|error| {
+            if REFUSALS.iter().any(|refusal| error.says(refusal)) {
+                self.world.history.get().refused(&request.value);
+            }
+        })?;
         let (at, mut history) = (revision(response.header.as_ref()), self.world.history.get());
         note!("{} has put at revision {at}", self.name);
         history.acknowledged(at, floor, &[(request.key.clone(), request.value)]);
@@ -142,7 +150,10 @@ impl Caller {
     }
 
     pub(crate) async fn read(&mut self, range: KeyRange) -> Result<(), CallError> {
-        self.read_as("read", range_request(&range), self.floor()).await
+        let (machine, begun) = (self.client.machine, system::now());
+        self.read_as("read", range_request(&range), self.floor()).await?;
+        self.world.rules.get().answered(self.world, machine, begun);
+        Ok(())
     }
 
     async fn read_serializable(&mut self, range: KeyRange) -> Result<(), CallError> {

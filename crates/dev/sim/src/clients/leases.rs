@@ -4,12 +4,15 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use backend::{Backend as _, Table};
 use futures_util::future::join_all;
+use prost::Message;
 
 use super::Caller;
+use crate::faults::Fault;
 use crate::grpc::CallError;
 use crate::system;
-use crate::trace::{self, note};
+use crate::trace::{self, check, note};
 use crate::world::{World, sleep};
 
 /// The longest TTL, in seconds.
@@ -34,8 +37,30 @@ async fn grant_many(world: &'static World) {
     join_all((0..48).map(grant)).await;
 }
 
+/// The fields of a stored lease that give its times, in seconds.
+#[derive(Message)]
+struct StoredLease {
+    #[prost(uint64, tag = "2")]
+    ttl: u64,
+    #[prost(uint64, tag = "3")]
+    remaining_ttl: u64,
+}
+
+/// After a renewal, no older checkpoint may be left, by which the next leader would end the lease.
+fn check_checkpoint(world: &World, id: i64, begun: u64) {
+    // These runs have more than one log.
+    if !world.scenario.standbys.is_empty() || world.scenario.faults.contains(&Fault::Restore) {
+        return;
+    }
+    let record = world.foremost.get().1.get(Table::Lease, &id.to_be_bytes()).expect("the state is in memory");
+    let StoredLease { ttl, remaining_ttl } =
+        Message::decode(record.unwrap_or_default()).expect("a record is valid");
+    let is_newer = system::now() - begun >= (ttl - remaining_ttl) * (990 - world.scenario.drift);
+    check!(remaining_ttl == 0 || is_newer, "lease {id:x} keeps a checkpoint from before its renewal");
+}
+
 impl Caller {
-    pub(super) async fn grant(&mut self, ttl: u64) -> Result<(i64, u64), CallError> {
+    pub(crate) async fn grant(&mut self, ttl: u64) -> Result<(i64, u64), CallError> {
         let (id, begun) = (self.world.history.get().new_lease(), system::now());
         let request = LeaseGrantRequest { id, ttl: ttl.cast_signed() };
         let response: LeaseGrantResponse =
@@ -56,6 +81,10 @@ impl Caller {
             world.history.get().lease_answered(id, begun, false);
         }
         for _ in 0..world.skewed(32) {
+            // All holders take these keys from each other, or from any lease.
+            if world.chance(30) {
+                drop(self.put(world.pick(&["l-a", "l-b"]).into(), world.pick(&[id, id, id, 0])).await);
+            }
             // Some renewals come just in time, and some too late.
             sleep(if world.chance(10) {
                 ttl * 1000 - 60 + world.number(0..=80)
@@ -83,7 +112,7 @@ impl Caller {
 
     /// Renews a lease or asks for its TTL. Returns whether it exists.
     pub(super) async fn ask_for(&mut self, id: i64) -> Result<bool, CallError> {
-        let begun = system::now();
+        let (machine, begun) = (self.client.machine, system::now());
         let exists = if self.world.chance(80) {
             let request = LeaseKeepAliveRequest { id };
             let response: LeaseKeepAliveResponse =
@@ -91,6 +120,7 @@ impl Caller {
             note!("{} has renewed {id:x} for {} s", self.name, response.ttl);
             if response.ttl > 0 {
                 trace::count("leases renewed");
+                check_checkpoint(self.world, id, begun);
                 self.world.history.get().promised(id, begun, response.ttl);
             }
             response.ttl > 0
@@ -106,6 +136,7 @@ impl Caller {
             response.granted_ttl > 0
         };
         self.world.history.get().lease_answered(id, begun, exists);
+        self.world.rules.get().answered(self.world, machine, begun);
         Ok(exists)
     }
 }

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use api::mvccpb::KeyValue;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use super::{keys, revision};
 use crate::grpc::{CallError, Client};
 use crate::history::KeyRange;
+use crate::machine::Machine;
 use crate::network::CLIENTS;
 use crate::trace::{self, check, note};
-use crate::world::{Shared, World, sleep, timeout};
+use crate::world::{Shared, World, sleep, timeout, until};
 
 pub(crate) struct Watcher {
     world: &'static World,
@@ -19,12 +22,26 @@ pub(crate) struct Watcher {
     range: KeyRange,
     /// The first revision that is not known to be delivered.
     next: Shared<i64>,
+    is_stopped: Notify,
+}
+
+/// Starts many watchers at old revisions of one member, and returns when all have caught up.
+pub(crate) async fn catch_up_together(world: &'static World) {
+    let (machine, last, mut tasks) =
+        (world.pick(&world.endpoints()), world.history.get().last(), JoinSet::new());
+    let watchers: Vec<_> = (0..16).map(|number| Watcher::new(world, format!("latecomer {number}"))).collect();
+    for watcher in &watchers {
+        *watcher.next.get() = 1.max(last - world.skewed(128).cast_signed());
+        tasks.spawn(Arc::clone(watcher).run(machine));
+    }
+    until(|| watchers.iter().all(|watcher| watcher.has_reached(last))).await;
+    trace::count("crowds of watchers that caught up");
 }
 
 impl Watcher {
     pub(crate) fn new(world: &'static World, name: String) -> Arc<Self> {
         let range = if world.chance(50) { keys::all_keys() } else { keys::some_range(world) };
-        Arc::new(Self { world, name, range, next: Shared::new(1) })
+        Arc::new(Self { world, name, range, next: Shared::new(1), is_stopped: Notify::new() })
     }
 
     /// Whether it has got all events up to a revision.
@@ -32,13 +49,25 @@ impl Watcher {
         self.world.history.get().changes(&self.range, *self.next.get(), revision).is_empty()
     }
 
-    pub(crate) async fn run(self: Arc<Self>) {
-        loop {
-            let mut client = Client::of_any(self.world, CLIENTS);
-            if let Err(error) = self.watch(&mut client).await {
-                note!("{} fails: {error}", self.name);
+    pub(crate) fn stop(&self) {
+        self.is_stopped.notify_one();
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, first: &'static Machine) {
+        let watch = async {
+            let mut client = Client::new(self.world, CLIENTS, first);
+            loop {
+                if let Err(error) = self.watch(&mut client).await {
+                    note!("{} fails: {error}", self.name);
+                }
+                sleep(self.world.skewed(1000)).await;
+                client = Client::of_any(self.world, CLIENTS);
             }
-            sleep(self.world.skewed(1000)).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.is_stopped.notified() => {}
+            () = watch => {}
         }
     }
 
@@ -56,12 +85,19 @@ impl Watcher {
         let request = |request| WatchRequest { request_union: Some(request) };
         note!("{} watches {:?} on {} from revision {start_revision}", self.name, self.range, client.machine);
         let mut stream = client.stream("Watch/Watch", &request(RequestUnion::CreateRequest(create))).await?;
+        // A request would wake a hub that has missed a wakeup.
+        let is_quiet = world.chance(70);
         loop {
             if world.chance(2) {
                 sleep(world.skewed(2000)).await;
             }
             match timeout(world.skewed(2000) + 10, stream.next::<WatchResponse>()).await.transpose()? {
+                None if is_quiet => {}
                 None => stream.send(&request(RequestUnion::ProgressRequest(WatchProgressRequest {}))),
+                Some(response) if response.created && response.canceled && world.scenario.has_users => {
+                    note!("{} is refused: {}", self.name, response.cancel_reason);
+                    return Ok(());
+                }
                 Some(response) if response.canceled => {
                     self.cancelled(&response);
                     return Ok(());

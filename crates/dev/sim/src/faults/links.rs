@@ -1,6 +1,7 @@
 //! Faults of the network.
 
 use super::Fault;
+use crate::machine::Machine;
 use crate::network::{CLIENTS, OPERATOR, Route};
 use crate::system;
 use crate::trace::note;
@@ -63,6 +64,13 @@ pub(super) async fn disturb(world: &'static World, fault: Fault, target: usize, 
         _ => unreachable!("{fault:?} is no fault of the network"),
     }
     sleep(millis).await;
+}
+
+/// The routes between a machine and the others.
+pub(super) fn routes_of(world: &World, machine: &Machine) -> Vec<Route> {
+    let others =
+        world.machines().into_iter().map(|other| other.number).filter(|other| *other != machine.number);
+    others.flat_map(|other| [(other, machine.number), (machine.number, other)]).collect()
 }
 
 pub(crate) fn hold(world: &World, routes: &[Route], until: u64) {

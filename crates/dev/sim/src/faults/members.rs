@@ -11,6 +11,7 @@ use server::ClusterState;
 use super::{Fault, Injector, auto_join};
 use crate::machine::{End, Machine};
 use crate::operator::Operator;
+use crate::rules::Rules;
 use crate::scenario::OBSERVERS_MAX;
 use crate::system;
 use crate::trace::{check, note};
@@ -31,6 +32,10 @@ impl Injector {
             return false;
         }
         self.backup = None;
+        world.rules.get().forget_voters();
+        if matches!(fault, Fault::Restore | Fault::ForceNewCluster) {
+            *world.rules.get() = Rules::default();
+        }
         note!("FAULT {fault:?} of {target}");
         match fault {
             Fault::AddMember => {
@@ -65,7 +70,6 @@ impl Injector {
     /// Also waits until the leadership stays where it is.
     pub(super) async fn calm_with_steady_leader(&mut self) {
         self.calm().await;
-        sleep(self.world.scenario.election).await;
         Operator(self.world).wait_for_highest_priority().await;
     }
 
@@ -89,6 +93,7 @@ impl Injector {
             return false;
         }
         note!("FAULT RollBack of {machine}");
+        world.rules.get().forget_voters();
         let outage = machine.take_down(End::Kill).await;
         machine.state.get().disks = disks;
         drop(outage);
@@ -105,7 +110,7 @@ impl Injector {
         note!("FAULT TimedFailover of {leader}");
         let (_outage, killed) = (leader.take_down(End::Kill).await, system::now());
         while operator.leader().await.is_none() {
-            // An ordinary election begins 1.2 election timeouts after the last heartbeat, or later.
+            // An ordinary election begins an election timeout after the last heartbeat, or later.
             let waited = system::now() - killed;
             check!(
                 waited < world.scenario.election,
@@ -140,17 +145,22 @@ pub(super) async fn add_initial(world: &'static World) {
     }
 }
 
-async fn add(world: &'static World, is_observer: bool) {
+/// Runs `member add` until the cluster lists the machine.
+pub(super) async fn announce(world: &'static World, machine: &Machine, is_learner: bool) {
+    let request = MemberAddRequest { peer_ur_ls: vec![machine.peer_url()], is_learner };
+    while Operator(world).find(machine).await.is_none() {
+        attempt::<MemberAddResponse>(world, "Cluster/MemberAdd", &request).await;
+    }
+}
+
+pub(super) async fn add(world: &'static World, is_observer: bool) {
     let (operator, machine) = (Operator(world), world.add_machine());
     machine.state.get().config.observer = is_observer;
     if world.scenario.auto_join {
         return auto_join::add(world, machine).await;
     }
     let is_learner = is_observer || world.chance(50);
-    let request = MemberAddRequest { peer_ur_ls: vec![machine.peer_url()], is_learner };
-    while operator.find(machine).await.is_none() {
-        attempt::<MemberAddResponse>(world, "Cluster/MemberAdd", &request).await;
-    }
+    announce(world, machine, is_learner).await;
     machine.enable(&world.members(), ClusterState::Existing);
     until(|| machine.is_serving()).await;
     while let Some(learner) = operator.find(machine).await.filter(|member| member.is_learner && !is_observer)
@@ -164,7 +174,7 @@ async fn add(world: &'static World, is_observer: bool) {
     }
 }
 
-async fn remove(world: &'static World, machine: &'static Machine) {
+pub(super) async fn remove(world: &'static World, machine: &'static Machine) {
     // Without ids, a member with --auto-join would add itself again.
     until(|| !world.scenario.auto_join || machine.has_ids()).await;
     machine.state.get().is_leaving = true;

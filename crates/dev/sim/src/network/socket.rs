@@ -9,11 +9,12 @@ use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Route;
+use super::news::News;
 use crate::world::World;
 use crate::{system, trace};
 
 pub(super) enum Packet {
-    Data(Bytes),
+    Data(Bytes, News),
     /// The writer has closed its side.
     End,
     Reset,
@@ -62,7 +63,7 @@ impl Pipe {
     }
 
     /// Lets the packets arrive that are due. Returns whether data arrived for a socket that is closed.
-    pub(super) fn deliver(&mut self) -> bool {
+    pub(super) fn deliver(&mut self, known: &mut News) -> bool {
         let (now, mut has_data) = (system::now(), false);
         while let Some((arrival, packet)) = self.in_flight.front() {
             // The reader gets a turn between the data and a reset.
@@ -71,7 +72,8 @@ impl Pipe {
             }
             match packet {
                 _ if self.is_reset => {}
-                Packet::Data(data) => {
+                Packet::Data(data, news) => {
+                    known.merge(news);
                     trace::hash(data);
                     self.arrived.push_back(data.clone());
                     has_data = true;
@@ -156,7 +158,9 @@ impl AsyncWrite for Socket {
         let length = data.len();
         pipe.bytes += length;
         if length > 0 {
-            network.send(self.outgoing, Packet::Data(data.into()));
+            let from = pipe.route.0;
+            let news = network.news(from);
+            network.send(self.outgoing, Packet::Data(data.into(), news));
         }
         Poll::Ready(Ok(length))
     }

@@ -114,16 +114,21 @@ impl CpuProfile {
 mod tests {
     use std::hint::black_box;
     use std::io::Read as _;
-    use std::time::Duration;
 
     use prost::Message as _;
 
     use super::*;
 
+    /// The CPU time of this thread, in hundredths of a second. On a busy machine it is far below the elapsed time.
+    fn ticks() -> u64 {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(11).unwrap().parse().unwrap()
+    }
+
     #[inline(never)]
-    fn busy_function(until: Instant) -> u64 {
+    fn busy_function() -> u64 {
         let mut sum = 0_u64;
-        while Instant::now() < until {
+        while ticks() < 50 {
             sum = (0..100_000).fold(sum, |sum, next| black_box(sum.wrapping_mul(31) ^ next));
         }
         sum
@@ -133,7 +138,7 @@ mod tests {
     fn a_profile_has_the_busy_functions_and_their_callers() {
         let profile = CpuProfile::start().unwrap();
         assert!(matches!(CpuProfile::start(), Err(Error::Running)), "one profile at a time");
-        let busy = std::thread::spawn(|| busy_function(Instant::now() + Duration::from_millis(500)));
+        let busy = std::thread::spawn(busy_function);
         black_box(busy.join().unwrap());
         let mut bytes = Vec::new();
         flate2::read::GzDecoder::new(&profile.finish()[..]).read_to_end(&mut bytes).unwrap();

@@ -187,7 +187,9 @@ impl RocksDisk {
     /// Opens the log in `dir/log`, after checking for damage.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let path = dir.join("log");
+        let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
         fs::create_dir_all(&path).map_err(failed("creating the directory", dir))?;
+        missing.into_iter().try_for_each(durable::sync_name).map_err(failed("syncing the names", dir))?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
         let mut file = file.map_err(failed("creating the lock file", dir))?;
         let has_format = lock(dir, &mut file)?;

@@ -551,7 +551,7 @@ async fn the_log_continues_after_an_installed_snapshot_whatever_it_ended_with() 
         opened.log.save_installed(installed).await.unwrap();
         drop(opened);
 
-        let voters = crate::types::RaftMembership::from(crate::node::tests::members::founders());
+        let voters = RaftMembership::from(crate::node::tests::members::founders());
         let membership = Some(record::encode_stored_membership(installed, &voters));
         let state = Positions(Applied { last: Some(installed), membership });
         let node = Node::open(Config::new(1, 1, dir.path()), state).await.unwrap();

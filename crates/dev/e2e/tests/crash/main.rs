@@ -5,6 +5,7 @@
 
 mod damage;
 mod disk;
+mod embedded;
 mod power;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -125,6 +125,8 @@ pub(crate) enum LoadName {
     Backup,
     /// A standby of a source with 100,000 keys and 10,000 leases: first copy, lag, puts through it, promotion.
     Standby,
+    /// The longest put at a source with 1,000,000 keys, while a standby compares its data.
+    Comparison,
     /// Connections, logins, watches and leases that come and go on three members: memory, files and disk over time.
     Soak,
 }

@@ -40,8 +40,8 @@ use tokio::sync::Mutex;
 use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
-    Auth, Backup, Cloud, Cluster, Expiry, Failover, Fairness, Fanout, Faults, Get, KeepAlive, Keys,
-    Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
+    Auth, Backup, Cloud, Cluster, Comparison, Expiry, Failover, Fairness, Fanout, Faults, Get, KeepAlive,
+    Keys, Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
@@ -111,7 +111,7 @@ fn real_etcd() -> Result<PathBuf> {
 
 /// Runs the selected groups in this order. A group has the name of its first load.
 async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>) -> Result<()> {
-    let groups: [(&[LoadName], usize); 18] = [
+    let groups: [(&[LoadName], usize); _] = [
         (&[Cluster], flags.rounds),
         (&[Cloud], flags.rounds),
         (&[Kubernetes], 1),
@@ -128,6 +128,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[Fairness], flags.rounds),
         (&[Backup], 1),
         (&[Standby], 1),
+        (&[Comparison], 1),
         (&[Memory], 1),
         (&[Soak], 1),
     ];
@@ -184,6 +185,7 @@ async fn measure(
         List => load::list::all(bench).await,
         Fairness => load::fairness::all(bench).await,
         Backup => load::backup::all(bench).await,
+        Comparison => load::standby::comparison(bench).await,
         Standby => load::standby::all(bench).await,
         Soak => load::soak::all(bench).await,
         Memory => load::memory::all(bench).await,

@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use api::etcdrs::v1::{StandbyChangeResponse, StandbyPromoteRequest};
+use api::etcdrs::v1::{
+    StandbyChangeResponse, StandbyPromoteRequest, StandbyStatusRequest, StandbyStatusResponse,
+};
 use api::etcdserverpb as pb;
 use futures_util::future::try_join_all;
 use prost::Message;
@@ -24,6 +26,7 @@ use crate::stats::Histogram;
 use crate::wire::Connection;
 
 const PROMOTE: &str = "/etcdrs.v1.Store/StandbyPromote";
+const STATUS: &str = "/etcdrs.v1.Store/StandbyStatus";
 const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 
 /// The leases have these TTLs in turn. A promotion looks up the remaining time only above 300 s. Both outlast the load.
@@ -66,10 +69,8 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     ensure!(data.leases > 0, "the load `standby` needs --keys of at least 100");
     fill(bench, data).await?;
 
-    let ours = Product::new("standby", &bench.flags.server)?;
-    let flags = vec![format!("--standby-of=http://{}", bench.server.address())];
     let begun = now();
-    let standby = Server::start(&ours, 1, &bench.flags.data, flags, None).await?;
+    let standby = start_standby(bench).await?;
     catch_up(bench.server, &standby).await?;
     let note = format!("{} keys and {} leases", data.keys, data.leases);
     seconds(bench, "standby: first copy", begun.elapsed(), Some(note));
@@ -86,6 +87,62 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     bench.add("standby: put through it, 1 in flight", Unit::Seconds, median(&outcome.latencies));
 
     promotion(bench, &standby, data).await
+}
+
+async fn start_standby(bench: &Bench<'_>) -> Result<Server> {
+    let flags = vec![format!("--standby-of=http://{}", bench.server.address())];
+    Server::start(&Product::new("standby", &bench.flags.server)?, 1, &bench.flags.data, flags, None).await
+}
+
+/// Puts at the source during the first comparison of a standby, and then for as long without a comparison.
+pub(crate) async fn comparison(bench: &Bench<'_>) -> Result<()> {
+    let data = SourceData { keys: bench.flags.keys().max(2), leases: 1 };
+    fill(bench, data).await?;
+    let standby = start_standby(bench).await?;
+    let (mut connection, begun) = (Connection::open(standby.address()).await?, now());
+    let compared = async {
+        let request = StandbyStatusRequest::default();
+        loop {
+            sleep(10 * SAMPLE).await;
+            if ask::<StandbyStatusResponse>(&mut connection, STATUS, &request).await?.compared_time > 0 {
+                return Ok(());
+            }
+            ensure!(begun.elapsed() < REACH_TIMEOUT, "the standby has not compared its data");
+        }
+    };
+    let during = puts_until(bench.server, data, compared).await?;
+    let took = begun.elapsed();
+    let after = puts_until(bench.server, data, async {
+        sleep(took).await;
+        Ok(())
+    })
+    .await?;
+    seconds(bench, "standby: comparison", took, Some(format!("{} keys", data.keys)));
+    for (when, times) in [("during", during), ("without", after)] {
+        let figure = Figure { value: times.max().as_secs_f64(), ..median(&times) };
+        bench.add(&format!("standby: longest put at the source {when} a comparison"), Unit::Seconds, figure);
+    }
+    Ok(())
+}
+
+/// The times of one put after the other, including the one that is in flight at the `end`.
+async fn puts_until(
+    source: &Server,
+    data: SourceData,
+    end: impl Future<Output = Result<()>>,
+) -> Result<Histogram> {
+    let (mut connection, is_over) = (Connection::open(source.address()).await?, Cell::new(false));
+    let putting = async {
+        let mut times = Histogram::default();
+        for number in (0..).take_while(|_| !is_over.get()) {
+            let begun = now();
+            SteadyClient::Writer.call(&mut connection, data, number).await?;
+            times.record(begun.elapsed());
+            sleep(PAUSE).await;
+        }
+        Ok(times)
+    };
+    Ok(tokio::try_join!(putting, async { end.await.map(|()| is_over.set(true)) })?.0)
 }
 
 async fn fill(bench: &Bench<'_>, data: SourceData) -> Result<()> {

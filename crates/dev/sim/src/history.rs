@@ -106,6 +106,11 @@ impl History {
             match operation {
                 Operation::Put { table: Table::Rev, mut key, value } => {
                     let revision = key.get_i64();
+                    // A standby that a compaction has overtaken gets only parts of revisions. Reads check the result.
+                    if phase != Phase::Primary && revision <= self.compacted {
+                        self.roles.reached(cluster, revision);
+                        continue;
+                    }
                     let change = KeyValue { mod_revision: revision, ..decode_record(value.as_slice()) };
                     revisions.entry(revision).or_default().push(change);
                 }
@@ -120,7 +125,11 @@ impl History {
                 Operation::Put { table: Table::Meta, key: b"standby", value } => {
                     let record = role(value.as_slice());
                     phase = record.phase();
-                    self.roles.changed(cluster, &record);
+                    if let Some(raised) = self.roles.changed(cluster, &record) {
+                        check!(record.final_revision == self.last(), "a forced promotion has lost writes");
+                        self.revisions.insert(raised, Vec::new());
+                        self.compacted = raised;
+                    }
                 }
                 _ => {}
             }

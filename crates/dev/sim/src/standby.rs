@@ -3,6 +3,7 @@
 //! Clients use all members of all clusters, and all clusters must apply one [`History`](crate::history::History). Two
 //! clusters that took writes would break it.
 
+mod fences;
 mod roles;
 
 use api::etcdrs::v1::{StandbyChangeResponse, StandbyFollowRequest, StandbyPromoteRequest};
@@ -46,6 +47,9 @@ pub(crate) async fn plan(world: &'static World) {
     let swap = async {
         while system::now() < end {
             sleep(world.skewed(2000)).await;
+            if world.chance(20) {
+                fences::fence_for_a_while(world).await;
+            }
             promote_some(world).await;
             // The old source and its clients are left alone for a while.
             sleep(world.skewed(4000)).await;
@@ -69,7 +73,7 @@ pub(crate) async fn plan(world: &'static World) {
     // Whatever has failed, repeated commands finish it, and then one more promotion succeeds.
     let settle = async || {
         let followed = async {
-            while !follow_primary(world).await {
+            while !(fences::give_up(world).await && follow_primary(world).await) {
                 sleep(world.scenario.heartbeat).await;
             }
         };
@@ -80,14 +84,25 @@ pub(crate) async fn plan(world: &'static World) {
     operator.in_time("an attempt to promote", until(|| !world.history.get().roles.is_promoting())).await;
     settle().await;
     let standby = world.pick(&standbys(world));
+    let source = world.history.get().roles.primary;
     let promoted = async {
         while !promote(world, world.pick(&members_of(world, standby)), PATIENCE).await {
             sleep(world.scenario.heartbeat).await;
         }
     };
     operator.in_time("`standby promote`", promoted).await;
+    fences::check_sealed(world, source).await;
     settle().await;
+    let forces = world.chance(40);
+    if forces && world.chance(50) {
+        fences::force(world, Some(clients)).await;
+        trace::pass();
+    }
     run::stop_clients(world, clients).await;
+    if forces {
+        fences::force(world, None).await;
+        trace::pass();
+    }
 
     // A promotion may have missed the last compaction, and hashes are compared only after equal ones.
     let mut caller = Caller::patient(world, "operator", Client::of_any(world, OPERATOR));

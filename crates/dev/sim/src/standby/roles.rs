@@ -6,10 +6,15 @@ use api::internal::standby_record::Phase;
 use crate::system;
 use crate::trace::{self, check, note};
 
+/// What a forced promotion adds to the revision.
+const FORCED_RAISE: i64 = 1_000_000_000;
+
 pub(crate) struct Roles {
     clusters: Vec<Role>,
     /// The cluster that has taken over last.
     pub(crate) primary: usize,
+    /// Whether the next promotion is forced.
+    pub(super) is_forcing: bool,
     /// The last time at which an earlier primary did not follow yet.
     superseded_until: Option<u64>,
 }
@@ -28,7 +33,7 @@ struct Role {
 impl Default for Roles {
     fn default() -> Self {
         let first = Role { revision: 1, is_founded: true, ..Role::default() };
-        Self { clusters: vec![first], primary: 0, superseded_until: None }
+        Self { clusters: vec![first], primary: 0, is_forcing: false, superseded_until: None }
     }
 }
 
@@ -48,19 +53,21 @@ impl Roles {
         (role.revision, role.is_founded) = (role.revision.max(revision), true);
     }
 
-    /// Takes a record that a member commits. Members that lag or replay their log commit older ones.
-    pub(crate) fn changed(&mut self, cluster: usize, record: &StandbyRecord) {
+    /// Takes a record that a member commits. Members that lag or replay their log commit older ones. Returns the
+    /// revision after a forced promotion.
+    pub(crate) fn changed(&mut self, cluster: usize, record: &StandbyRecord) -> Option<i64> {
         check!(record.stopped.is_empty(), "cluster {cluster} has stopped following: {}", record.stopped);
         let (role, phase) = (&mut self.clusters[cluster], record.phase());
         role.is_founded = true;
         let progress = (record.generation, record.fences, phase != Phase::Promoting);
         if progress <= role.progress {
-            return;
+            return None;
         }
         note!("cluster {cluster} is {phase:?}");
         trace::count(&format!("roles: {:?} to {phase:?}", role.phase));
+        let takes_over = phase == Phase::Primary && role.phase != phase;
         (role.progress, role.phase) = (progress, phase);
-        if phase == Phase::Primary {
+        if takes_over {
             self.primary = cluster;
         }
         let primaries = self.clusters.iter().filter(|role| role.phase == Phase::Primary).count();
@@ -69,6 +76,7 @@ impl Roles {
         } else if self.superseded_until == Some(u64::MAX) {
             self.superseded_until = Some(system::now());
         }
+        (takes_over && self.is_forcing).then_some(record.final_revision + FORCED_RAISE)
     }
 
     pub(crate) fn are_all_founded(&self) -> bool {
@@ -84,9 +92,9 @@ impl Roles {
         self.superseded_until.is_some_and(|until| until >= time)
     }
 
-    /// Lowers a revision until its compaction overtakes no other cluster.
+    /// Lowers a revision until its compaction overtakes no cluster that may need `standby follow`.
     pub(crate) fn compactable(&self, revision: i64) -> i64 {
-        if self.clusters.len() == 1 {
+        if self.clusters.len() <= 2 && self.superseded_until != Some(u64::MAX) {
             return revision;
         }
         self.clusters.iter().map(|role| role.revision).fold(revision, i64::min)

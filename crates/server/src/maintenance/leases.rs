@@ -432,10 +432,7 @@ mod tests {
         let mut member = Member::leading();
         let member_id = ::state::standby::Fence::seal(7).id();
         for (action, until) in [(1, 500), (2, 510)] {
-            member.apply(
-                1,
-                Command::alarm(&api::etcdserverpb::AlarmRequest { action, member_id, alarm: 2 }).entry(),
-            );
+            member.apply(1, Command::alarm(&AlarmRequest { action, member_id, alarm: 2 }).entry());
             member.step(leads(1), at(until));
         }
         let lessor = &member.replica.state.lessor;

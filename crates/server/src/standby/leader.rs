@@ -135,6 +135,7 @@ impl Standby {
             Err(error) => error,
         };
         match &error {
+            changes::Error::Discontinued(Discontinuity::Compacted(_)) => return Ok(()),
             // Another URL may lead to the right cluster.
             changes::Error::Discontinued(reason) if !matches!(reason, Discontinuity::OtherCluster(_)) => {
                 propose(Step::Stop(reason.to_string())).await?;

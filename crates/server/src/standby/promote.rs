@@ -40,12 +40,12 @@ const STALL_TIME: Duration = Duration::from_millis(250);
 const REGRANTS_MAX: usize = 1000;
 
 /// An attempt that this member has begun. If its command ends early, the attempt is aborted at once.
-struct Attempt<'a> {
+struct PromotionAttempt<'a> {
     standby: &'a Standby,
     fence: Fence,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for PromotionAttempt<'_> {
     fn drop(&mut self) {
         self.standby.abandoned.send_replace(self.fence.number);
     }
@@ -93,10 +93,10 @@ impl Standby {
         Err(Failure::unavailable(format!("etcd-rs: the promotion failed: {}. {outcome}", cause(&failure))))
     }
 
-    async fn begin(&self, record: &StandbyRecord) -> Result<Attempt<'_>, Failure> {
+    async fn begin(&self, record: &StandbyRecord) -> Result<PromotionAttempt<'_>, Failure> {
         let begun = StandbyRecord { fences: self.record().fences + 1, ..record.clone() };
         self.propose(record.generation, Step::Begin(begun.fences)).await?;
-        Ok(Attempt { standby: self, fence: Fence::last(FenceKind::Promotion, &begun) })
+        Ok(PromotionAttempt { standby: self, fence: Fence::last(FenceKind::Promotion, &begun) })
     }
 
     /// Makes this cluster take writes, whatever the source does.

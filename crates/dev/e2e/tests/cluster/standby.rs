@@ -1,10 +1,13 @@
 //! Standbys of a real etcd and of etcd-rs: what their clients see, and how they take over and hand back.
 
 mod calls;
+mod fences;
 mod following;
+mod leases;
 mod promotion;
 mod round_trip;
 
+use api::etcdserverpb as pb;
 use e2e::{Http, Member, Said, Shell, Target, eventually};
 use etcd_rs_e2e as e2e;
 
@@ -90,3 +93,16 @@ async fn reaches(member: &Member, name: &str, value: &str) {
 }
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
+
+async fn raise_no_space(member: &Member) {
+    let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+    member.maintenance().alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
+}
+
+/// Waits until `/health` contains a text.
+async fn health_says(member: &Member, text: &str) {
+    let says = async || {
+        Http::send(member, "GET", "/health", &[], "").await.body().await.contains(text).then_some(())
+    };
+    eventually(text, says).await;
+}

@@ -7,10 +7,11 @@ use e2e::{IntoOp as _, Member, Session, Shell, Sorted as _, Target, compare, del
 use etcd_rs_e2e as e2e;
 use tonic::{Response, Status};
 
-use super::{each_source, fails, standby_of, succeeds};
+use super::{each_source, fails, health_says, standby_of, succeeds};
 
 each_source!(
     a_standby_responds_like_its_source,
+    foreign_tokens_and_a_refused_password_get_clear_errors,
     a_standby_checks_permissions_and_takes_users_from_its_source
 );
 
@@ -126,4 +127,38 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
     assert_eq!(ended.kv().range(get("a")).await.unwrap_err().message(), "etcdserver: invalid auth token");
     fails(&ann, "put a 2", "permission denied").await;
     succeeds(&root, "user delete ann").await;
+}
+
+/// Regression: both clusters waited for the log index in a token of the other, and a refused password looked like a
+/// timeout.
+async fn foreign_tokens_and_a_refused_password_get_clear_errors(target: Target) {
+    let source = Member::start(target).await;
+    Session::anonymous(&source).enable("secret").await;
+    // The wait for an index would take longer than the deadline below.
+    let standby = standby_of(&source, &["--standby-user=root:secret", "--election-timeout=10000"]).await;
+    let marked =
+        async || standby.authenticate("root", "secret").await.ok().filter(|token| token.contains('+'));
+    let own = eventually("a marked token", marked).await;
+    Session::with_token(&standby, &own).kv().put(put("k", "1")).await.unwrap();
+    let foreign = source.authenticate("root", "secret").await.unwrap();
+    for (member, token) in [(&standby, &foreign), (&source, &own)] {
+        let mut read = tonic::Request::new(get("k"));
+        read.set_timeout(std::time::Duration::from_secs(20));
+        let refusal = Session::with_token(member, &format!("{token}000")).kv().range(read).await.unwrap_err();
+        assert_eq!(refusal.message(), "etcdserver: invalid auth token");
+    }
+
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "root".into(),
+        password: "new".into(),
+        ..Default::default()
+    };
+    Session::with_token(&source, &foreign).auth().user_change_password(change).await.unwrap();
+    let (reason, root) =
+        ("refuses the credentials of the standby", Shell::ours(&standby).with(&["--user=root:secret"]));
+    health_says(&standby, reason).await;
+    assert!(succeeds(&root, "standby status").await.contains(reason));
+    for line in ["put k 2", "get k", "lease list"] {
+        fails(&root, line, reason).await;
+    }
 }

@@ -3,16 +3,23 @@
 use std::fs;
 
 use api::etcdserverpb as pb;
-use e2e::{Cluster, Http, Member, Session, Shape, Shell, Target, eventually, get};
+use e2e::{Cluster, Http, IntoOp as _, Member, Session, Shape, Shell, Target, delete, eventually, get, put};
 use etcd_rs_e2e as e2e;
 use futures_util::{StreamExt as _, stream};
 
-use super::{WATCHERS, each_source, fails, metric, reaches, standby_of, stopped_standby, succeeds};
+use super::{
+    WATCHERS, each_source, fails, health_says, metric, raise_no_space, reaches, standby_of, stopped_standby,
+    succeeds,
+};
 
-each_source!(a_standby_reports_its_state_until_a_compaction_overtakes_it);
+each_source!(
+    a_standby_reports_its_state_until_its_source_has_another_history,
+    a_standby_recovers_when_a_compaction_overtakes_it,
+    a_standby_shows_and_disarms_the_alarms_of_its_source
+);
 
-async fn a_standby_reports_its_state_until_a_compaction_overtakes_it(target: Target) {
-    let source = Member::start(target).await;
+async fn a_standby_reports_its_state_until_its_source_has_another_history(target: Target) {
+    let mut source = Member::start(target).await;
     source.put("k", "1").await;
     let mut standby = standby_of(&source, &[]).await;
     let ctl = Shell::ours(&standby);
@@ -48,8 +55,14 @@ async fn a_standby_reports_its_state_until_a_compaction_overtakes_it(target: Tar
     eventually("readiness", async || readiness(&standby).await.filter(|status| *status == 200)).await;
 
     standby.stop("TERM").await;
-    for value in ["2", "3", "4"] {
-        source.put("k", value).await;
+    // Regression: the comparison made etcd hash its history, which stops its writes.
+    let hashes = metric(&source, "etcd_mvcc_hash_rev_duration_seconds_count").await;
+    assert_eq!(hashes.as_deref(), Some("0"));
+    source.kill();
+    fs::remove_dir_all(source.data_dir()).unwrap();
+    source.launch().await;
+    for value in ["1", "2", "3", "4"] {
+        source.put("other", value).await;
     }
     source.compact(5).await;
     standby.begin().await;
@@ -61,8 +74,68 @@ async fn a_standby_reports_its_state_until_a_compaction_overtakes_it(target: Tar
     reaches(&standby, "etcd_rs_standby_obstacles", "1").await;
     let refusal = standby.kv().range(get("k")).await.unwrap_err();
     assert!(refusal.message().contains("stopped following"), "{refusal:?}");
-    fails(&ctl, "standby promote", "compacted").await;
+    fails(&ctl, "standby promote", "restored").await;
     source.put("k", "5").await;
+    let mut watch = tonic::Request::new(stream::pending::<pb::WatchRequest>());
+    watch.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let ended = async { standby.watch().watch(watch).await?.into_inner().message().await };
+    assert_eq!(ended.await.unwrap_err().message(), "etcdserver: no leader");
+}
+
+/// Regression: the standby stopped for good. Each key has another sequence of three puts or deletes, of which the
+/// standby gets the first.
+async fn a_standby_recovers_when_a_compaction_overtakes_it(target: Target) {
+    let source = Member::start(target).await;
+    let mut standby = standby_of(&source, &[]).await;
+    let change = async |round: u32| {
+        let lease = source.grant(0, 900).await.id;
+        let ops = (0..27_u32).filter_map(|key| match key / 3_u32.pow(round) % 3 {
+            0 => None,
+            1 => Some(pb::PutRequest { lease, ..put(&key.to_string(), &round.to_string()) }.op()),
+            _ => Some(delete(&key.to_string(), "").op()),
+        });
+        source.kv().txn(pb::TxnRequest { success: ops.collect(), ..Default::default() }).await.unwrap();
+        lease
+    };
+    let all = async |member: &Member| {
+        let read =
+            async || member.kv().range(pb::RangeRequest { range_end: "z".into(), ..get("0") }).await.ok();
+        eventually("all keys", read).await.into_inner().kvs
+    };
+    let mut leases = Vec::new();
+    for (kept, physical) in [(0, true), (1, false)] {
+        leases.push(change(0).await);
+        all(&standby).await;
+        standby.stop("TERM").await;
+        leases.extend([change(1).await, change(2).await]);
+        let revision = source.revision().await - kept;
+        source.kv().compact(pb::CompactionRequest { revision, physical }).await.unwrap();
+        standby.launch().await;
+        assert_eq!(all(&standby).await, all(&source).await);
+        let missed = standby.kv().range(pb::RangeRequest { revision: revision - 1, ..get("0") }).await;
+        assert!(missed.unwrap_err().message().contains("compacted"));
+    }
+    succeeds(&Shell::ours(&standby), "standby promote").await;
+    for id in leases {
+        let mut expected = all(&standby).await;
+        expected.retain(|kv| kv.lease != id);
+        standby.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await.unwrap();
+        assert_eq!(all(&standby).await, expected);
+    }
+}
+
+/// Regression: the standby looked healthy while its source refused all puts.
+async fn a_standby_shows_and_disarms_the_alarms_of_its_source(target: Target) {
+    let source = Member::start(target).await;
+    let standby = standby_of(&source, &[]).await;
+    let ctl = Shell::ours(&standby);
+    raise_no_space(&source).await;
+    health_says(&standby, "ALARM NOSPACE").await;
+    for line in ["alarm list", "standby status", "endpoint status", "alarm disarm"] {
+        assert!(succeeds(&ctl, line).await.contains("NOSPACE"), "{line}");
+    }
+    standby.put("k", "1").await;
+    health_says(&standby, "true").await;
 }
 
 /// etcd sends a late watcher 1,000 revisions at a time, so the standby opens several watches.

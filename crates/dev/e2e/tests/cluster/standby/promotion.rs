@@ -4,7 +4,7 @@ use api::etcdserverpb as pb;
 use e2e::{Member, Shell, Target, Watcher, eventually, get, pairs, put};
 use etcd_rs_e2e as e2e;
 
-use super::{WATCHERS, fails, reaches, standby_of, succeeds};
+use super::{WATCHERS, fails, raise_no_space, reaches, standby_of, succeeds};
 
 async fn watch(member: &Member) -> Watcher {
     Watcher::open(member, pb::WatchCreateRequest { key: "k".into(), ..Default::default() }).await.0
@@ -59,6 +59,9 @@ fn a_forced_promotion_makes_clients_read_again() {
         assert!(end.canceled && end.compact_revision > 1_000_000_000, "{end:?}");
         assert_eq!(standby.get("k").await.unwrap().value, "1");
         assert!(standby.put("k", "2").await.header.unwrap().revision > end.compact_revision);
+        source.launch().await;
+        super::health_says(&source, "false").await;
+        fails(&Shell::ours(&source), "put k lost", "corrupt cluster").await;
     });
 }
 
@@ -139,9 +142,7 @@ fn an_alarm_that_could_lift_the_fence_stops_a_promotion() {
     e2e::run_alone(async {
         let source = Member::start(Target::Real).await;
         let standby = standby_of(&source, &[]).await;
-        let (action, alarm) =
-            (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
-        source.maintenance().alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
+        raise_no_space(&source).await;
         let ctl = Shell::ours(&standby);
         if e2e::real_is_before("3.6") {
             fails(&ctl, "standby promote", "the source has the alarm NOSPACE").await;

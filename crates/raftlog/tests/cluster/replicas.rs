@@ -54,7 +54,7 @@ async fn a_cluster_with_tls_grows_by_snapshots_keeps_the_order_and_shrinks() {
             replica.propose(vec![1; 100_000]).await.unwrap();
             soon("a purge", async {
                 while replica.status().purged.is_none() {
-                    tokio::task::yield_now().await
+                    tokio::task::yield_now().await;
                 }
             })
             .await;

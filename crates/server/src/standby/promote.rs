@@ -272,7 +272,7 @@ impl Standby {
                     let urls = attempt.source.clone().unwrap_or_default().urls;
                     match self.keep_leases(&self.leader_of(&member.source, &urls).await).await {}
                 }
-                std::future::pending().await
+                std::future::pending::<()>().await;
             };
             tokio::select! {
                 biased;

@@ -38,7 +38,7 @@ pub(super) fn apply(
     let (mut compacted, mut running) = (None, None);
     match step {
         Step::Revisions(bytes) if follows => {
-            record.stopped = revisions(cx, txn, bytes, &mut running)?.unwrap_or_default()
+            record.stopped = revisions(cx, txn, bytes, &mut running)?.unwrap_or_default();
         }
         Step::Observation(bytes) if follows => compacted = observe(cx, txn, decode(bytes)?)?,
         // A promotion has compared the users, so they must stay.

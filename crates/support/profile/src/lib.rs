@@ -121,8 +121,9 @@ mod tests {
 
     /// The CPU time of this thread, in hundredths of a second. On a busy machine it is far below the elapsed time.
     fn ticks() -> u64 {
-        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-        stat.rsplit_once(") ").unwrap().1.split(' ').nth(11).unwrap().parse().unwrap()
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("Linux has this file");
+        let field = stat.rsplit(") ").next().and_then(|fields| fields.split(' ').nth(11)?.parse().ok());
+        field.expect("the file has the time")
     }
 
     #[inline(never)]

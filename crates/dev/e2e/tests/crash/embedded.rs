@@ -1,5 +1,7 @@
 //! `Db` and `Replica` in processes that lose their power. Each test starts itself again as such a process.
 
+#![expect(clippy::print_stdout, reason = "a child process reports to its test")]
+
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::process::Stdio;

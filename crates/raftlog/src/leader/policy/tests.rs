@@ -54,10 +54,10 @@ impl Script {
     fn run(&mut self, command: &str) -> String {
         match &command.split(' ').collect::<Vec<_>>()[..] {
             ["set", member, settings @ ..] => {
-                settings.iter().for_each(|one| self.set(member.parse().unwrap(), one))
+                settings.iter().for_each(|one| self.set(member.parse().unwrap(), one));
             }
             [end @ ("moved" | "failed")] => {
-                self.policy.ended(self.decision.unwrap(), *end == "moved", self.facts.now)
+                self.policy.ended(self.decision.unwrap(), *end == "moved", self.facts.now);
             }
             ["rest"] => {
                 return format!(

@@ -188,8 +188,6 @@ impl Application for Applier {
     }
 
     fn snapshot(&mut self, dir: &Path) -> Result<(), ApplicationError> {
-        // The checkpoint creates the directory itself.
-        std::fs::remove_dir(dir)?;
         Ok(self.member.backend.get().checkpoint(dir)?)
     }
 

@@ -438,7 +438,6 @@ fn parsed(urls: &[String]) -> Result<Vec<Url>> {
     Url::parse_list(urls.iter().map(String::as_str)).map_err(Error::Config)
 }
 
-#[cfg(test)]
 impl Config {
     /// The configuration of a single test member on free ports, with its data below `dir`.
     pub(crate) fn on_free_ports(dir: &std::path::Path) -> Self {

@@ -4,9 +4,11 @@ mod check_files;
 mod environment;
 mod peer_log;
 mod program;
+mod running_member;
 mod start;
 pub(crate) mod systemd;
 mod tasks;
+mod temporary;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -14,78 +16,44 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::migrate::DataDir;
-use ::state::MemberRole;
 use client::ConnectOptions;
-use futures_util::FutureExt as _;
-use host::{Host, Worker};
+use host::JoinedThread;
 use nix::sys::prctl::set_thp_disable;
-use raftlog::{Dial, Io, Node};
-use tokio::sync::{mpsc, oneshot, watch};
+use raftlog::{Dial, Io};
+use tokio::sync::{mpsc, oneshot};
 
 pub use self::environment::Environment;
 pub use self::program::main;
+use self::running_member::GONE;
 use self::start::Ports;
-use self::tasks::Tasks;
-use crate::cluster::membership::Membership;
-use crate::cluster::peer::PeerPort;
 use crate::config::Config;
 use crate::config::logging::FATAL;
 use crate::error::{Error, Result};
 use crate::net::security::Security;
 use crate::net::serve::{self, Capacity};
-use crate::propose::Proposals;
-use crate::services::peer_handler::PeerHandler;
-use crate::spans::Tracer;
-use crate::state::compactor::Compactions;
-use crate::watch_hub::Watches;
 
-/// How long a removed member keeps running, as in etcd.
-const REMOVED_STOP: Duration = Duration::from_secs(1);
-/// How long calls may take to end after their connections were closed.
-const CALLS_END: Duration = Duration::from_secs(1);
 /// The buffer of a connection within the process, in each direction.
 const IN_PROCESS_BYTES: usize = 256 * 1024;
 
-/// A running member.
+/// A running member. It stops by itself if it [fails](Self::failed).
+///
+/// Dropping this stops the member in the background, for which its runtime must go on. [`shutdown`](Self::shutdown)
+/// waits for the end.
 #[derive(Debug)]
 pub struct Server {
     addresses: Vec<SocketAddr>,
     /// Takes the member's end of each connection within this process.
     in_process: mpsc::UnboundedSender<Box<dyn Io + Sync>>,
-    node: Node,
-    watches: Watches,
-    pub(crate) proposals: Arc<Proposals>,
-    compactions: Compactions,
-    pub(crate) membership: Arc<Membership>,
-    peer_handler: Arc<PeerHandler>,
-    /// The role of this member in its cluster.
-    role: watch::Receiver<MemberRole>,
-    /// The reason why this member must stop serving clients because it has diverged.
-    diverged: watch::Receiver<Option<String>>,
-    /// The corruption that a read found.
-    damage: watch::Receiver<Option<String>>,
-    /// Closed when the last call has ended.
-    open_calls: mpsc::Receiver<()>,
-    /// Becomes true when the member begins to stop.
-    stopping: watch::Sender<bool>,
-    /// The tasks that serve clients.
-    serving: Vec<tokio::task::JoinHandle<()>>,
-    peers: PeerPort,
-    tasks: Tasks,
-    threads: Threads,
-    /// Sends the spans of calls, if tracing is enabled.
-    tracer: Option<Tracer>,
-    #[expect(dead_code, reason = "it holds the lock on the directory")]
-    data_dir: DataDir,
-}
-
-/// The member's dedicated threads.
-#[derive(Debug, Default)]
-struct Threads {
-    handles: Vec<Worker>,
-    /// Dropping this stops the thread that flushes.
-    flusher: Option<oneshot::Sender<()>>,
+    #[cfg(test)]
+    pub(crate) proposals: Arc<crate::propose::Proposals>,
+    #[cfg(test)]
+    pub(crate) membership: Arc<crate::cluster::membership::Membership>,
+    /// Closing this channel stops the member.
+    failure: mpsc::UnboundedReceiver<Error>,
+    repeated_failure: Option<Error>,
+    stopped: oneshot::Receiver<Result<()>>,
+    /// The thread of a [temporary](Self::temporary) member. It must be dropped after `failure`.
+    runtime_thread: Option<JoinedThread>,
 }
 
 impl Server {
@@ -130,27 +98,19 @@ impl Server {
         })
     }
 
-    /// Waits until the member fails. It must then be [shut down](Self::shutdown).
+    /// Connects a client with the [`client_options`](Self::client_options).
+    ///
+    /// # Errors
+    /// As [`client::Client::connect`].
+    pub async fn client(&self) -> std::result::Result<client::Client, client::Error> {
+        client::Client::connect(self.client_options()).await
+    }
+
+    /// Waits until the member fails. It then stops by itself, and [`shutdown`](Self::shutdown) waits for that.
     pub async fn failed(&mut self) -> Error {
-        // The guards of the channels must not be held during a wait: their senders would block.
-        let is_removed = async { self.role.wait_for(|role| *role == MemberRole::Removed).await.is_ok() };
-        tokio::select! {
-            error = first_failure(&self.node, &mut self.tasks) => error,
-            true = is_removed => {
-                // Give the member time to respond to the client that removed it.
-                tokio::time::sleep(REMOVED_STOP).await;
-                Error::Removed
-            }
-            Some(why) = reason(&mut self.diverged) => {
-                // Stop serving clients at once, because responses could be wrong.
-                self.stopping.send_replace(true);
-                Error::Diverged(why)
-            }
-            Some(found) = reason(&mut self.damage) => {
-                self.stopping.send_replace(true);
-                Error::Damaged(found)
-            }
-        }
+        let error = self.failure.recv().await.or_else(|| self.repeated_failure.take()).unwrap_or(GONE);
+        self.repeated_failure = Some(copy_of(&error));
+        error
     }
 
     /// Stops the member: gives running calls a short time to end, and flushes all data. Afterwards the data
@@ -158,52 +118,13 @@ impl Server {
     ///
     /// # Errors
     /// Returns the error of a failed flush, or the one that had stopped the member before.
-    pub async fn shutdown(mut self) -> Result<()> {
-        self.membership.hand_over().await;
-        self.stopping.send_replace(true);
-        self.watches.stop();
-        for task in self.serving.drain(..) {
-            drop(task.await);
-        }
-        self.proposals.stop();
-        // The connections are closed, so calls end the next time they are polled. Only a call that is busy on
-        // a thread takes longer.
-        drop(tokio::time::timeout(CALLS_END, self.open_calls.recv()).await);
-        if let Some(tracer) = self.tracer.take() {
-            tracer.stop().await;
-        }
-        self.tasks.stop().await;
-        self.peer_handler.stop();
-        let stopped = self.node.shutdown().await;
-        self.peers.stop().await;
-        self.compactions.stop();
-        self.threads.flusher = None;
-        // The threads use the store, so they must end before it can be opened again.
-        let threads = std::mem::take(&mut self.threads.handles);
-        drop(self.node);
-        drop(self.membership);
-        drop(self.proposals);
-        for thread in threads {
-            drop(thread.join().await);
-        }
-        Ok(stopped?)
-    }
-
-    fn start_thread<E: Into<Error> + 'static>(
-        &mut self,
-        host: Host,
-        name: &'static str,
-        work: impl Future<Output = std::result::Result<(), E>> + Send + 'static,
-    ) -> Result<()> {
-        let thread =
-            host.worker(name, self.tasks.supervised(name, work.map(|outcome| outcome.map_err(E::into))));
-        self.threads.handles.push(thread.map_err(Error::io(format!("start thread {name}")))?);
-        Ok(())
-    }
-
-    /// Starts the task of a listener, which ends when the member begins to stop.
-    fn start_listener(&mut self, serving: impl Future<Output = ()> + Send + 'static) {
-        self.serving.push(tokio::spawn(self.tasks.supervised("listener", serving.map(Ok))));
+    pub async fn shutdown(self) -> Result<()> {
+        #[cfg(test)]
+        drop((self.proposals, self.membership));
+        drop(self.failure);
+        let stopped = self.stopped.await;
+        drop(self.runtime_thread);
+        stopped.unwrap_or(Err(GONE))
     }
 
     /// Runs a member as a program: until a signal or a fatal error stops it.
@@ -256,7 +177,8 @@ impl Server {
         match &failure {
             None => tracing::info!(signal, "received signal; shutting down"),
             Some(Error::Removed) => drop(removed()),
-            Some(error) => tracing::error!(error = error.to_string(), "member stopped"),
+            // The supervisor has logged it.
+            Some(_) => {}
         }
         let stopped = server.shutdown().await;
         match (failure, stopped) {
@@ -271,19 +193,17 @@ impl Server {
     }
 }
 
-/// Waits until the log or a task fails. Tasks end with the log, whose error is then the cause.
-async fn first_failure(node: &Node, tasks: &mut Tasks) -> Error {
-    let error = tokio::select! {
-        error = node.failed() => return error.into(),
-        error = tasks.failed() => error,
-    };
-    let has_log_ended = node.leadership().has_changed().is_err() || node.applied().has_changed().is_err();
-    if has_log_ended { node.failed().await.into() } else { error }
-}
-
-/// Waits until a reason to stop is set.
-async fn reason(of: &mut watch::Receiver<Option<String>>) -> Option<String> {
-    of.wait_for(Option::is_some).await.ok()?.clone()
+/// A copy of a failure, as far as its kind allows one.
+fn copy_of(error: &Error) -> Error {
+    match error {
+        Error::Removed => Error::Removed,
+        Error::Diverged(why) => Error::Diverged(why.clone()),
+        Error::Damaged(found) => Error::Damaged(found.clone()),
+        Error::Log(error) => Error::Log(error.clone()),
+        other => {
+            Error::Io { what: "run the member".to_owned(), source: std::io::Error::other(other.to_string()) }
+        }
+    }
 }
 
 /// Logs that this member was removed from its cluster. The first message is etcd's.

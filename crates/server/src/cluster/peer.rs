@@ -8,6 +8,7 @@
 mod empty_port;
 mod http;
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -77,6 +78,7 @@ struct ServedMember {
 /// The listeners of the peer port. Dropping them closes all connections at once.
 #[derive(Debug)]
 pub(crate) struct PeerPort {
+    pub(crate) addresses: Vec<SocketAddr>,
     port_state: Arc<PortState>,
     listening: JoinSet<()>,
     stopping: watch::Sender<bool>,
@@ -97,6 +99,8 @@ impl PeerPort {
         memory: &MemoryLimit,
     ) -> Result<Self> {
         let listeners = Listener::bind_all(urls, acceptor, binding)?;
+        let addresses =
+            listeners.iter().filter_map(|listener| listener.address().transpose()).collect::<Result<_>>()?;
         let connections_max = (connections_max / listeners.len().max(1)).max(1);
         let port_state: Arc<PortState> = Arc::default();
         let (stopping, stop) = watch::channel(false);
@@ -108,7 +112,7 @@ impl PeerPort {
             let port = Port::peers(connections_max, IDLE, KEEPALIVE);
             listening.spawn(port.serve(listener, memory.clone(), answer, stop.clone()));
         }
-        Ok(Self { port_state, listening, stopping, open_calls: None })
+        Ok(Self { addresses, port_state, listening, stopping, open_calls: None })
     }
 
     /// Sets the initial members of a new cluster, which are returned until [`serve`](Self::serve) is called.
@@ -137,7 +141,7 @@ impl PeerPort {
 
     /// Stops accepting requests, gives running calls a short time to end, and closes all connections.
     pub(crate) async fn stop(self) {
-        let Self { port_state, mut listening, stopping, open_calls } = self;
+        let Self { port_state, mut listening, stopping, open_calls, .. } = self;
         stopping.send_replace(true);
         while listening.join_next().await.is_some() {}
         drop(port_state);

@@ -16,7 +16,9 @@ use backend::{Backend, DiskBackend, Size};
 use raftlog::{Dial, MemoryLog, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{Environment, Server, Tasks, Threads, check_files};
+use super::running_member::{GONE, RunningMember, Threads, first_failure, reason};
+use super::tasks::Tasks;
+use super::{Environment, Server, check_files};
 use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
@@ -106,6 +108,17 @@ impl Ports {
         let connections_max = capacity.clients / clients.len().max(1);
         Ok(Self { peers, clients, metrics, connections_max, memory })
     }
+
+    /// Makes a member without TLS and without other members advertise the addresses that it has bound.
+    pub(super) fn advertise(&self, config: &mut Config) -> Result<()> {
+        let url = |address| format!("http://{address}");
+        let clients = self.clients.iter().filter_map(|(listener, _)| listener.address().transpose());
+        config.advertise_client_urls = clients.map(|address| address.map(url)).collect::<Result<_>>()?;
+        config.initial_advertise_peer_urls = self.peers.addresses.iter().copied().map(url).collect();
+        let peers = config.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
+        config.initial_cluster = peers.collect::<Vec<_>>().join(",");
+        Ok(())
+    }
 }
 
 /// Starts a member, and returns when it serves clients.
@@ -142,8 +155,13 @@ pub(super) async fn start(
     // restart this member.
     let (identity, origin) =
         serve::metrics_during(&ports.metrics, &ports.memory, crate::http::serve_waiting, known).await?;
-    let backend = given_state.map_or_else(|| open_state(&config, &data_dir, state_size), Ok)?;
-    let parts = Parts::open(host, &config, backend, identity).map_err(check_files::explain)?;
+    let settings = Arc::clone(&config);
+    let opened = host.blocking(move || {
+        let backend = given_state.map_or_else(|| open_state(&settings, &data_dir, state_size), Ok)?;
+        let parts = Parts::open(host, &settings, backend, identity).map_err(check_files::explain)?;
+        Ok::<_, Error>((parts, data_dir))
+    });
+    let (parts, data_dir) = opened.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
@@ -154,11 +172,9 @@ pub(super) async fn start(
     let (mut server, starting) =
         open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
-    if let Err(error) = starting.finish(&mut server, source_dialer).await {
-        drop(server.shutdown().await);
-        return Err(error);
-    }
-    Ok(server)
+    let (started, handle) = oneshot::channel();
+    tokio::spawn(server.supervise(starting, source_dialer, started));
+    handle.await.unwrap_or(Err(GONE))
 }
 
 fn open_state(config: &Config, data_dir: &DataDir, size: Size) -> Result<Arc<dyn Backend>> {
@@ -195,7 +211,7 @@ async fn open_log(
     data_dir: DataDir,
     origin: Origin,
     parts: Parts,
-) -> Result<(Server, Starting)> {
+) -> Result<(RunningMember, Starting)> {
     let Parts { machine, member, compactor } = parts;
     let Ports { mut peers, clients, metrics, connections_max, memory } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
@@ -251,7 +267,7 @@ async fn open_log(
     let (stopping, stop) = watch::channel(false);
     let (alive, open_calls) = mpsc::channel(1);
     let (in_process, accepted) = mpsc::unbounded_channel();
-    let server = Server {
+    let server = RunningMember {
         addresses: Vec::new(),
         in_process,
         node: node.clone(),
@@ -335,7 +351,7 @@ fn own_record(config: &Config, member: &MemberState) -> Member {
 }
 
 /// A member whose log is open, but which does not serve clients yet.
-struct Starting {
+pub(super) struct Starting {
     joined: Joined,
     /// The initial members, if this member bootstraps a new cluster.
     founders: Vec<Member>,
@@ -373,7 +389,7 @@ struct Serving {
 impl Starting {
     /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
     /// down.
-    async fn finish(self, server: &mut Server, source_dialer: SourceDialer) -> Result<()> {
+    pub(super) async fn finish(self, server: &mut RunningMember, source_dialer: SourceDialer) -> Result<()> {
         let Self { joined, founders, initialized, hub, compactor, serving } = self;
         joined.start_threads(server, hub, compactor)?;
         let Serving { clients, in_process, metrics, connections_max, stop, alive } = serving;
@@ -404,7 +420,7 @@ impl Starting {
 
 impl Joined {
     /// Starts the threads of the watch hub, the flusher and the compactor.
-    fn start_threads(&self, server: &mut Server, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
+    fn start_threads(&self, server: &mut RunningMember, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
         let (host, member) = (self.member.host, Arc::clone(&self.member));
         let interval = self.config.watch_progress_notify_interval;
         server.start_thread(host, "watch-hub", async move {
@@ -417,7 +433,12 @@ impl Joined {
     }
 
     /// Registers the member in its cluster. Returns when it may serve clients.
-    async fn get_ready(&self, server: &mut Server, founders: Vec<Member>, initialized: bool) -> Result<()> {
+    async fn get_ready(
+        &self,
+        server: &mut RunningMember,
+        founders: Vec<Member>,
+        initialized: bool,
+    ) -> Result<()> {
         let Self { config, member, node, membership, peer_client, .. } = self;
         member.signals.leader.follow(node.leadership());
         server.tasks.spawn("leader log", leader_log::follow(member.member_id.get(), node.leadership()));
@@ -449,9 +470,9 @@ impl Joined {
         let mut diverged = member.diverged.subscribe();
         tokio::select! {
             biased;
-            Some(why) = super::reason(&mut diverged) => Err(Error::Diverged(why)),
+            Some(why) = reason(&mut diverged) => Err(Error::Diverged(why)),
             ready = ready => ready,
-            error = super::first_failure(node, &mut server.tasks) => Err(error),
+            error = first_failure(node, &mut server.tasks) => Err(error),
         }
     }
 
@@ -475,7 +496,7 @@ impl Joined {
     }
 
     /// Starts the background tasks.
-    fn start_tasks(&self, server: &mut Server) -> Result<()> {
+    fn start_tasks(&self, server: &mut RunningMember) -> Result<()> {
         let Self { config, member, node, peer_client, .. } = self;
         let tasks = &mut server.tasks;
         let swept = Arc::clone(member);
@@ -511,7 +532,7 @@ impl Joined {
     /// Creates the handler for client requests.
     fn grpc_server(
         &self,
-        server: &mut Server,
+        server: &mut RunningMember,
         source_dialer: SourceDialer,
         stopping: watch::Receiver<bool>,
         alive: mpsc::Sender<()>,
@@ -553,7 +574,7 @@ impl Joined {
     /// Serves clients on one of the listeners.
     fn serve(
         &self,
-        server: &mut Server,
+        server: &mut RunningMember,
         listener: Listener,
         traffic: Traffic,
         grpc_server: &Arc<GrpcServer>,

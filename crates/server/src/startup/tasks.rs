@@ -63,17 +63,15 @@ impl Tasks {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Config, Server};
+    use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_member_fails_if_a_task_panics_or_a_lasting_one_ends() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut server = Server::start(Config::on_free_ports(dir.path())).await.unwrap();
-        server.tasks.spawn_finite("finite", async {});
-        server.tasks.spawn("lasting", async {});
-        assert_eq!(server.failed().await.to_string(), "the task `lasting` has ended");
-        server.tasks.spawn_finite("broken", async { panic!("on purpose") });
-        assert_eq!(server.failed().await.to_string(), "the task `broken` has panicked");
-        server.shutdown().await.unwrap();
+    async fn a_panic_and_the_end_of_a_lasting_task_are_failures() {
+        let mut tasks = Tasks::new();
+        tasks.spawn_finite("finite", async {});
+        tasks.spawn("lasting", async {});
+        assert_eq!(tasks.failed().await.to_string(), "the task `lasting` has ended");
+        tasks.spawn_finite("broken", async { panic!("on purpose") });
+        assert_eq!(tasks.failed().await.to_string(), "the task `broken` has panicked");
     }
 }

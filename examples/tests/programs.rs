@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use server::{Config, Server};
+use server::Server;
 
 /// The output of an example. `cargo test` builds all examples, unless it is limited to single test files.
 fn printed(example: &str, arguments: &[&str], endpoint: &str) -> String {
@@ -45,6 +45,23 @@ fn raft_alone_restores_its_list_from_the_log() {
 }
 
 #[test]
+fn durable_store_gives_the_job_to_one_worker_until_its_lease_ends() {
+    let expected = r#"ada: Ok(())
+ben: Err(Aborted("the job is taken"))
+at first: Some(b"waiting")
+Put b"job/1/owner" b"ada"
+Put b"job/1" b"running"
+Delete b"job/1/owner" b""
+"#;
+    assert_eq!(printed("durable_store", &[], ""), expected);
+}
+
+#[test]
+fn replicated_counter_continues_without_its_founder() {
+    assert!(printed("replicated_counter", &[], "").ends_with("draws ticket 3\nwithout the founder: 3\n"));
+}
+
+#[test]
 fn raft_cluster_continues_without_its_leader() {
     let expected = "three members have [6, 6, 6]\nwithout the leader, two members have [16, 16]\n";
     assert_eq!(printed("raft_cluster", &[], ""), expected);
@@ -53,14 +70,7 @@ fn raft_cluster_continues_without_its_leader() {
 #[test]
 fn every_example_that_needs_a_member_does_what_it_says() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime can be built");
-    let dir = tempfile::tempdir().expect("a temporary directory can be created");
-    let config = Config {
-        data_dir: dir.path().join("member"),
-        listen_client_urls: vec!["http://127.0.0.1:0".to_owned()],
-        listen_peer_urls: vec!["http://127.0.0.1:0".to_owned()],
-        ..Config::default()
-    };
-    let member = runtime.block_on(Server::start(config)).expect("the member starts");
+    let member = runtime.block_on(Server::temporary()).expect("the member starts");
     let endpoint = member.client_addresses()[0].to_string();
     for (example, line) in [
         ("put_get", "deleted 2 keys"),

@@ -129,6 +129,8 @@ pub(crate) enum LoadName {
     Comparison,
     /// Connections, logins, watches and leases that come and go on three members: memory, files and disk over time.
     Soak,
+    /// The library `Db` beside redb: durable commits of 1 and 64 writers, and files and memory over a million commits.
+    Embedded,
 }
 
 impl Flags {

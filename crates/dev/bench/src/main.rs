@@ -12,6 +12,7 @@
 mod baton;
 mod closed_loop;
 mod conditions;
+mod embedded;
 mod flags;
 mod load;
 mod machine;
@@ -70,6 +71,14 @@ fn main() -> Result<()> {
 async fn bench(flags: &Flags) -> Result<()> {
     for directory in [&flags.data, &flags.out] {
         fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
+    }
+    if flags.wants(LoadName::Embedded) {
+        let table = embedded::measure(flags).await?;
+        println!("{table}");
+        fs::write(flags.out.join("embedded.md"), table)?;
+        if flags.only.len() == 1 {
+            return Ok(fs::remove_dir_all(&flags.data)?);
+        }
     }
     let products = products(flags)?;
     let results = RefCell::new(Results { products: products.len(), ..Results::default() });
@@ -188,6 +197,7 @@ async fn measure(
         Comparison => load::standby::comparison(bench).await,
         Standby => load::standby::all(bench).await,
         Soak => load::soak::all(bench).await,
+        LoadName::Embedded => bail!("this load needs no server"),
         Memory => load::memory::all(bench).await,
     }
 }

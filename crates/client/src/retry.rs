@@ -83,7 +83,9 @@ fn judge(status: &Status, repeat: Repeat) -> Verdict {
     if repeat != Repeat::Login && asks_for_login(status.message()) {
         return Verdict::NewToken;
     }
-    if repeat != Repeat::Unsafe && effective_code(status) == Code::Unavailable {
+    // Only an operator ends this state, and a timeout would hide the reason.
+    let needs_operator = status.message().contains("the source refuses the credentials");
+    if repeat != Repeat::Unsafe && effective_code(status) == Code::Unavailable && !needs_operator {
         return Verdict::Again;
     }
     Verdict::GiveUp

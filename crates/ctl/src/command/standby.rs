@@ -136,14 +136,23 @@ fn print(session: &Session, response: &StandbyChangeResponse, texts: [&str; 2]) 
 async fn promote(invocation: Invocation) -> Outcome {
     let (force, ignore_watchers) = (invocation.parsed.on("force"), invocation.parsed.on("ignore-watchers"));
     let (session, client) = connect(invocation, "promote").await?;
+    let mut obstacles = vec!["unknown".to_owned()];
+    if force {
+        let request = StandbyStatusRequest { check: true, ..StandbyStatusRequest::default() };
+        obstacles =
+            session.within(client.standby_status(request)).await.map_or(obstacles, |status| status.obstacles);
+    }
     let response =
         call(&session, &client, client.standby_promote(StandbyPromoteRequest { force, ignore_watchers }))
             .await?;
     if force && response.changed {
-        err_line(
-            "Warning: a source that did not respond is not fenced. If it runs again, two clusters take writes until \
-             this one has fenced it. The revision was raised and the history compacted, so clients read their keys again.",
-        );
+        let found = if obstacles.is_empty() { "none".to_owned() } else { obstacles.join("; ") };
+        err_line(format!(
+            "Warning: a source that did not respond is not fenced. If it runs again, two clusters take writes; watch \
+             `standby status`. The revision was raised and the history compacted, so clients read their keys again. \
+             Obstacles that --force has overridden: {}",
+            printable(found.as_bytes())
+        ));
     }
     print(&session, &response, ["Promoted at revision {}", "Already promoted at revision {}"])
 }

@@ -43,16 +43,16 @@ impl Standby {
                 Ok::<_, Failure>(())
             };
             let Err(failure) = watched.await else { break };
-            if responded.elapsed() > SILENCE_MAX {
-                break;
-            }
-            if responded.elapsed() > self.request_timeout {
-                self.breach.send_replace(None);
-            }
             if is_refusal(&failure) {
-                self.link
-                    .report(format!("{url}: cannot watch the fence of the old source: {}", failure.text));
+                responded = Instant::now();
+                self.alert(
+                    "the old source refuses the credentials, so its fence is unknown; stop it".to_owned(),
+                );
                 tokio::time::sleep(REFUSED_PAUSE).await;
+            } else if responded.elapsed() > SILENCE_MAX {
+                break;
+            } else if responded.elapsed() > self.request_timeout {
+                self.breach.send_replace(None);
             }
             tokio::time::sleep(self.tick).await;
         }
@@ -69,6 +69,8 @@ impl Standby {
     ) -> Result<bool, Failure> {
         let (revision, last) = (source.revision().await?, record.final_revision);
         let mut fences = self.fences_of(source).await?;
+        let has_rival =
+            fences.iter().any(|fence| fence.tag != record.tag && *fence == Fence::seal(fence.tag));
         fences.retain(|fence| fence.tag == record.tag);
         // After the fences, which a cluster drops when it begins to follow.
         if let Some(status) = self.status_of(source.client()).await?
@@ -78,19 +80,30 @@ impl Standby {
         }
         // A new or restored cluster may have the same URLs, and so the same id.
         *is_known |= !fences.is_empty() || revision == last;
-        if !*is_known || !(last..last + FORCED_RAISE).contains(&revision) {
+        if !(last..last + FORCED_RAISE).contains(&revision) {
             tracing::warn!(revision, "a cluster with another history runs at the URLs of the old source");
             return Ok(false);
         }
+        if !*is_known {
+            self.alert(
+                "a cluster without a fence runs at the URLs of the old source; if it is that source, stop it"
+                    .to_owned(),
+            );
+            return Ok(true);
+        }
         let is_open = fences.is_empty() || ignores_fence(source).await?;
         let lacks_seal = !source.is_etcd() && !fences.contains(&Fence::seal(record.tag));
-        if !(is_open || lacks_seal || revision > last)
+        if !(is_open || lacks_seal || has_rival || revision > last)
             || self.learn_role().await?.generation != record.generation
             || !self.member.alarms.fences().is_empty()
         {
             return Ok(true);
         }
-        if revision > last {
+        if has_rival {
+            self.alert(
+                "another standby has also taken over from the old source; stop one of the two".to_owned(),
+            );
+        } else if revision > last {
             self.alert(format!(
                 "the old source has the revisions {} to {revision}, which this cluster lacks; stop it",
                 last + 1

@@ -29,7 +29,13 @@ impl Standby {
     }
 
     fn late(&self) -> String {
-        let cause = self.link.problem().map_or(String::new(), |problem| format!(" ({problem})"));
+        let outdated =
+            |member| format!("after a compaction it recovers only if member {member} runs and is upgraded");
+        let cause = self
+            .link
+            .problem()
+            .or_else(|| self.outdated_member().map(outdated))
+            .map_or(String::new(), |problem| format!(" ({problem})"));
         format!("the standby is more than {LAG_MAX:?} behind the source{cause}")
     }
 

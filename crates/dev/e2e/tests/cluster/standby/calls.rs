@@ -161,4 +161,7 @@ async fn foreign_tokens_and_a_refused_password_get_clear_errors(target: Target) 
     for line in ["put k 2", "get k", "lease list"] {
         fails(&root, line, reason).await;
     }
+    // Such a source cannot be fenced, which must not stay hidden.
+    assert!(root.run(&["standby", "promote", "--force"]).err.contains(reason));
+    super::reaches(&standby, "etcd_rs_standby_fence_breached", "1").await;
 }

@@ -71,7 +71,17 @@ pub struct TopRequest {
 /// Nested message and enum types in `TopRequest`.
 pub mod top_request {
     /// What makes an entry the first.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Order {
         /// Reads and writes together.
@@ -392,7 +402,17 @@ pub struct StandbyStatusResponse {
 }
 /// Nested message and enum types in `StandbyStatusResponse`.
 pub mod standby_status_response {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Role {
         /// The cluster takes writes.
@@ -463,9 +483,15 @@ pub struct StandbyChangeResponse {
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod store_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct StoreClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -485,18 +511,22 @@ pub mod store_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> StoreClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> StoreClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             StoreClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -540,7 +570,11 @@ pub mod store_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Usage");
             let mut req = request.into_request();
@@ -556,7 +590,11 @@ pub mod store_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Top");
             let mut req = request.into_request();
@@ -567,11 +605,18 @@ pub mod store_client {
         pub async fn activity(
             &mut self,
             request: impl tonic::IntoRequest<super::ActivityRequest>,
-        ) -> std::result::Result<tonic::Response<super::ActivityResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ActivityResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Activity");
             let mut req = request.into_request();
@@ -584,11 +629,18 @@ pub mod store_client {
         pub async fn set_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::SetQuotaRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/SetQuota");
             let mut req = request.into_request();
@@ -599,30 +651,50 @@ pub mod store_client {
         pub async fn remove_quota(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveQuotaRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveQuotaResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveQuotaResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/RemoveQuota");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/RemoveQuota",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "RemoveQuota"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "RemoveQuota"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the quotas of the prefixes that the caller may read, and how much of them is used.
         pub async fn list_quotas(
             &mut self,
             request: impl tonic::IntoRequest<super::ListQuotasRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListQuotasResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListQuotasResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/ListQuotas");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/ListQuotas",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "ListQuotas"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "ListQuotas"));
             self.inner.unary(req, path, codec).await
         }
         /// As Usage, with the size of the history and with the prefixes that have only history left. It visits every
@@ -634,7 +706,11 @@ pub mod store_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Space");
             let mut req = request.into_request();
@@ -649,7 +725,11 @@ pub mod store_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Load");
             let mut req = request.into_request();
@@ -660,13 +740,22 @@ pub mod store_client {
         pub async fn set_limits(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLimitsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetQuotaResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotaResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/SetLimits");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/SetLimits",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "SetLimits"));
             self.inner.unary(req, path, codec).await
@@ -675,15 +764,25 @@ pub mod store_client {
         pub async fn list_limits(
             &mut self,
             request: impl tonic::IntoRequest<super::ListQuotasRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListLimitsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListLimitsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/ListLimits");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/ListLimits",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "ListLimits"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "ListLimits"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the version of etcd-rs itself that members run. Any user may call it.
@@ -694,7 +793,11 @@ pub mod store_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/Builds");
             let mut req = request.into_request();
@@ -705,15 +808,25 @@ pub mod store_client {
         pub async fn standby_status(
             &mut self,
             request: impl tonic::IntoRequest<super::StandbyStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::StandbyStatusResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyStatusResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/StandbyStatus");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyStatus",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyStatus"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyStatus"));
             self.inner.unary(req, path, codec).await
         }
         /// Fences the source of a standby, and takes over its writes. If this fails, the source is as before within a few
@@ -721,45 +834,75 @@ pub mod store_client {
         pub async fn standby_promote(
             &mut self,
             request: impl tonic::IntoRequest<super::StandbyPromoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::StandbyChangeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/StandbyPromote");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyPromote",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyPromote"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyPromote"));
             self.inner.unary(req, path, codec).await
         }
         /// Makes this cluster refuse writes, so that a snapshot has all of them.
         pub async fn standby_fence(
             &mut self,
             request: impl tonic::IntoRequest<super::StandbyFenceRequest>,
-        ) -> std::result::Result<tonic::Response<super::StandbyChangeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/StandbyFence");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyFence",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFence"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFence"));
             self.inner.unary(req, path, codec).await
         }
         /// Makes a fenced cluster the standby of a cluster that has its data, or gives a standby other URLs.
         pub async fn standby_follow(
             &mut self,
             request: impl tonic::IntoRequest<super::StandbyFollowRequest>,
-        ) -> std::result::Result<tonic::Response<super::StandbyChangeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/etcdrs.v1.Store/StandbyFollow");
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyFollow",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFollow"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFollow"));
             self.inner.unary(req, path, codec).await
         }
     }

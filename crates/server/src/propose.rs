@@ -107,7 +107,7 @@ impl Submission for Sent {
         let awaited_until =
             |id| waiting.waiters.awaited_until(id, now).inspect(|until| first = first.min(*until));
         // A leader refuses an entry that arrives later. The next attempt has only the requests that are still awaited.
-        let until = self.entry.keep_awaited(awaited_until)?.min(first + SHARED_ENTRY_GRACE);
+        let until = self.entry.keep_awaited(awaited_until)?.min(first.saturating_add(SHARED_ENTRY_GRACE));
         Some(Awaited { data: self.entry.bytes.clone(), patience: Some(until.saturating_sub(now)) })
     }
 

@@ -14,8 +14,10 @@ pub fn journal(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use super::journal;
+
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("db_journal", super::journal);
+        smoke::run("db_journal", journal);
     }
 }

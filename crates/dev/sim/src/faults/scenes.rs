@@ -1,4 +1,4 @@
-//! The moments at which [lasting](super::lasting) faults begin. The operator acts at once on what the members tell.
+//! The moments at which [`lasting`] faults begin. The operator acts at once on what the members tell.
 
 use api::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse, MoveLeaderRequest, MoveLeaderResponse};
 use futures_util::future::join_all;

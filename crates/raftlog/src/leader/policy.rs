@@ -1,4 +1,4 @@
-//! Decides when a leader hands over, and to whom. It reads no clock and calls nobody; `tests/policy/` has its scripts.
+//! Decides when a leader hands over, and to which voter. The policy does no I/O; `tests/policy/` has its scripts.
 //!
 //! | reason, the most urgent first | the successor |
 //! |---|---|

@@ -70,7 +70,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Adds a change for which nobody waits. An idle writer leaves it to the next batch.
+    /// Adds a change without waking the writer. The next batch contains the change.
     pub(crate) fn push_for_later(&self, step: Step) {
         let mut state = self.lock();
         state.bytes += step.bytes();

@@ -80,7 +80,7 @@ impl Standby {
         self.link.report(format!("{}: {}", member.url, cause(failure)));
     }
 
-    /// Waits until a member does not respond any more. The link also gives up a slow member, but work that began anew
+    /// Waits until a member of the source stops responding. The link also drops a slow member, but restarting the work
     /// each time would keep the source slow.
     async fn falls_silent(&self, member: &Arc<SourceMember>) -> Failure {
         self.link.loses(member).await;

@@ -3,11 +3,9 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey};
 
-use super::jwt::{Jwt, Keys};
+use super::jwt::{Jwt, Keys, provider};
 use super::options::{JwtOptions, Kind, parse};
 use super::{Now, Provider, Tokens, simple};
 
@@ -34,11 +32,8 @@ pub fn jwt(bytes: &[u8]) {
     static KEY: OnceLock<EncodingKey> = OnceLock::new();
     let key = KEY.get_or_init(|| EncodingKey::from_secret(SECRET));
     let signer = signer();
-    let header = BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256"}"#);
-    let message = format!("{header}.{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
-    let signature =
-        jsonwebtoken::crypto::sign(message.as_bytes(), key, Algorithm::HS256).expect("the key signs");
-    let Ok(identity) = signer.identity(&format!("{message}.{signature}"), NOW) else { return };
+    let token = provider::sign(bytes, Algorithm::HS256, key).expect("the key signs");
+    let Ok(identity) = signer.identity(&token, NOW) else { return };
     let claims = str::from_utf8(bytes).expect("claims are UTF-8");
     assert!(claims.contains("username") || claims.contains('\\'), "{claims:?}");
     let token = signer.issue(&identity, NOW).expect("there is a key");

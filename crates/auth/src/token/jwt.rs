@@ -5,13 +5,12 @@
 //! request costs; so the claims of verified tokens are cached until the keys change.
 
 mod keys;
-mod provider;
+pub(super) mod provider;
 mod seen;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use jsonwebtoken::{Header, Validation};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::keys::Keys;
@@ -21,7 +20,6 @@ use crate::{Error, Identity, Result};
 
 pub(super) struct Jwt {
     options: JwtOptions,
-    validation: Validation,
     /// The keys in use, and the tokens verified with them. The lock is never held during slow work.
     current: Mutex<Current>,
 }
@@ -63,15 +61,8 @@ impl Jwt {
     }
 
     pub(super) fn with_keys(options: JwtOptions, keys: Keys) -> Self {
-        provider::install();
-        let mut validation = Validation::new(options.algorithm);
-        validation.required_spec_claims.clear();
-        // `Claims::check` compares the times with the caller's clock.
-        validation.validate_exp = false;
-        validation.validate_nbf = false;
-        validation.validate_aud = false;
         let current = Current { keys: Arc::new(keys), seen: Seen::default() };
-        Self { options, validation, current: Mutex::new(current) }
+        Self { options, current: Mutex::new(current) }
     }
 
     pub(super) fn identity(&self, token: &str, now: Duration) -> Result<Identity> {
@@ -92,8 +83,8 @@ impl Jwt {
         let key = keys.private.as_ref().ok_or(Error::VerifyOnlyKey)?;
         let exp = now.saturating_add(self.options.ttl).as_secs();
         let claims = NewClaims { username: &identity.username, revision: identity.revision, exp };
-        jsonwebtoken::encode(&Header::new(self.options.algorithm), &claims, key)
-            .map_err(|_| Error::Crypto("sign a token"))
+        let claims = serde_json::to_vec(&claims).expect("strings and integers are valid JSON");
+        provider::sign(&claims, self.options.algorithm, key).ok_or(Error::Crypto("sign a token"))
     }
 
     /// Reads the key files, and replaces the keys if the files have changed.
@@ -105,9 +96,11 @@ impl Jwt {
     }
 
     fn verify(&self, token: &str, keys: &Arc<Keys>) -> Result<Claims> {
-        let raw = jsonwebtoken::decode::<RawClaims>(token, &keys.public, &self.validation)
-            .map_err(|_| Error::InvalidAuthToken)?
-            .claims;
+        let raw: RawClaims = provider::verify(token, self.options.algorithm, &keys.public)
+            // serde would also take the fields from an array.
+            .filter(|json| json.trim_ascii_start().starts_with(b"{"))
+            .and_then(|json| serde_json::from_str(str::from_utf8(&json).ok()?).ok())
+            .ok_or(Error::InvalidAuthToken)?;
         let claims = Claims::try_from(raw)?;
         let mut current = self.lock();
         // Do not cache the token if the keys were replaced meanwhile.

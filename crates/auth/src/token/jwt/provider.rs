@@ -1,12 +1,11 @@
-//! The cryptography for `jsonwebtoken`, implemented with ring, which rustls uses too: one such library in the
-//! program is enough.
+//! Signs and verifies tokens with ring, which rustls uses too: one such library in the program is enough.
 //!
-//! `jsonwebtoken` has one provider per process. If the embedding program has installed another, that one is
-//! used; it must support the same algorithms.
+//! `jsonwebtoken` only parses keys and headers. Its signatures need a global provider, which belongs to the embedding program.
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::{Error, ErrorKind, Result};
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -14,32 +13,36 @@ use ring::signature::{
     UnparsedPublicKey, VerificationAlgorithm,
 };
 
-static PROVIDER: CryptoProvider = CryptoProvider {
-    signer_factory: |algorithm, key| Signer::new(*algorithm, key).map(|signer| Box::new(signer) as _),
-    verifier_factory: |algorithm, key| Verifier::new(*algorithm, key).map(|verifier| Box::new(verifier) as _),
-    key_utils: KeyUtils::new_unimplemented(),
-};
+/// A token with these claims.
+pub(in crate::token) fn sign(claims: &[u8], algorithm: Algorithm, key: &EncodingKey) -> Option<String> {
+    let header = serde_json::to_vec(&Header::new(algorithm)).ok()?;
+    let message = [&header[..], claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = PrivateKey::new(algorithm, key).ok()?.sign(message.as_bytes())?;
+    Some(format!("{message}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)))
+}
 
-/// Installs ring as the provider of `jsonwebtoken`, unless the process has one.
-pub(super) fn install() {
-    if PROVIDER.install_default().is_err() {
-        // A provider is installed: this one, or one of the embedding program.
-    }
+/// The claims of a token, if it names this algorithm and has a valid signature.
+pub(super) fn verify(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Option<Vec<u8>> {
+    jsonwebtoken::decode_header(token).ok().filter(|header| header.alg == algorithm)?;
+    let (message, signature) = token.rsplit_once('.')?;
+    let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?;
+    let verified = match PublicKey::new(algorithm, key).ok()? {
+        // ring compares HMACs in constant time.
+        PublicKey::Hmac(key) => hmac::verify(&key, message.as_bytes(), &signature),
+        PublicKey::Signature(key) => key.verify(message.as_bytes(), &signature),
+    };
+    verified.ok()?;
+    BASE64_URL_SAFE_NO_PAD.decode(message.split_once('.')?.1).ok()
 }
 
 /// The public key of a private key.
 pub(super) fn public_key(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey> {
-    Ok(match Signer::new(algorithm, key)?.key {
+    Ok(match PrivateKey::new(algorithm, key)? {
         PrivateKey::Hmac(_) => DecodingKey::from_secret(key.as_bytes()),
         PrivateKey::Rsa(pair, _) => DecodingKey::from_rsa_der(pair.public().as_ref()),
         PrivateKey::Ec(pair) => DecodingKey::from_ec_der(pair.public_key().as_ref()),
         PrivateKey::Ed(pair) => DecodingKey::from_ed_der(pair.public_key().as_ref()),
     })
-}
-
-struct Signer {
-    algorithm: Algorithm,
-    key: PrivateKey,
 }
 
 enum PrivateKey {
@@ -49,17 +52,17 @@ enum PrivateKey {
     Ed(Ed25519KeyPair),
 }
 
-impl Signer {
+impl PrivateKey {
     fn new(algorithm: Algorithm, key: &EncodingKey) -> Result<Self> {
         if key.family() != algorithm.family() {
             return Err(ErrorKind::InvalidKeyFormat.into());
         }
         let bytes = key.as_bytes();
-        let rsa = |encoding| rsa_pair(bytes).map(|pair| PrivateKey::Rsa(Box::new(pair), encoding));
+        let rsa = |encoding| rsa_pair(bytes).map(|pair| Self::Rsa(Box::new(pair), encoding));
         let key = match algorithm {
-            Algorithm::HS256 => PrivateKey::Hmac(hmac::Key::new(hmac::HMAC_SHA256, bytes)),
-            Algorithm::HS384 => PrivateKey::Hmac(hmac::Key::new(hmac::HMAC_SHA384, bytes)),
-            Algorithm::HS512 => PrivateKey::Hmac(hmac::Key::new(hmac::HMAC_SHA512, bytes)),
+            Algorithm::HS256 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA256, bytes)),
+            Algorithm::HS384 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA384, bytes)),
+            Algorithm::HS512 => Self::Hmac(hmac::Key::new(hmac::HMAC_SHA512, bytes)),
             Algorithm::RS256 => rsa(&signature::RSA_PKCS1_SHA256)?,
             Algorithm::RS384 => rsa(&signature::RSA_PKCS1_SHA384)?,
             Algorithm::RS512 => rsa(&signature::RSA_PKCS1_SHA512)?,
@@ -68,13 +71,27 @@ impl Signer {
             Algorithm::PS512 => rsa(&signature::RSA_PSS_SHA512)?,
             Algorithm::ES256 => ec_pair(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, bytes)?,
             Algorithm::ES384 => ec_pair(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, bytes)?,
-            Algorithm::EdDSA => PrivateKey::Ed(
+            Algorithm::EdDSA => Self::Ed(
                 Ed25519KeyPair::from_pkcs8_maybe_unchecked(bytes)
                     .map_err(|_| Error::from(ErrorKind::InvalidEddsaKey))?,
             ),
             _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
         };
-        Ok(Self { algorithm, key })
+        Ok(key)
+    }
+
+    fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let random = SystemRandom::new();
+        Some(match self {
+            Self::Hmac(key) => hmac::sign(key, message).as_ref().to_vec(),
+            Self::Rsa(pair, encoding) => {
+                let mut signature = vec![0; pair.public().modulus_len()];
+                pair.sign(*encoding, &random, message, &mut signature).ok()?;
+                signature
+            }
+            Self::Ec(pair) => pair.sign(&random, message).ok()?.as_ref().to_vec(),
+            Self::Ed(pair) => pair.sign(message).as_ref().to_vec(),
+        })
     }
 }
 
@@ -87,50 +104,20 @@ fn ec_pair(algorithm: &'static EcdsaSigningAlgorithm, pkcs8: &[u8]) -> Result<Pr
     pair.map(|pair| PrivateKey::Ec(Box::new(pair))).map_err(|_| ErrorKind::InvalidEcdsaKey.into())
 }
 
-impl ::signature::Signer<Vec<u8>> for Signer {
-    fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, ::signature::Error> {
-        let random = SystemRandom::new();
-        match &self.key {
-            PrivateKey::Hmac(key) => Ok(hmac::sign(key, message).as_ref().to_vec()),
-            PrivateKey::Rsa(pair, encoding) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
-                let signed = pair.sign(*encoding, &random, message, &mut signature);
-                signed.map(|()| signature).map_err(|_| ::signature::Error::new())
-            }
-            PrivateKey::Ec(pair) => {
-                let signed = pair.sign(&random, message);
-                signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| ::signature::Error::new())
-            }
-            PrivateKey::Ed(pair) => Ok(pair.sign(message).as_ref().to_vec()),
-        }
-    }
-}
-
-impl JwtSigner for Signer {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
-    }
-}
-
-struct Verifier {
-    algorithm: Algorithm,
-    key: PublicKey,
-}
-
 enum PublicKey {
     Hmac(hmac::Key),
     Signature(UnparsedPublicKey<Vec<u8>>),
 }
 
-impl Verifier {
+impl PublicKey {
     fn new(algorithm: Algorithm, key: &DecodingKey) -> Result<Self> {
         if key.family() != algorithm.family() {
             return Err(ErrorKind::InvalidKeyFormat.into());
         }
         let bytes = key.try_get_as_bytes()?;
-        let hmac = |kind| PublicKey::Hmac(hmac::Key::new(kind, bytes));
+        let hmac = |kind| Self::Hmac(hmac::Key::new(kind, bytes));
         let signature = |kind: &'static dyn VerificationAlgorithm| {
-            PublicKey::Signature(UnparsedPublicKey::new(kind, bytes.to_vec()))
+            Self::Signature(UnparsedPublicKey::new(kind, bytes.to_vec()))
         };
         let key = match algorithm {
             Algorithm::HS256 => hmac(hmac::HMAC_SHA256),
@@ -147,24 +134,7 @@ impl Verifier {
             Algorithm::EdDSA => signature(&signature::ED25519),
             _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
         };
-        Ok(Self { algorithm, key })
-    }
-}
-
-impl ::signature::Verifier<Vec<u8>> for Verifier {
-    /// ring compares HMACs in constant time.
-    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), ::signature::Error> {
-        let verified = match &self.key {
-            PublicKey::Hmac(key) => hmac::verify(key, message, signature),
-            PublicKey::Signature(key) => key.verify(message, signature),
-        };
-        verified.map_err(|_| ::signature::Error::new())
-    }
-}
-
-impl JwtVerifier for Verifier {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
+        Ok(key)
     }
 }
 

@@ -166,9 +166,8 @@ fn a_token_is_valid_from_nbf_until_exp() {
 /// Signs unusual claims with a valid key.
 fn sign(claims: &str) -> String {
     let message = [r#"{"alg":"HS256"}"#, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
-    let key = jsonwebtoken::EncodingKey::from_secret(b"a secret");
-    provider::install();
-    let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key, Algorithm::HS256).unwrap();
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"a secret");
+    let signature = BASE64_URL_SAFE_NO_PAD.encode(ring::hmac::sign(&key, message.as_bytes()));
     format!("{message}.{signature}")
 }
 
@@ -178,6 +177,7 @@ fn a_token_needs_a_user_name_and_a_revision() {
     for claims in [
         "{}",
         "[]",
+        r#"["ann",7,null,null]"#,
         "null",
         r#"{"username":"ann"}"#,
         r#"{"revision":7}"#,
@@ -253,4 +253,18 @@ fn a_sec1_key_written_by_openssl_is_accepted() {
     let jwt = Files::new(SEC1, "").jwt(Algorithm::ES384);
     let token = jwt.issue(&ann(), NOW).unwrap();
     assert_eq!(jwt.identity(&token, NOW).unwrap(), ann());
+}
+
+/// Regression: tokens took the place of the program's provider.
+#[test]
+fn the_global_provider_stays_free() {
+    use jsonwebtoken::crypto::{CryptoProvider, KeyUtils};
+    static OWN: CryptoProvider = CryptoProvider {
+        signer_factory: |_, _| panic!("the program's provider signs"),
+        verifier_factory: |_, _| panic!("the program's provider verifies"),
+        key_utils: KeyUtils::new_unimplemented(),
+    };
+    let jwt = Files::of(Algorithm::HS256).jwt(Algorithm::HS256);
+    jwt.identity(&jwt.issue(&ann(), NOW).unwrap(), NOW).unwrap();
+    assert!(OWN.install_default().is_ok());
 }

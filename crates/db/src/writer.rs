@@ -2,7 +2,7 @@
 //!
 //! Each round commits one batch, and then takes one step of the compaction and of the watchers that lag. So no work
 //! starves. A job carries the time of its call, and leases expire only up to a time whose jobs are done. So a renewal that
-//! waits behind a slow sync still counts.
+//! waits behind a slow sync still counts. The time to live restarts at the response, before which the caller cannot renew again.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -124,6 +124,7 @@ impl Writer {
     fn commit(&mut self, jobs: impl Iterator<Item = (Instant, Job)>) -> Result<usize> {
         let (mut batch, mut replies, mut done_until) =
             (self.store.write(), Vec::<Reply>::new(), self.opened.elapsed());
+        let mut renewals = Vec::new();
         for (number, (called, job)) in (1..).zip(jobs) {
             let called = called.duration_since(self.opened);
             match job {
@@ -133,7 +134,8 @@ impl Writer {
                     replies.push(reply);
                 }
                 Job::Renew(lease, reply) => {
-                    let renewed = self.lessor.renew(lease, called).map(drop).map_err(Error::from);
+                    let renewed = self.lessor.renew_queued(lease, called, self.opened.elapsed());
+                    let renewed = renewed.map(|_| renewals.push((lease, called))).map_err(Error::from);
                     replies.push(Box::new(move || drop(reply.send(renewed))));
                 }
                 Job::Watch(work) => work(&mut self.hub),
@@ -154,10 +156,34 @@ impl Writer {
             batch.compact(oldest)?;
         }
         let commit = batch.commit()?;
+        for (lease, called) in renewals {
+            // This fails if a later job has revoked the lease.
+            self.lessor.renew_queued(lease, called, self.opened.elapsed()).ok();
+        }
         replies.into_iter().for_each(|reply| reply());
         if !commit.changes.is_empty() {
             self.hub.publish(&commit).map_err(Error::storage)?;
         }
         Ok(commit.changes.iter().map(|request| request.changes.len()).sum())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a renewal that had waited for the writer succeeded, and the lease ended at once.
+    #[test]
+    fn a_renewal_in_time_counts_from_its_response() {
+        for (called, lives) in [(999, true), (1001, false)] {
+            let mut writer = Writer::open(&(Arc::new(backend::MemBackend::new()) as _), 0).unwrap();
+            let (lease, at) = (LeaseId::new(1), Duration::from_secs);
+            writer.lessor.grant(&mut backend::WriteTx::new(), lease, 1000, at(0)).unwrap();
+            writer.opened -= at(5000);
+            let job = (writer.opened + at(called), Job::Renew(lease, oneshot::channel().0));
+            writer.commit([job].into_iter()).unwrap();
+            assert_eq!(writer.lessor.contains(lease), lives);
+            assert_eq!(writer.lessor.expired(at(5999), 1), []);
+        }
     }
 }

@@ -238,10 +238,19 @@ impl Lessor {
     /// [`Error::NotPrimary`]; [`Error::NotFound`]; [`Error::Expired`] if the lease has expired, even if it is
     /// not revoked yet; [`Error::Checkpointed`] if a checkpoint of 0 must be committed first.
     pub fn renew(&self, id: LeaseId, now: Duration) -> Result<i64> {
+        self.renew_queued(id, now, now)
+    }
+
+    /// Like [`renew`](Self::renew), for a renewal that has waited since `called`. The lease must have been alive then.
+    ///
+    /// # Errors
+    /// As [`renew`](Self::renew).
+    pub fn renew_queued(&self, id: LeaseId, called: Duration, now: Duration) -> Result<i64> {
         let inner = &mut *self.lock();
+        let called = inner.time(called);
         let now = inner.running_time(now).ok_or(Error::NotPrimary)?;
         let lease = inner.leases.get_mut(&id).ok_or(Error::NotFound(id))?;
-        if lease.is_expired(now) {
+        if lease.is_expired(called) {
             return Err(Error::Expired(id));
         }
         if lease.remaining_ttl > 0 {

@@ -370,6 +370,7 @@ impl PeerHandler {
     }
 
     async fn vote(&self, message: VoteMessage) -> Result<VoteMessage, Status> {
+        self.reach.set_unreachable(false);
         let pre = message.pre;
         let request = message.into_request()?;
         let asker = request.last_log_id;

@@ -178,6 +178,7 @@ impl Transfer {
             let facts = Facts { now: started.elapsed(), ..self.facts() };
             let Some(decision) = self.policy().decide(&facts) else { continue };
             announce(decision);
+            self.reach.set_unreachable(decision.reason == Reason::Unreachable);
             let moved = self.clone().run(decision.to).await;
             // A removed member does not hear its successor.
             if let (Err(error), false) = (&moved, facts.is_removed) {

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 /// The report in a member's response to a heartbeat.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Report {
@@ -28,6 +30,8 @@ pub(crate) struct Reachability {
     pub(crate) rests: AtomicBool,
     /// Whether the leader has stopped committing.
     pub(crate) is_stuck: AtomicBool,
+    /// When this member handed over because the voters could not call it, unless one has asked for its vote since.
+    unreachable: Mutex<Option<Instant>>,
     reports: Mutex<BTreeMap<u64, Report>>,
 }
 
@@ -35,6 +39,19 @@ impl Reachability {
     /// Whether this member cannot reach `leader`, but could elect another one.
     pub(crate) fn has_lost(&self, leader: u64) -> bool {
         self.lost_leader.load(Ordering::Relaxed) == leader
+    }
+
+    pub(crate) fn set_unreachable(&self, is_unreachable: bool) {
+        *self.unreachable.lock().unwrap_or_else(PoisonError::into_inner) = is_unreachable.then(Instant::now);
+    }
+
+    /// Whether this member was found unreachable within this time. It hears no successor, so it would stand again, and
+    /// end each election that waits for a slow disk. Later it must stand, because the others may need it.
+    pub(crate) fn abstains(&self, time: Duration) -> bool {
+        self.unreachable
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|since| since.elapsed() < time)
     }
 
     pub(crate) fn told(&self, by: u64, report: Report) {

@@ -3,6 +3,7 @@
 mod builder;
 pub(crate) mod change_handler;
 mod error;
+mod founders;
 mod machine;
 pub(crate) mod state_file;
 
@@ -11,6 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Shared};
+use host::JoinedThread;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
 pub use self::builder::ReplicaBuilder;
@@ -26,8 +31,9 @@ use crate::writes::proposal_queue::deadline_after;
 
 /// A member of a cluster that replicates a [`Machine`]. Clones are handles to the same member.
 ///
-/// The member runs until [`shutdown`](Self::shutdown) is called, the last handle is dropped, or it
-/// [fails](Self::failed). The example `replicated_counter` runs a cluster.
+/// The member runs until [`shutdown`](Self::shutdown) is called, its handles and the futures of its commands are dropped,
+/// or it [fails](Self::failed). It has its own threads, so it does not depend on the runtime that opened it. The example
+/// `replicated_counter` runs a cluster.
 pub struct Replica<M: Machine> {
     node: Arc<Node>,
     machine: Arc<SharedMachine<M>>,
@@ -36,12 +42,16 @@ pub struct Replica<M: Machine> {
     has_tls: bool,
     timeout: Duration,
     change_timeout: Duration,
+    runtime: Handle,
+    /// Dropping the sender ends the thread of `runtime`. The handle on that thread has `None`.
+    thread: Option<Arc<(oneshot::Sender<()>, JoinedThread)>>,
 }
 
 impl<M: Machine> Clone for Replica<M> {
     fn clone(&self) -> Self {
         let (node, machine) = (Arc::clone(&self.node), Arc::clone(&self.machine));
-        Self { node, machine, listening: self.listening.clone(), ..*self }
+        let (runtime, thread) = (self.runtime.clone(), self.thread.clone());
+        Self { node, machine, runtime, thread, listening: self.listening.clone(), ..*self }
     }
 }
 
@@ -71,8 +81,11 @@ impl<M: Machine> Replica<M> {
     ) -> impl Future<Output = Result<M::Output, ReplicaError>> + Send + use<M, C> {
         let (entry, ticket) = self.machine.register(command.as_ref());
         let (proposal, deadline) = (self.node.propose(entry), deadline_after(self.timeout));
+        // The proposal uses a timer of the member's runtime.
+        let thread = self.thread.clone();
         async move {
             let proposed = timeout_at(deadline, proposal).await;
+            drop(thread);
             // The command may have been applied although the response of the leader was lost.
             ticket.output().ok_or(match proposed {
                 Ok(Ok(_)) => ReplicaError::OutputLost,
@@ -104,15 +117,15 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// Fails if the id or the URL is taken, or after the [`change_timeout`](ReplicaBuilder::change_timeout). A member that has
-    /// not caught up then stays a learner, which does not count for the quorum.
+    /// Fails if the id or the URL is taken, if the URL leads to another member or cluster, or after the
+    /// [`change_timeout`](ReplicaBuilder::change_timeout). A new member then stays a learner, which does not count for the quorum.
     pub async fn add_voter(&self, id: u64, url: impl Into<String>) -> Result<(), ReplicaError> {
         let url = url.into();
         builder::check_url(&url, self.has_tls).map_err(ReplicaError::Refused)?;
         if self.listening.is_none() {
             return Err(ReplicaError::Refused(builder::NO_LISTENER.to_owned()));
         }
-        ChangeRequest { id, url: Some(url), is_repeated: false }.send(&self.node, self.change_timeout).await
+        self.change(id, Some(url)).await
     }
 
     /// Removes a voter or a learner, which then [fails](Self::failed) with [`Error::Removed`]. The call works on any member.
@@ -122,7 +135,15 @@ impl<M: Machine> Replica<M> {
     /// Fails for an unknown id and for the last voter. Fails after the [`change_timeout`](ReplicaBuilder::change_timeout)
     /// if no majority of the remaining voters responds.
     pub async fn remove(&self, id: u64) -> Result<(), ReplicaError> {
-        ChangeRequest { id, url: None, is_repeated: false }.send(&self.node, self.change_timeout).await
+        self.change(id, None).await
+    }
+
+    /// Runs on the member's runtime, because the request may open a connection that outlasts the caller's runtime.
+    async fn change(&self, id: u64, url: Option<String>) -> Result<(), ReplicaError> {
+        let (node, timeout, mut task) = (Arc::clone(&self.node), self.change_timeout, JoinSet::new());
+        let request = ChangeRequest { id, url, is_repeated: false };
+        task.spawn_on(async move { request.send(&node, timeout).await }, &self.runtime);
+        task.join_next().await.and_then(Result::ok).unwrap_or(Err(ReplicaError::Stopped))
     }
 
     /// The members, as far as this member knows.

@@ -13,9 +13,11 @@ use prost::Message;
 use tokio::time::sleep;
 
 use super::ReplicaError;
+use super::founders::Founders;
 use crate::config::Member;
 use crate::dial::RequestHandler;
 use crate::error::{CallError, Error};
+use crate::network::links::MISMATCH;
 use crate::node::Node;
 use crate::writes::change::{Change, ChangeError};
 
@@ -26,7 +28,7 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// The response is empty on success. Otherwise it says what the change waits for. An error is final.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ChangeRequest {
-    #[prost(uint64, tag = "1")]
+    #[prost(uint64, required, tag = "1")]
     pub(super) id: u64,
     /// The URL of a new voter; `None` removes the member.
     #[prost(string, optional, tag = "2")]
@@ -116,6 +118,11 @@ impl ChangeRequest {
             node.change_membership_after(basis, change, Bytes::new()).await.map_err(failed)?;
         }
         if !membership.voters.contains(&id) {
+            // An empty request only shows the caller why the new member does not respond.
+            if let Err(error) = node.call(id, Bytes::new(), CALL_TIMEOUT / 2).await {
+                let why = format!("learner {id:x}: {error}");
+                return if why.contains(MISMATCH) { refuse(why) } else { Err(ReplicaError::Unfinished(why)) };
+            }
             node.change_membership(Change::Promote { id }, Bytes::new()).await.map_err(waits)?;
         }
         Ok(())
@@ -126,11 +133,12 @@ pub(super) struct ChangeHandler {
     /// The node owns its handler, and must stop with the last handle of the application.
     node: OnceLock<Weak<Node>>,
     election_timeout: Duration,
+    founders: Founders,
 }
 
 impl ChangeHandler {
-    pub(super) fn new(election_timeout: Duration) -> Self {
-        Self { node: OnceLock::new(), election_timeout }
+    pub(super) fn new(election_timeout: Duration, founders: Founders) -> Self {
+        Self { node: OnceLock::new(), election_timeout, founders }
     }
 
     pub(super) fn connect(&self, node: &Arc<Node>) {
@@ -139,9 +147,20 @@ impl ChangeHandler {
 }
 
 impl RequestHandler for ChangeHandler {
+    fn introduction(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.founders.get())
+    }
+
+    fn admit(&self, _from: u64, introduction: &[u8]) -> Result<(), String> {
+        self.founders.admit(introduction)
+    }
+
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (node, election_timeout) = (self.node.get().and_then(Weak::upgrade), self.election_timeout);
         async move {
+            if request.is_empty() {
+                return Ok(request);
+            }
             let request = ChangeRequest::decode(request).map_err(|error| error.to_string())?;
             let Some(node) = node else { return Ok("the leader has stopped".into()) };
             match request.execute(&node, election_timeout).await {

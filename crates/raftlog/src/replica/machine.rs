@@ -11,8 +11,10 @@ use bytes::Bytes;
 use host::Host;
 use tokio::sync::RwLock;
 
+use super::founders::Founders;
 use super::state_file;
-use crate::application::{Application, ApplicationError, Applied, Entry};
+use crate::application::{Application, ApplicationError, Applied, Entry, LogId};
+use crate::config::Member;
 use crate::error::{Error, Result};
 
 /// A state in memory that a [`Replica`](crate::Replica) replicates.
@@ -96,6 +98,7 @@ impl<M: Machine> Drop for Ticket<M> {
 
 pub(super) struct MachineApplication<M: Machine> {
     pub(super) shared: Arc<SharedMachine<M>>,
+    pub(super) founders: Founders,
     dir: PathBuf,
     applied: Applied,
 }
@@ -104,7 +107,8 @@ const PANICKED: &str = "the machine has panicked";
 
 impl<M: Machine> MachineApplication<M> {
     pub(super) fn open(dir: PathBuf, initial: M) -> Result<Self> {
-        let saved = state_file::read(&dir, M::load);
+        let founders = Founders::default();
+        let saved = Self::load(&dir, &founders);
         let saved = saved.map_err(|error| Error::Application {
             operation: "loading the machine",
             source: Arc::new(error),
@@ -112,13 +116,31 @@ impl<M: Machine> MachineApplication<M> {
         let (applied, machine) = saved.unwrap_or((Applied::default(), initial));
         let outputs = Outputs { next_tag: u128::from(Host::REAL.random()) << 64, awaited: BTreeMap::new() };
         let shared = SharedMachine { machine: RwLock::new(Some(machine)), outputs: Mutex::new(outputs) };
-        Ok(Self { shared: Arc::new(shared), dir, applied })
+        Ok(Self { shared: Arc::new(shared), founders, dir, applied })
+    }
+
+    /// Saves the initial state as entry 0 of a new cluster. Added members then get it in a snapshot.
+    pub(super) fn found(&mut self, voters: &BTreeMap<u64, Member>) -> Result<()> {
+        self.founders.learn(Founders::checksum(voters));
+        self.applied.last = Some(LogId { term: 1, index: 0 });
+        self.save(&self.dir)
+            .map_err(|error| Error::Application { operation: "saving the machine", source: error.into() })
+    }
+
+    fn load(dir: &Path, founders: &Founders) -> io::Result<Option<(Applied, M)>> {
+        state_file::read(dir, |mut from| {
+            founders.learn(state_file::array(&mut from)?);
+            M::load(from)
+        })
     }
 
     fn save(&self, dir: &Path) -> Result<(), ApplicationError> {
-        let machine = self.shared.machine.blocking_read();
+        // Only this thread takes the lock for writing.
+        let machine = self.shared.machine.try_read()?;
         let machine = machine.as_ref().ok_or(PANICKED)?;
-        Ok(state_file::write(dir, &self.applied, |to| machine.save(to))?)
+        Ok(state_file::write(dir, &self.applied, |to| {
+            to.write_all(&self.founders.get()).and_then(|()| machine.save(to))
+        })?)
     }
 }
 
@@ -155,7 +177,7 @@ impl<M: Machine> Application for MachineApplication<M> {
 
     fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
         let (applied, machine) =
-            state_file::read(dir, M::load)?.ok_or("the snapshot was not written by a replica")?;
+            Self::load(dir, &self.founders)?.ok_or("the snapshot was not written by a replica")?;
         *self.shared.machine.blocking_write() = Some(machine);
         self.applied = applied;
         self.flush()

@@ -1,12 +1,12 @@
 //! The file in which a replica saves its machine.
 //!
 //! ```text
-//! "machine1" │ length: u64 │ applied position │ what the machine has written │ CRC-32C of all that: u32
+//! "machine1" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
 //! ```
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use crc32c::Crc32cWriter;
@@ -22,11 +22,10 @@ pub(super) fn write(
     applied: &Applied,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    // The log has not created the directory if it is on another disk.
-    if !dir.exists() {
-        fs::create_dir_all(dir)?;
-        durable::sync_name(dir)?;
-    }
+    // The first state is saved before the log exists.
+    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    missing.into_iter().try_for_each(durable::sync_name)?;
     let path = dir.join(NAME);
     let temporary = path.with_extension("tmp");
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
@@ -74,7 +73,7 @@ pub(crate) fn decode<M>(
     Ok((Applied::from_bytes(&applied)?, load(&mut content)?))
 }
 
-fn array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
+pub(super) fn array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     from.read_exact(&mut bytes).map(|()| bytes)
 }

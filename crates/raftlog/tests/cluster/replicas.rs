@@ -1,9 +1,12 @@
 //! Replicas, with real ports. The kills and lost disks are in the crate `e2e`.
 
 use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
-use raftlog::{Config, Error, Machine, Replica, ReplicaError};
+use raftlog::{Config, Error, Machine, Replica, ReplicaBuilder, ReplicaError};
 use tokio::net::TcpListener;
 
 use crate::{TIMEOUT, soon};
@@ -53,7 +56,7 @@ async fn a_cluster_with_tls_grows_by_snapshots_keeps_the_order_and_shrinks() {
             try_join_all((0..1100).map(|_| replica.propose(""))).await.unwrap();
             replica.propose(vec![1; 100_000]).await.unwrap();
             soon("a purge", async {
-                while replica.status().purged.is_none() {
+                while replica.status().purged.is_none_or(|purged| purged.index == 0) {
                     tokio::task::yield_now().await;
                 }
             })
@@ -91,4 +94,71 @@ async fn a_single_replica_takes_commands_at_once_and_hides_the_state_after_a_pan
     assert!(replica.propose("panic").await.unwrap_err().may_be_applied());
     assert_eq!(replica.read(|tape| tape.0.len()).await, Err(ReplicaError::Stopped));
     replica.shutdown().await.unwrap_err();
+}
+
+/// A port that stays taken while its member restarts.
+struct ReplicaPort(std::net::TcpListener);
+
+impl ReplicaPort {
+    fn new() -> Self {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        Self(listener)
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}", self.0.local_addr().unwrap())
+    }
+
+    fn member(&self, id: u64, dir: &Path, election_timeout: Duration) -> ReplicaBuilder<Tape> {
+        let config = Config::new(id, 7, dir.join(id.to_string()));
+        Replica::builder(Config { proposal_timeout: TIMEOUT, election_timeout, ..config })
+            .listen(TcpListener::from_std(self.0.try_clone().unwrap()).unwrap())
+    }
+}
+
+/// Regression: each of these mistakes gave a member a different state, or made it useless, without an error.
+#[tokio::test]
+async fn wrong_settings_are_harmless_or_refused() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| ReplicaPort::new()));
+    let port = |id: u64| &ports[usize::try_from(id).unwrap() - 1];
+    let member = |id| port(id).member(id, dir.path(), Duration::from_millis(500));
+    let found = |id| member(id).bootstrap([(id, port(id).url())]).open(Tape(b"first".into()));
+    let (first, other) = tokio::try_join!(found(1), found(3)).unwrap();
+    let second = member(2).open(Tape(b"ignored".into())).await.unwrap();
+    first.add_voter(2, port(2).url()).await.unwrap();
+    assert_eq!(second.read(|tape| tape.0.clone()).await.unwrap(), b"first");
+
+    let refused = second.add_voter(3, port(3).url()).await;
+    assert!(
+        matches!(&refused, Err(ReplicaError::Refused(why)) if why.contains("`bootstrap`")),
+        "{refused:?}"
+    );
+    assert_eq!(other.membership().members.len(), 1);
+
+    first.shutdown().await.unwrap();
+    let tls = tls::self_signed(&dir.path().join("tls"), &["127.0.0.1".to_owned()], 1).unwrap();
+    for builder in [Replica::builder(Config::single(1, 7, dir.path().join("1"))), member(1).tls(tls)] {
+        assert!(matches!(builder.open(Tape::default()).await, Err(Error::Config(_))));
+    }
+    for _ in 0..3 {
+        let emptied =
+            port(1).member(1, &dir.path().join("new disk"), TIMEOUT).bootstrap([(1, port(1).url())]);
+        let opened = emptied.open(Tape::default()).await;
+        assert!(matches!(opened, Err(Error::LogReplaced { .. })), "{opened:?}");
+    }
+}
+
+/// Regression: a replica kept its threads and its directory if its start was cancelled or its runtime ended.
+#[test]
+fn a_dropped_replica_has_stopped_at_the_end_of_the_runtime() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config { proposal_timeout: TIMEOUT, ..Config::single(1, 7, dir.path()) };
+    let open = || Replica::builder(config.clone()).open(Tape::default());
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for length in 1..=2 {
+        runtime().block_on(async { drop(open().now_or_never()) });
+        let proposal = runtime().block_on(open()).unwrap().propose("x");
+        assert_eq!(runtime().block_on(proposal), Ok(length));
+    }
 }

@@ -341,7 +341,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if self.log.pace().awaits_election(self.confirm_timeout)
-            || self.reach.abstains(2 * self.confirm_timeout)
+            || self.reach.abstains(6 * self.confirm_timeout)
         {
             return Ok(VoteResponse::new(Vote::new(0, self.target), None, false));
         }

@@ -25,9 +25,10 @@
 //! read. So a proxy in front of a live leader that refuses connections for a moment only costs an election.
 //!
 //! If several followers started an election at the same time, the votes would be split. So of two followers
-//! that have lost the leader, the one with the longer log requests votes, or the one with the greater id.
+//! that have lost the leader, the one with the longer log requests votes, or the one with the greater id. A
+//! follower that stands already goes first.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -63,14 +64,14 @@ pub(crate) struct Failover {
     pub(crate) is_enabled: bool,
     /// Notified when the leader may have died.
     pub(crate) suspicion: Notify,
+    /// The vote of the last leader against which this member has stood. openraft publishes the next vote only after a sync.
+    pub(crate) opposed: Mutex<Option<Vote>>,
 }
 
 impl Failover {
     /// Runs until openraft stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut leadership = self.leadership.clone();
-        // The vote of the last leader that was replaced. openraft publishes the next vote a little later.
-        let mut replaced = None;
         loop {
             let followed = leadership.borrow_and_update().leader.filter(|leader| *leader != self.id);
             tokio::select! {
@@ -78,10 +79,12 @@ impl Failover {
                 Some(()) = self.silence(followed) => {}
                 changed = leadership.changed() => if changed.is_err() { return } else { continue },
             }
-            let Some(leader) = self.leader().filter(|leader| replaced != Some(*leader)) else { continue };
+            let Some(leader) = self.leader().filter(|leader| *self.opposed() != Some(*leader)) else {
+                continue;
+            };
             tokio::select! {
                 biased;
-                is_replaced = self.replace_if_dead(leader) => replaced = is_replaced.then_some(leader).or(replaced),
+                () = self.replace_if_dead(leader) => {}
                 // Calls of a silent leader must not delay the check of its successor.
                 _ = leadership.wait_for(|now| now.term > leader.leader_id.term) => {}
             }
@@ -105,29 +108,33 @@ impl Failover {
         (self.is_enabled && vote.committed && vote.leader_id.voted_for != self.id).then_some(vote)
     }
 
+    fn opposed(&self) -> MutexGuard<'_, Option<Vote>> {
+        self.opposed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn last(&self) -> Option<LogIdRecord> {
         self.log.positions().last.map(LogIdRecord::new)
     }
 
-    /// Starts an election if the process of the leader has ended. Returns whether it did.
-    async fn replace_if_dead(&self, vote: Vote) -> bool {
+    /// Starts an election if the process of the leader has ended.
+    async fn replace_if_dead(&self, vote: Vote) {
         let leader = vote.leader_id.voted_for;
         let voters = self.membership.borrow().voters.clone();
         if !voters.contains(&self.id) || !self.is_gone(leader).await {
-            return false;
+            return;
         }
         let others = voters.iter().filter(|id| ![self.id, leader].contains(id));
         let answers = join_all(others.map(|id| self.ask(*id, vote))).await;
         let answers: Vec<LostLeaderResponse> = answers.into_iter().flatten().collect();
         let lost = 1 + answers.iter().filter(|answer| answer.lost).count();
         if lost <= voters.len() / 2 || answers.iter().any(|answer| answer.stands) {
-            return false;
+            return;
         }
         tracing::info!(leader = %format!("{leader:x}"), "the process of the leader has ended; starting an election");
         let request = TransferLeaderRequest::<TypeConfig>::new(vote, self.id, None);
+        *self.opposed() = Some(vote);
         // An error means that openraft has stopped, or that there is another leader.
         self.raft.handle_transfer_leader(request).await.ok();
-        true
     }
 
     /// Whether a member refuses connections at all its URLs. Calls it repeatedly, because a process that ends
@@ -168,7 +175,8 @@ impl Failover {
         let position = |last: Option<LogIdRecord>| last.map(LogIdRecord::into_log_id);
         let stands = lost
             && self.membership.borrow().voters.contains(&self.id)
-            && (position(self.last()), self.id) > (position(request.last), from);
+            && (*self.opposed() == leader
+                || (position(self.last()), self.id) > (position(request.last), from));
         if stands {
             self.suspicion.notify_one();
         }

@@ -314,6 +314,7 @@ impl NodeContext {
             election_timeout: config.election_timeout,
             is_enabled: config.immediate_failover,
             suspicion: Notify::new(),
+            opposed: std::sync::Mutex::default(),
         });
         parts.spawn("silent leader", silent_leader::replace(Arc::clone(&failover)));
         parts.spawn("failover", Arc::clone(&failover).run());

@@ -94,6 +94,20 @@ async fn members_with_slow_disks_replace_their_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_with_slow_disks_replace_a_leader_whose_port_is_blocked() {
+    for sync in SLOW {
+        for attempts in [Attempts::AreRefused, Attempts::Hang] {
+            let (members, [leader, follower, _]) = with_syncs([0, 0, sync]).await;
+            members.pipes.cut(Cuts { attempts, deaf: Some(leader), ..Cuts::default() });
+            let limit = 10 * ELECTION + 10 * sync * MILLISECOND;
+            let written = tokio::time::timeout(limit, members.write(follower)).await;
+            assert!(written.is_ok(), "syncs of {sync} ms, attempts {attempts:?}");
+            members.close().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn members_are_stuck_while_their_disks_hang() {
     for count in [1, 3] {
         let members = Members::open_of(count, |_| {}).await;

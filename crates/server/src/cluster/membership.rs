@@ -286,6 +286,8 @@ impl Membership {
                 match self.node.transfer_leadership(to).await {
                     Ok(()) => return Ok(()),
                     Err(TransferError::Stopped) => return Err(status::STOPPED.into()),
+                    // The target may still win the election that the transfer has begun.
+                    Err(TransferError::NotLeader) => {}
                     Err(error) => tracing::warn!(%error, "leadership transfer failed; will retry"),
                 }
                 let other = leadership.wait_for(|leadership| leadership.leader == Some(to));

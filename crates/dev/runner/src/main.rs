@@ -56,6 +56,9 @@ fn main() -> Result<ExitCode> {
     tests.retain(|test| etcds.contains_key(test.group));
     tests.retain(|test| patterns.is_empty() || patterns.iter().any(|pattern| test.id.contains(pattern)));
     ensure!(!tests.is_empty(), "no test matches");
+    for pattern in patterns {
+        ensure!(tests.iter().any(|test| test.id.contains(pattern)), "no test matches {pattern}");
+    }
 
     let verdicts = run_all(&tests, &etcds, &is_interrupted);
     let count = |kind| verdicts.iter().filter(|verdict| **verdict == kind).count();
@@ -88,6 +91,7 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
             let (verdict, word, output) = match outcome {
                 Ok(output) if output.contains(NOT_COMPARED) => (Verdict::Skipped, "SKIPPED", output),
                 Ok(_) => (Verdict::Passed, "ok", String::new()),
+                Err(_) if is_interrupted.load(Ordering::Relaxed) => continue,
                 Err(error) => (Verdict::Failed, "FAILED", format!("{error:#}\n")),
             };
             let line = format!("{word:7} {:6.1} s  {}\n", took.as_secs_f64(), test.id);

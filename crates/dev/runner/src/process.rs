@@ -1,6 +1,8 @@
-//! Runs one process with a deadline, and leaves none of its children behind.
+//! Runs one process with a deadline, and leaves none of its children or temporary files behind.
 
+use std::fs::{self, Permissions};
 use std::io::{Read as _, Seek as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +18,10 @@ const POLL: Duration = Duration::from_millis(5);
 pub(crate) fn run(mut command: Command, deadline: Duration, is_interrupted: &AtomicBool) -> Result<String> {
     // A pipe would stay open in a child that survives.
     let mut file = tempfile::tempfile()?;
+    // Some tests start programs as another user.
+    let directory = tempfile::tempdir()?;
+    fs::set_permissions(&directory, Permissions::from_mode(0o1777))?;
+    command.env("TMPDIR", directory.path());
     command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
     let (mut child, began) = (command.process_group(0).spawn()?, Instant::now());
     let pid = Pid::from_child(&child);
@@ -48,6 +54,12 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         run(command, deadline, &AtomicBool::new(false)).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_temporary_files_of_a_process_are_deleted() {
+        let made = shell("echo >\"$TMPDIR/left\" && echo \"$TMPDIR/left\"", Duration::MAX).unwrap();
+        assert!(!fs::exists(made.trim()).unwrap());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The place of a backup: a directory, or a prefix in S3, Google Cloud Storage or Azure Blob Storage.
 
+mod ca_bundle;
 mod cloud;
 mod listing;
 mod place;

@@ -9,7 +9,9 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+
+use super::ca_bundle::CaBundle;
 
 type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -41,8 +43,10 @@ impl Bucket<'_> {
         }
         let objects: Arc<dyn ObjectStore> = match self.scheme {
             "s3" => {
-                let options = ca_bundle()?.into_iter().fold(options, ClientOptions::with_root_certificate);
                 let mut builder = configured!(AmazonS3Builder::new(), "AWS_", options);
+                if let Some(bundle) = CaBundle::from_env()? {
+                    builder = builder.with_http_connector(bundle);
+                }
                 let is_http =
                     |key| builder.get_config_value(&key).is_some_and(|url| url.starts_with("http://"));
                 if is_http(AmazonS3ConfigKey::Endpoint) || is_http(AmazonS3ConfigKey::S3Endpoint) {
@@ -104,17 +108,6 @@ fn fault(name: &str, value: &str) -> Option<&'static str> {
 
 pub(super) fn is_plain_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-}
-
-fn ca_bundle() -> Result<Vec<Certificate>, String> {
-    let path = std::env::var("AWS_CA_BUNDLE").unwrap_or_default();
-    let path = path.trim();
-    if path.is_empty() {
-        return Ok(Vec::new());
-    }
-    let text = std::fs::read(path).map_err(|error| format!("AWS_CA_BUNDLE: cannot read {path}: {error}"))?;
-    let certificates = Certificate::from_pem_bundle(&text).ok().filter(|all| !all.is_empty());
-    certificates.ok_or_else(|| format!("AWS_CA_BUNDLE: {path} has no certificate in PEM format"))
 }
 
 #[cfg(test)]

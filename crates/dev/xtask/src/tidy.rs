@@ -21,7 +21,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("backend", &["durable", "rocksdb"]),
     (
         "backup",
-        &["api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve", "state"],
+        &[
+            "api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve", "state",
+            "tls",
+        ],
     ),
     ("bench", &["api", "db"]),
     ("boltdb", &[]),

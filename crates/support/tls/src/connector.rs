@@ -81,6 +81,12 @@ impl Connector {
         Ok(Self { config, server_name, limit })
     }
 
+    /// The current configuration for a library that does its own handshakes, all with this `host`.
+    #[must_use]
+    pub fn config_for(&self, host: &str) -> ClientConfig {
+        self.config.current().for_host(host.trim_matches(['[', ']']))
+    }
+
     /// Does the handshake with a server that was dialed as `host`, after reloading changed files.
     ///
     /// # Errors

@@ -12,7 +12,8 @@ use super::{Backup, logs};
 
 const CERTIFICATES: &str = "mkdir -p .minio/certs
 new() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \"$@\"; }
-new -subj /CN=ca -keyout ca.key -out ca.crt
+new -subj /CN=ca -keyout ca.key -out ca.crt -addext subjectAltName=IP:127.0.0.1
+new -subj /CN=ca -keyout other.key -out other.crt -addext subjectAltName=IP:127.0.0.1
 new -subj /CN=minio -keyout .minio/certs/private.key -out .minio/certs/public.crt -CA ca.crt -CAkey ca.key \
     -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
 
@@ -80,7 +81,7 @@ fn a_bucket_may_have_a_private_ca_and_object_lock() {
         };
         sh(CERTIFICATES);
         backup.variables.push(("AWS_CA_BUNDLE", "ca.crt".to_owned()));
-        let _server = minio(&backup, &address).await;
+        let server = minio(&backup, &address).await;
         sh(LOCKED_BUCKET);
         backup.location = "s3://locked/prod".to_owned();
         // The first write of a process is one request, or has parts.
@@ -93,6 +94,21 @@ fn a_bucket_may_have_a_private_ca_and_object_lock() {
         backup.finish(backup.begin(&member, "").await, &member).await;
         backup.variables.pop();
         backup.refuses("list @", "certificate");
+
+        // Regression: a server was refused if its own certificate was the trusted CA.
+        drop(server);
+        sh("cp ca.key .minio/certs/private.key; cp ca.crt .minio/certs/public.crt");
+        backup.variables.push(("AWS_CA_BUNDLE", "ca.crt".to_owned()));
+        let _server = minio(&backup, &address).await;
+        backup.says("verify @");
+        for wrong in [
+            ("AWS_CA_BUNDLE", "other.crt".to_owned()),
+            ("AWS_ENDPOINT_URL", format!("https://{}", address.replace("127.0.0.1", "localhost"))),
+        ] {
+            backup.variables.push(wrong);
+            backup.refuses("list @", "certificate");
+            backup.variables.pop();
+        }
     });
 }
 

@@ -1,8 +1,9 @@
 //! Polls for what a watch does not show. Calls that may take long run beside the polls.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -19,6 +20,28 @@ const USERS_ROUNDS: usize = 5;
 const LEASES_PER_ROUND: usize = 1000;
 const LEASE_ROUNDS_MAX: usize = 60;
 const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The granted TTLs of leases, by their ids.
+type Ttls = BTreeMap<i64, i64>;
+
+/// What the watch has passed on.
+#[derive(Debug)]
+pub(super) struct Received {
+    pub(super) revision: AtomicI64,
+    leases: Mutex<Ttls>,
+}
+
+impl Received {
+    pub(super) fn new(revision: i64) -> Self {
+        Self { revision: revision.into(), leases: Mutex::default() }
+    }
+
+    /// The leases of the puts since the last list. An id may have been granted again after its lookup, so the next
+    /// list checks these TTLs.
+    pub(super) fn leases(&self) -> MutexGuard<'_, Ttls> {
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// What the reader of the stream asks for.
 #[derive(Debug)]
@@ -47,8 +70,7 @@ enum Finished {
 pub(super) struct Poller {
     source: Source,
     clock: Clock,
-    /// The last revision that the watch has received.
-    received: Arc<AtomicI64>,
+    received: Arc<Received>,
     calls: JoinSet<Finished>,
     round: usize,
     /// The round that lists the leases next; `None` while they are listed.
@@ -61,7 +83,7 @@ pub(super) struct Poller {
 #[derive(Default)]
 struct Reported {
     compacted: Option<i64>,
-    leases: Option<Vec<i64>>,
+    leases: Option<Ttls>,
     quotas: Option<QuotaList>,
     users: Option<UsersVersion>,
 }
@@ -73,7 +95,7 @@ fn changed<T: Clone + PartialEq>(known: &mut Option<T>, value: Option<T>) -> Opt
 }
 
 impl Poller {
-    pub(super) fn new(source: Source, clock: Clock, received: Arc<AtomicI64>, compacted: i64) -> Self {
+    pub(super) fn new(source: Source, clock: Clock, received: Arc<Received>, compacted: i64) -> Self {
         let (calls, reported) = (JoinSet::new(), Reported::default());
         Self { source, clock, received, calls, round: 0, lease_round: Some(0), compacted, reported }
     }
@@ -114,7 +136,8 @@ impl Poller {
         if self.lease_round.take_if(|round| *round <= self.round).is_some() {
             let (source, known) = (self.source.clone(), self.reported.leases.clone());
             let are_few = known.as_ref().is_some_and(|known| known.len() < LEASES_PER_ROUND);
-            let list = async move { list_leases(&source, &known.unwrap_or_default()).await };
+            let used = std::mem::take(&mut *self.received.leases());
+            let list = async move { list_leases(&source, &known.unwrap_or_default(), &used).await };
             if are_few {
                 observation.leases = self.listed(list.await?);
             } else {
@@ -126,12 +149,12 @@ impl Poller {
             observation.users = changed(&mut self.reported.users, self.source.users().await?);
         }
         observation.quotas = changed(&mut self.reported.quotas, self.source.quotas().await?);
-        let received = self.received.load(Ordering::Relaxed);
+        let received = self.received.revision.load(Ordering::Relaxed);
         let revision = self.source.revision().await?;
         if revision < received {
             return Err(Discontinuity::Restored(received).into());
         }
-        self.source.check_backlog(revision - self.received.load(Ordering::Relaxed))?;
+        self.source.check_backlog(revision - self.received.revision.load(Ordering::Relaxed))?;
         self.compacted = self.source.compacted(self.compacted, revision).await?;
         observation.compacted = changed(&mut self.reported.compacted, Some(self.compacted));
         Ok(Poll { revision, observation, snapshot })
@@ -140,7 +163,11 @@ impl Poller {
     /// Takes a list of leases, and returns it if it has changed.
     fn listed(&mut self, list: LeaseList) -> Option<LeaseList> {
         self.lease_round = Some(self.round + 1 + (list.ids.len() / LEASES_PER_ROUND).min(LEASE_ROUNDS_MAX));
-        changed(&mut self.reported.leases, Some(list.ids.clone())).map(|_| list)
+        let has_same_ids = self.reported.leases.as_ref().is_some_and(|known| known.keys().eq(&list.ids));
+        let known = self.reported.leases.get_or_insert_default();
+        known.retain(|id, _| list.ids.binary_search(id).is_ok());
+        known.extend(list.granted.iter().map(|lease| (lease.id, lease.ttl)));
+        (!has_same_ids || !list.granted.is_empty()).then_some(list)
     }
 
     fn start(&mut self, request: Request, revision: i64) {
@@ -162,12 +189,14 @@ impl Poller {
     }
 }
 
-/// Lists the leases, with the TTL of those that are not `known`. A lease that has ended meanwhile is left out.
-async fn list_leases(source: &Source, known: &[i64]) -> Result<LeaseList> {
+/// Lists the leases, with the TTL of those that are not `known`, or were `used` and have another TTL now. A lease that
+/// has ended meanwhile is left out.
+async fn list_leases(source: &Source, known: &Ttls, used: &Ttls) -> Result<LeaseList> {
     let mut ids = source.lease_ids().await?;
-    let new = ids.iter().copied().filter(|id| known.binary_search(id).is_err()).collect();
-    let (granted, ended): (Vec<_>, Vec<_>) =
-        source.leases(new).await?.into_iter().partition(|lease| lease.ttl > 0);
+    let wanted = ids.iter().copied().filter(|id| !known.contains_key(id) || used.contains_key(id)).collect();
+    let (mut granted, ended): (Vec<_>, Vec<_>) =
+        source.leases(wanted).await?.into_iter().partition(|lease| lease.ttl > 0);
+    granted.retain(|lease| [known, used].iter().any(|ttls| ttls.get(&lease.id) != Some(&lease.ttl)));
     ids.retain(|id| ended.binary_search_by_key(id, |lease| lease.id).is_err());
     Ok(LeaseList { ids, granted })
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::WatchResponse;
@@ -18,7 +18,7 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::poller::Poll;
+use super::poller::{Poll, Received};
 use super::source::{CALL_TIMEOUT, Source};
 use super::{Clock, Update, within};
 use crate::{Discontinuity, Error, Lease, Position, Record, Result, Revision};
@@ -44,8 +44,8 @@ pub(super) struct Stream {
     start: Position,
     /// The last complete revision from the watch.
     revision: i64,
-    /// The last revision that was passed on, for the poller.
-    received: Arc<AtomicI64>,
+    /// What was passed on, for the poller.
+    received: Arc<Received>,
     /// The events of a response that came in fragments, while their revision is incomplete.
     partial: Vec<Event>,
     /// Whether the last response had the member's current revision.
@@ -64,7 +64,7 @@ impl Stream {
     pub(super) async fn open(source: Source, start: Position, first: i64, clock: Clock) -> Result<Self> {
         let watch = watch_from(&source, first).await.map_err(|error| ended(error, first, &start))?;
         Ok(Self {
-            received: Arc::new(AtomicI64::new(start.revision)),
+            received: Arc::new(Received::new(start.revision)),
             source,
             watch,
             ahead: VecDeque::new(),
@@ -81,7 +81,7 @@ impl Stream {
         })
     }
 
-    pub(super) fn received(&self) -> Arc<AtomicI64> {
+    pub(super) fn received(&self) -> Arc<Received> {
         Arc::clone(&self.received)
     }
 
@@ -125,7 +125,8 @@ impl Stream {
         self.add_leases(&mut revisions).await?;
         for revision in revisions {
             let number = revision.revision;
-            self.received.store(number, Ordering::Relaxed);
+            self.received.revision.store(number, Ordering::Relaxed);
+            self.received.leases().extend(revision.leases.iter().map(|lease| (lease.id, lease.ttl)));
             self.push(Record::Revision(revision));
             self.release(number);
         }

@@ -88,6 +88,36 @@ fn an_export_to_a_time_has_no_later_change() {
     });
 }
 
+/// Regression: an id that was granted again between two polls kept its old TTL, so the restored lease ended early.
+#[test]
+fn a_lease_id_that_is_granted_again_is_restored_with_its_new_ttl() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let leases = [(1, 2000), (2, 500), (3, 2000), (4, 500)];
+        for (id, _) in leases {
+            member.grant(id, 1000).await;
+        }
+        let running = backup.begin(&member, "--interval 2s").await;
+        for (id, ttl) in leases {
+            let put = pb::PutRequest { lease: id, ..etcd_rs_e2e::put(&id.to_string(), "") };
+            for _ in 0..3 {
+                member.put_with(put.clone()).await;
+            }
+            member.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await.unwrap();
+            member.grant(id, ttl).await;
+            member.put_with(put).await;
+        }
+        backup.saved(&member).await;
+        backup.finish(running, &member).await;
+        let (mut copy, _) = Member::restored(Target::Binary, &backup.path("out.db"), &[]);
+        copy.launch().await;
+        for (id, ttl) in leases {
+            let lease = copy.lease().lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false }).await;
+            assert_eq!(lease.unwrap().get_ref().granted_ttl, ttl, "lease {id}");
+        }
+    });
+}
+
 /// Leases, users and quotas that came after the first snapshot are in a cluster that is restored from an export.
 async fn a_restored_cluster_has_everything(member: Member, restored_as: Target) {
     let shell = Shell::ours(&member);

@@ -1,5 +1,7 @@
 //! Times and durations as people type them. A time is a number of milliseconds since 1970.
 
+mod zones;
+
 use std::time::Duration;
 
 use api::GoDuration;
@@ -31,9 +33,6 @@ const WORDS: [(&str, &str); 7] = [
 
 const MONTHS: &str = "JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";
 const WEEKDAYS: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY";
-/// The names of zones that have one meaning. CST, CDT, IST and PST have several.
-const ZONES: &str = "Z+00 UTC+00 GMT+00 WET+00 WEST+01 BST+01 CET+01 CEST+02 EET+02 EEST+03 MSK+03 SAST+02 HKT+08 \
-                     JST+09 KST+09 AEST+10 AEDT+11 NZST+12 NZDT+13 EST-05 EDT-04 MST-07 MDT-06 PDT-07";
 
 /// Reads a duration of Go, such as `1h30m`. It may begin with weeks and days, as in `7d`, and have words for units.
 ///
@@ -68,13 +67,18 @@ fn duration(text: &str) -> Option<Duration> {
 /// # Errors
 /// The text is no time.
 pub fn parse(text: &str, now: i64) -> Result<i64> {
-    let words = text.trim();
+    // `systemctl status` appends the age.
+    let words =
+        text.split_once("; ").filter(|it| it.1.trim().ends_with("ago")).map_or(text, |it| it.0).trim();
     let before = match words {
         "now" => Some(Duration::ZERO),
         _ => duration(words.trim_start_matches('-').trim_end_matches("ago")),
     };
     let time = before.map(|before| now.saturating_sub(millis(before))).or_else(|| unix(words));
     time.or_else(|| absolute(words, now)).or_else(|| printed(words, now)).ok_or_else(|| {
+        if let Some(choice) = words.to_ascii_uppercase().split(' ').find_map(zones::choice) {
+            return Error::Invalid(format!("{text:?} is not a time in one zone; {choice}"));
+        }
         Error::Invalid(format!(
             "{text:?} is not a time; write for example 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" for UTC, or \
              10m for ten minutes ago"
@@ -111,8 +115,7 @@ fn printed(text: &str, now: i64) -> Option<i64> {
         parts[index].replace(word).is_none().then_some(())?;
     }
     let [half, offset, zone, clock, date, year, day, month, _] = parts;
-    let named = |name| ZONES.split(' ').find_map(|it| it.strip_prefix(name).filter(|rest| rest.len() == 3));
-    let offset = offset.or_else(|| zone.map_or(Some(""), named))?;
+    let offset = offset.or_else(|| zone.map_or(Some(""), zones::offset))?;
     let (hour, rest) = clock?.split_once(':')?;
     let hour = match (hour.parse::<u8>().ok()?, half) {
         (hour, None) => hour,
@@ -141,7 +144,12 @@ fn absolute(text: &str, now: i64) -> Option<i64> {
     let (clock, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
     let clock = clock.trim();
     let hour = if clock.find(':') == Some(1) { "0" } else { "" };
-    let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
+    let seconds = match clock.matches(':').count() {
+        // `date -Ihours`
+        0 if !zone.is_empty() && text.starts_with(date) => ":00:00",
+        1 => ":00",
+        _ => "",
+    };
     let zone = match zone.replace(':', "") {
         zone if zone.is_empty() || zone == "Z" => "Z".to_owned(),
         zone if zone.len() == 3 => format!("{zone}:00"),
@@ -190,6 +198,8 @@ mod tests {
             "Thu, 24 Dec 2026 10:15:00 +0100",
             "2026-12-24T10:15:00,000000000+01:00",
             "Thu 2026-12-24 04:15:00 EST",
+            "Thu 2026-12-24 19:45:00 ACDT; 3 days ago",
+            "2026-12-24T15+05:45",
             "Dec 24 09:15:00",
             "2026-12-24 09:15:00 +0000 UTC",
             "2026-12-24 14:45:00.000000001 +0530 IST m=+0.000012",
@@ -217,7 +227,8 @@ mod tests {
             "yesterday",
             "2026-13-01",
             "24.12.2026",
-            "2026-12-24 09:15 CST",
+            "2026-12-24 09:15 XST",
+            "09Z",
             "25:00",
             "Thu 09:15",
             "12/11/2026 09:15",

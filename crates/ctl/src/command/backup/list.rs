@@ -101,7 +101,7 @@ async fn verify(invocation: Invocation) -> Outcome {
             "Warning: could not compare {}, because the source is an etcd that was restored with --bump-revision",
             counted(found.incomparable_hashes, "HashKV result")
         ));
-    } else if found.hashes + found.snapshots == 0 {
+    } else if found.hashes + found.snapshots == 0 && found.problems.is_empty() {
         err_line(
             "Warning: the backup has neither a HashKV nor a second snapshot to compare the changes with",
         );

@@ -162,8 +162,11 @@ async fn export(invocation: Invocation) -> Outcome {
     say(format!("  etcd-rs-utl snapshot restore {name} --bump-revision {bump} --mark-compacted"))
 }
 
-/// Refuses an export that would replace a key file, or put plain data among the objects.
+/// Refuses an export that would replace a directory or a key file, or put plain data among the objects.
 fn check_destination(parsed: &Parsed, path: &Path, directory: &Path) -> Outcome {
+    if path.is_dir() {
+        return Err(Failure::bad_args(format!("{} is a directory; export to a file", path.display())));
+    }
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
     for file in [path, part.as_ref()] {
@@ -265,7 +268,12 @@ async fn restore_keys(invocation: Invocation) -> Outcome {
             err_line(format!("  {}", command(" --yes")));
         }
     }
-    let hint = || format!("To continue, run:\n  {}", command(if keys.write { " --yes" } else { "" }));
+    let hint = || match keys.write {
+        true => {
+            format!("Writes in flight may have changed more keys. To continue, run:\n  {}", command(" --yes"))
+        }
+        false => format!("To continue, run:\n  {}", command("")),
+    };
     result.map_err(|failure| failure.with_hint(hint()))?;
     match count(KeyOutcome::Conflict) + count(KeyOutcome::TooLarge) {
         0 => Ok(()),

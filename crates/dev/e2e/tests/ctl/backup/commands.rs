@@ -33,6 +33,7 @@ fn keys_are_rotated_and_a_wrong_key_is_named() {
         backup.refuses("export store --key-file old wrong.db", &last);
         backup.refuses("export store wrong.db", "no key file is given; no point before it can be restored");
         backup.refuses("verify store --key-file old", "the backup has ");
+        assert!(backup.ask("verify store").err.starts_with("Error: the backup has "));
         let mut files: Vec<_> =
             fs::read_dir(backup.path("")).unwrap().map(|file| file.unwrap().file_name()).collect();
         files.sort();
@@ -194,6 +195,24 @@ fn the_systemd_unit_saves_a_backup() {
     });
 }
 
+/// Regression: the output of `date` was refused in California, Chicago, China and India.
+#[test]
+fn the_zone_of_the_host_decides_what_a_shared_name_means() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        fs::write(backup.path("zone"), b"TZif2\0\xff\nCST6CDT,M3.2.0,M11.1.0\n").unwrap();
+        for (zone, text) in [
+            (format!(":{}", backup.path("zone").display()).as_str(), "is 2020-01-01T18:00:00"),
+            ("CST-8", "is 2020-01-01T04:00:00"),
+            ("UTC", "replace CST by -0600 or -0500 or +0800"),
+        ] {
+            let mut command = backup.command("export @ out.db --to-time");
+            let output = command.arg("Wed Jan  1 12:00:00 CST 2020").env("TZ", zone).output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains(text), "{output:?}");
+        }
+    });
+}
+
 #[test]
 fn mistakes_are_named() {
     run(Target::Binary, async |member| {
@@ -213,6 +232,7 @@ fn mistakes_are_named() {
             ("export @ out.db --to-time yesterday", "is not a time"),
             ("export @ out.db --to-time 1m --to-revision 2", "either --to-time or --to-revision"),
             ("export @ ./key", "is a key file"),
+            ("export @ .", "is a directory"),
             ("export store key", "is a key file"),
             ("export @ store/out.db", "is inside the backup"),
             ("restore-keys @", "needs --prefix"),

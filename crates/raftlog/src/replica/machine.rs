@@ -3,6 +3,7 @@
 //! An entry is a random tag and a command. The tag leads the result to the caller that waits for it.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -101,13 +102,14 @@ pub(super) struct MachineApplication<M: Machine> {
     pub(super) founders: Founders,
     dir: PathBuf,
     applied: Applied,
+    _lock: File,
 }
 
 const PANICKED: &str = "the machine has panicked";
 
 impl<M: Machine> MachineApplication<M> {
     pub(super) fn open(dir: PathBuf, initial: M) -> Result<Self> {
-        let founders = Founders::default();
+        let (lock, founders) = (state_file::lock(&dir)?, Founders::default());
         let saved = Self::load(&dir, &founders);
         let saved = saved.map_err(|error| Error::Application {
             operation: "loading the machine",
@@ -116,7 +118,7 @@ impl<M: Machine> MachineApplication<M> {
         let (applied, machine) = saved.unwrap_or((Applied::default(), initial));
         let outputs = Outputs { next_tag: u128::from(Host::REAL.random()) << 64, awaited: BTreeMap::new() };
         let shared = SharedMachine { machine: RwLock::new(Some(machine)), outputs: Mutex::new(outputs) };
-        Ok(Self { shared: Arc::new(shared), founders, dir, applied })
+        Ok(Self { shared: Arc::new(shared), founders, dir, applied, _lock: lock })
     }
 
     /// Saves the initial state as entry 0 of a new cluster. Added members then get it in a snapshot.

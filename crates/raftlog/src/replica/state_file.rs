@@ -4,7 +4,7 @@
 //! "machine1" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
 //! ```
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -12,9 +12,26 @@ use std::path::Path;
 use crc32c::Crc32cWriter;
 
 use crate::application::Applied;
+use crate::error::Error;
 
 const NAME: &str = "raftlog-machine";
 const FORMAT: [u8; 8] = *b"machine1";
+
+/// Creates and locks `dir`. The file is read, and first written, before the log takes its own lock.
+pub(super) fn lock(dir: &Path) -> Result<File, Error> {
+    let path = || dir.to_owned();
+    let failed =
+        |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
+    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
+    missing.into_iter().try_for_each(durable::sync_name).map_err(failed)?;
+    let file = File::open(dir).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Error::Locked { path: path() }),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+    }
+}
 
 /// Replaces the file in `dir` atomically and durably.
 pub(super) fn write(
@@ -22,10 +39,6 @@ pub(super) fn write(
     applied: &Applied,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    // The first state is saved before the log exists.
-    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    missing.into_iter().try_for_each(durable::sync_name)?;
     let path = dir.join(NAME);
     let temporary = path.with_extension("tmp");
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;

@@ -136,6 +136,9 @@ async fn wrong_settings_are_harmless_or_refused() {
     );
     assert_eq!(other.membership().members.len(), 1);
 
+    let copy = Config { log_dir: Some(dir.path().join("log")), ..Config::single(1, 7, dir.path().join("1")) };
+    assert!(matches!(Replica::builder(copy).open(Tape::default()).await, Err(Error::Locked { .. })));
+
     first.shutdown().await.unwrap();
     let tls = tls::self_signed(&dir.path().join("tls"), &["127.0.0.1".to_owned()], 1).unwrap();
     for builder in [Replica::builder(Config::single(1, 7, dir.path().join("1"))), member(1).tls(tls)] {

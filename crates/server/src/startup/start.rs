@@ -134,14 +134,21 @@ pub(super) async fn start(
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
     let source_dialer = SourceDialer::new(&config.standby, environment.network.map(|network| network as _))?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
-    let data_dir = open_dir(&config.data_dir)?;
+    let mut data_dir = open_dir(&config.data_dir)?;
     let mut state_size = Size::default();
     if given_state.is_none() {
-        data_dir.check_log(config.wal_dir.as_deref())?;
-        state_size = Box::pin(check_files::check(&config, &data_dir)).await?;
-        // The remains of a snapshot may fill the disk, so nothing is written before this.
-        raftlog::clear_snapshots(&data_dir.member)?;
-        DiskBackend::clear_remains(&data_dir.state)?;
+        let (config, runtime) = (Arc::clone(&config), tokio::runtime::Handle::current());
+        // The check reads the whole log.
+        let checked = host::Host::REAL.blocking(move || {
+            data_dir.check_log(config.wal_dir.as_deref())?;
+            let size = runtime.block_on(check_files::check(&config, &data_dir))?;
+            // The remains of a snapshot may fill the disk, so nothing is written before this.
+            raftlog::clear_snapshots(&data_dir.member)?;
+            DiskBackend::clear_remains(&data_dir.state)?;
+            Ok::<_, Error>((data_dir, size))
+        });
+        (data_dir, state_size) =
+            checked.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
     }
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.

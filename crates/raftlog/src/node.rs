@@ -129,9 +129,13 @@ impl Node {
     ///
     /// Panics outside a tokio runtime.
     pub async fn open(config: Config, application: impl Application) -> Result<Self> {
-        let dir = config.log_dir.as_ref().unwrap_or(&config.dir).clone();
-        let disk = Host::REAL.blocking(move || RocksDisk::open(&dir)).await.map_err(Error::of_task)??;
-        Self::open_on(Host::REAL, Arc::new(disk), config, application).await
+        let runtime = tokio::runtime::Handle::current();
+        // The start reads the whole log. It also must not be cancelled, because only a started node stops its threads.
+        let open = move || {
+            let disk = Arc::new(RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?);
+            runtime.block_on(Self::open_on(Host::REAL, disk, config, application))
+        };
+        Host::REAL.blocking(open).await.map_err(Error::of_task)?
     }
 
     /// Like [`open`](Self::open), with the log in memory and the threads of `host`: for tests and simulations.

@@ -394,3 +394,28 @@ async fn a_member_must_be_in_its_own_bootstrap_list() {
     let refused = Node::open(config, Journal::default()).await.unwrap_err();
     assert!(matches!(refused, Error::Config(_)), "{refused}");
 }
+
+/// Regression: a cancelled start kept its threads and its directory.
+#[tokio::test]
+async fn a_cancelled_start_frees_its_directory() {
+    for polls in 1..=4 {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Node::open(config(dir.path()), Journal::default());
+        let (mut start, mut left) = (Box::pin(open()), polls);
+        let cancelled = std::future::poll_fn(move |context| {
+            left -= 1;
+            let polled = start.as_mut().poll(context).map(drop);
+            if left == 0 { ().into() } else { polled }
+        });
+        cancelled.await;
+        let reopened = async {
+            loop {
+                match open().await {
+                    Err(Error::Locked { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
+                    opened => break opened.unwrap(),
+                }
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), reopened).await.unwrap().shutdown().await.unwrap();
+    }
+}

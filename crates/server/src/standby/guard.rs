@@ -68,10 +68,10 @@ impl Standby {
         is_known: &mut bool,
     ) -> Result<bool, Failure> {
         let (revision, last) = (source.revision().await?, record.final_revision);
-        let mut fences = self.fences_of(source).await?;
-        let has_rival =
-            fences.iter().any(|fence| fence.tag != record.tag && *fence == Fence::seal(fence.tag));
-        fences.retain(|fence| fence.tag == record.tag);
+        let (fences, foreign): (Vec<_>, Vec<_>) =
+            self.fences_of(source).await?.into_iter().partition(|fence| fence.tag == record.tag);
+        let rivals: Vec<_> = foreign.iter().filter(|fence| **fence == Fence::seal(fence.tag)).collect();
+        let has_rival = !rivals.is_empty();
         // After the fences, which a cluster drops when it begins to follow.
         if let Some(status) = self.status_of(source.client()).await?
             && (status.tag == record.tag || ![Role::Primary, Role::Fenced].contains(&status.role()))
@@ -92,7 +92,8 @@ impl Standby {
             return Ok(true);
         }
         let is_open = fences.is_empty() || ignores_fence(source).await?;
-        let lacks_seal = !source.is_etcd() && !fences.contains(&Fence::seal(record.tag));
+        // A rival tells a promotion from an attempt by the seal.
+        let lacks_seal = (!source.is_etcd() || has_rival) && !fences.contains(&Fence::seal(record.tag));
         if !(is_open || lacks_seal || has_rival || revision > last)
             || self.learn_role().await?.generation != record.generation
             || !self.member.alarms.fences().is_empty()
@@ -116,11 +117,14 @@ impl Standby {
             if !self.node.leadership().borrow().is_leader {
                 return Ok(true);
             }
-            for fence in fences {
+            for fence in foreign.iter().chain(&fences) {
                 source.client().disarm(MemberId::new(fence.id()), AlarmType::Corrupt).await?;
             }
-        }
-        if is_open || lacks_seal {
+            self.seal(source).await?;
+            for rival in rivals {
+                source.client().raise_alarm(MemberId::new(rival.id()), AlarmType::Corrupt).await?;
+            }
+        } else if is_open || lacks_seal {
             self.seal(source).await?;
         }
         Ok(true)

@@ -18,6 +18,8 @@ use crate::state::life;
 
 /// The pause before the source is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Each failed download doubles the pause up to this one, because it makes the source read all its data.
+const BACKOFF_MAX: Duration = Duration::from_secs(120);
 
 /// Copies the source if this member founds a standby and has no state yet. Waits until the source can be reached.
 /// `given` is the backend of an [`Environment`](crate::Environment).
@@ -71,9 +73,12 @@ async fn download(
     data_dir: &DataDir,
     urls: &[String],
 ) -> Result<(u64, Snapshot)> {
+    let mut backoff = RETRY_INTERVAL;
     loop {
+        let mut pause = RETRY_INTERVAL;
         let attempt = async {
             let source = dialer.connect_any(urls).await?;
+            (pause, backoff) = (backoff, (2 * backoff).min(BACKOFF_MAX));
             dialer::snapshot(&source, host, &data_dir.member)
                 .await
                 .map(|snapshot| (source.cluster(), snapshot))
@@ -88,8 +93,10 @@ async fn download(
                     cause(&failure)
                 )));
             }
-            Err(failure) => tracing::warn!(error = cause(&failure), "cannot copy the source; trying again"),
+            Err(failure) => {
+                tracing::warn!(error = cause(&failure), ?pause, "cannot copy the source; trying again");
+            }
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
 }

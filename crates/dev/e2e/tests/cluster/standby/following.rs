@@ -207,3 +207,26 @@ fn mistakes_at_the_start_are_explained() {
         }
     }));
 }
+
+/// Regression: a standby with a full disk made its source send a snapshot every second.
+#[test]
+fn a_first_copy_that_fails_backs_off() {
+    e2e::run_alone(async {
+        let source = Member::start(Target::Binary).await;
+        source.put("k", &"v".repeat(1 << 20)).await;
+        let directory = tempfile::tempdir().unwrap();
+        let script = "mkdir data && mount -t tmpfs -o size=512k none data && exec \"$@\" --data-dir data";
+        let mut command = std::process::Command::new("unshare");
+        command.args(["-rm", "sh", "-c", script, "sh"]).arg(&e2e::programs().server);
+        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", e2e::free_port()));
+        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.arg(format!("--initial-cluster=default={peer}"));
+        let standby =
+            e2e::Running::new(command.args(["--standby-of", source.client_url()]).current_dir(&directory));
+        let mut failures =
+            std::iter::repeat_with(|| standby.complaint()).filter(|line| line.contains("No space left"));
+        let second = failures.nth(1).unwrap();
+        assert!(second.contains("\"pause\":") && !second.contains("\"pause\":\"1s\""), "{second}");
+    });
+}

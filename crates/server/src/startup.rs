@@ -215,7 +215,9 @@ fn removed() -> ExitCode {
 
 fn broken_off(signal: &str) -> ExitCode {
     tracing::info!(signal, "received signal; shutting down");
-    ended_by(signal)
+    ended_by(signal);
+    // The start goes on in another thread, which would panic without its runtime.
+    signal_hook::low_level::exit(0)
 }
 
 /// Ends the process by the signal, like etcd, so that the parent process sees the reason. As pid 1 the

@@ -408,10 +408,11 @@ async fn a_cancelled_start_frees_its_directory() {
             if left == 0 { ().into() } else { polled }
         });
         cancelled.await;
+        let poll = Duration::from_millis(10);
         let reopened = async {
             loop {
                 match open().await {
-                    Err(Error::Locked { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
+                    Err(Error::Locked { .. }) => tokio::time::sleep(poll).await,
                     opened => break opened.unwrap(),
                 }
             }

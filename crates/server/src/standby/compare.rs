@@ -11,6 +11,7 @@ use bytes::Bytes;
 use changes::Source;
 use mvcc::RangeOptions;
 use prost::Message as _;
+use tokio::time::Instant;
 
 use super::link::SourceMember;
 use super::{Standby, within};
@@ -19,6 +20,8 @@ use crate::grpc::{Failure, blocking};
 /// The limits of a page. A single key may be larger.
 const PAGE_KEYS: usize = 1000;
 const PAGE_BYTES: u64 = 1 << 20;
+/// The limit while the source serves clients. With more keys, etcd's puts wait longer than for its garbage collector.
+const PACED_PAGE_KEYS: usize = 250;
 
 impl Standby {
     /// Compares the data, and records the result. A difference stops the standby.
@@ -62,8 +65,9 @@ impl Standby {
 
     /// Compares all keys. The description does not name a key, because any user may read the status.
     async fn first_difference(&self, source: &Source) -> Result<Option<String>, Failure> {
-        let limit = i64::try_from(self.member.host.limit("compared keys", PAGE_KEYS)).unwrap_or(i64::MAX);
-        let mut from = Bytes::from_static(b"\0");
+        let keys = if self.member.standby.is_active() { PACED_PAGE_KEYS } else { PAGE_KEYS };
+        let limit = i64::try_from(self.member.host.limit("compared keys", keys)).unwrap_or(i64::MAX);
+        let (mut from, mut resume) = (Bytes::from_static(b"\0"), Instant::now());
         loop {
             let (reader, mut options) = (self.member.reader.clone(), RangeOptions::new(from.clone(), "\0"));
             options.limit = limit;
@@ -88,15 +92,17 @@ impl Standby {
                 .revision(revision)
                 .limit(limit + 1)
                 .serializable();
-            let began = tokio::time::Instant::now();
+            pause_until(resume).await;
+            let began = Instant::now();
             let found = within(self.request_timeout, read).await;
             // A busy source responds later, and so gets longer pauses. The clients of a fenced cluster cannot wait.
-            if self.member.standby.is_active() && (page.more || found.is_err()) {
-                tokio::time::sleep(began.elapsed()).await;
+            if self.member.standby.is_active() {
+                resume = began + 2 * began.elapsed();
             }
             let found = match found {
                 Ok(found) => found.kvs,
                 Err(failure) => {
+                    pause_until(resume).await;
                     let lags = failure == status::FUTURE_REV.into() && source.revision().await? >= revision;
                     if lags || failure == status::COMPACTED.into() && self.passes(revision).await {
                         continue;
@@ -115,5 +121,12 @@ impl Standby {
             let Some(next) = next else { return Ok(None) };
             from = next;
         }
+    }
+}
+
+/// A timer in the past may still wait for the next millisecond.
+async fn pause_until(end: Instant) {
+    if end > Instant::now() {
+        tokio::time::sleep_until(end).await;
     }
 }

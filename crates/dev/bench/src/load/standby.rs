@@ -38,6 +38,8 @@ const SAMPLE: Duration = Duration::from_millis(10);
 const POLL: Duration = Duration::from_millis(2);
 /// How long the standby may need to reach a revision.
 const REACH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Go collects garbage at least every two minutes. A shorter time would miss the longest puts of an undisturbed etcd.
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(130);
 const WRITERS: usize = 8;
 /// A client of the promotion waits this long after each response.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -94,7 +96,7 @@ async fn start_standby(bench: &Bench<'_>) -> Result<Server> {
     Server::start(&Product::new("standby", &bench.flags.server)?, 1, &bench.flags.data, flags, None).await
 }
 
-/// Puts at the source during the first comparison of a standby, and then for as long without a comparison.
+/// Puts at the source during the first comparison of a standby, and then for at least as long without a comparison.
 pub(crate) async fn comparison(bench: &Bench<'_>) -> Result<()> {
     let data = SourceData { keys: bench.flags.keys().max(2), leases: 1 };
     fill(bench, data).await?;
@@ -113,7 +115,7 @@ pub(crate) async fn comparison(bench: &Bench<'_>) -> Result<()> {
     let during = puts_until(bench.server, data, compared).await?;
     let took = begun.elapsed();
     let after = puts_until(bench.server, data, async {
-        sleep(took).await;
+        sleep(if bench.flags.quick { took } else { took.max(COLLECTION_INTERVAL) }).await;
         Ok(())
     })
     .await?;

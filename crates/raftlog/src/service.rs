@@ -1,6 +1,7 @@
 //! The service for other members, which call it through [`Links`](crate::network::links::Links).
 
 mod listen;
+mod pipeline;
 
 use std::fmt;
 use std::sync::Arc;
@@ -310,7 +311,8 @@ impl PeerHandler {
         });
         let requests = requests.take_while(|request| std::future::ready(request.is_some()));
         let requests = requests.filter_map(std::future::ready);
-        let responses = self.raft.stream_append(requests).map(move |appended| {
+        let responses = pipeline::append(self.log.host(), self.raft.clone(), requests.boxed());
+        let responses = responses.map(move |appended| {
             let appended = appended.map_err(internal)?;
             if !is_refused(&appended) {
                 contact.heard(sender.leader.load(Ordering::Relaxed));

@@ -57,6 +57,18 @@ async fn followers_wait_at_most_a_heartbeat_interval_for_the_disk_of_the_leader(
     }
 }
 
+/// Regression: a follower accepted only 32 lone entries during a sync.
+#[tokio::test(start_paused = true)]
+async fn a_follower_accepts_entries_while_it_syncs() {
+    let (members, [leader, _, slow]) = with_syncs([0, 0, 3000]).await;
+    for _ in 0..300 {
+        members.write(leader).await;
+    }
+    sleep(10 * MILLISECOND).await;
+    assert_eq!(members.nodes[&slow].status().last, members.nodes[&leader].status().last);
+    members.close().await;
+}
+
 const SLOW: [u32; 6] = [300, 600, 900, 1200, 2000, 3000];
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,65 @@
+//! Passes a stream of entries to openraft, so that a follower with a slow disk keeps up.
+//!
+//! openraft reads only 64 requests of a stream ahead of their responses, and each response waits for a sync. So the stream
+//! is cut into parts, which openraft takes for separate streams. A part begins when openraft has queued the last request of
+//! the previous one. Requests and responses thus keep their order, and each response still waits for its sync.
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
+use host::Host;
+use openraft::error::Fatal;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::raft::Raft;
+use crate::types::{LogEntry, TypeConfig};
+
+/// A part ends when it has reached one of these limits.
+const PART_REQUESTS: usize = 64;
+const PART_BYTES: usize = 1 << 20;
+/// How many parts may wait for the disk.
+const PARTS: usize = 64;
+
+type Requests = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
+
+/// Returns the responses, up to the first one that is no success.
+pub(super) fn append(
+    host: Host,
+    raft: Raft,
+    mut requests: Requests,
+) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+    let (begun, mut parts) = mpsc::channel(PARTS);
+    let length = host.limit("pipeline part requests", PART_REQUESTS);
+    let cut = async move {
+        while let Ok(place) = begun.reserve().await {
+            let (pass_on, rest) = oneshot::channel();
+            place.send(raft.stream_append(part(requests, length, pass_on)).boxed());
+            let Ok(rest) = rest.await else { break };
+            requests = rest;
+        }
+        stream::empty()
+    };
+    let responses = stream::poll_fn(move |context| parts.poll_recv(context)).flatten();
+    let responses = stream::select(responses, cut.flatten_stream()).boxed();
+    stream::unfold(Some(responses), |responses| async move {
+        let mut responses = responses?;
+        let response = responses.next().await?;
+        let rest = matches!(response, Ok(Ok(_))).then_some(responses);
+        Some((response, rest))
+    })
+}
+
+/// The first requests. When its reader asks for one more, `pass_on` gets the others.
+fn part(requests: Requests, length: usize, pass_on: oneshot::Sender<Requests>) -> Requests {
+    let part =
+        stream::unfold((requests, pass_on, 0, 0), move |(mut requests, pass_on, count, bytes)| async move {
+            if count >= length || bytes >= PART_BYTES {
+                drop(pass_on.send(requests));
+                return None;
+            }
+            let request = requests.next().await?;
+            let bytes = bytes + request.entries.iter().map(LogEntry::size).sum::<usize>();
+            Some((request, (requests, pass_on, count + 1, bytes)))
+        });
+    part.boxed()
+}

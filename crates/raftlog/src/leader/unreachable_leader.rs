@@ -76,7 +76,8 @@ impl Probe {
         {
             reached += usize::from(answered);
         }
-        reached > voters.len() / 2
+        // The first heartbeat after a pause may arrive just before the response to the ping.
+        reached > voters.len() / 2 && !self.answers(leader, self.heartbeat).await
     }
 
     /// Whether a member responds to a ping within this time.

@@ -73,7 +73,17 @@ async fn changed(server: &GrpcServer, request: Request) -> Result<(MembersChange
     let led = leadership.wait_for(|leadership| leadership.leader.is_some());
     let led = tokio::time::timeout(server.limits.request_timeout, led).await;
     led.map_err(|_| status::UNHEALTHY)?.map_err(|_| status::STOPPED)?;
-    applied(server, server.peer_client.ask_leader(&request).await?).await
+    let (answer, own) = (server.peer_client.ask_leader(&request).await?, server.member.member_id.get());
+    let is_removed = matches!(request, Request::MemberRemove(removal) if removal.id == own);
+    match applied(server, answer).await {
+        // A refusal of another member may stop a removed member before it has applied its removal.
+        Err(failure) if is_removed && failure == status::STOPPED.into() => {
+            let mut members = server.member.members.list();
+            members.retain(|member| member.id != own);
+            Ok((MembersChanged::default(), members))
+        }
+        result => result,
+    }
 }
 
 /// Waits until this member has applied the leader's change. Returns the change and the member list.

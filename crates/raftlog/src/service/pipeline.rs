@@ -20,13 +20,13 @@ const PART_BYTES: usize = 1 << 20;
 /// How many parts may wait for the disk.
 const PARTS: usize = 64;
 
-type Requests = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
+type RequestStream = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
 
 /// Returns the responses, up to the first one that is no success.
 pub(super) fn append(
     host: Host,
     raft: Raft,
-    mut requests: Requests,
+    mut requests: RequestStream,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let (begun, mut parts) = mpsc::channel(PARTS);
     let length = host.limit("pipeline part requests", PART_REQUESTS);
@@ -50,7 +50,7 @@ pub(super) fn append(
 }
 
 /// The first requests. When its reader asks for one more, `pass_on` gets the others.
-fn part(requests: Requests, length: usize, pass_on: oneshot::Sender<Requests>) -> Requests {
+fn part(requests: RequestStream, length: usize, pass_on: oneshot::Sender<RequestStream>) -> RequestStream {
     let part =
         stream::unfold((requests, pass_on, 0, 0), move |(mut requests, pass_on, count, bytes)| async move {
             if count >= length || bytes >= PART_BYTES {

@@ -1,7 +1,7 @@
 //! The file in which a replica saves its machine.
 //!
 //! ```text
-//! "machine1" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
+//! "machine2" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
 //! ```
 
 use std::fs::{self, File, TryLockError};
@@ -15,7 +15,7 @@ use crate::application::Applied;
 use crate::error::Error;
 
 const NAME: &str = "raftlog-machine";
-const FORMAT: [u8; 8] = *b"machine1";
+const FORMAT: [u8; 8] = *b"machine2";
 
 /// Creates and locks `dir`. The file is read, and first written, before the log takes its own lock.
 pub(super) fn lock(dir: &Path) -> Result<File, Error> {

@@ -19,6 +19,8 @@ const MIB: usize = 1 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// The write rate limit of flushes and compactions together, which share the disk with the syncs of the log.
 const BACKGROUND_BYTES_PER_SECOND: i64 = 256 << 20;
+/// The limiter grants the bytes of this time at once. Those of RocksDB's 100 ms are a whole flush.
+const REFILL_MICROS: i64 = 10_000;
 
 /// The lowest limit of open files that RocksDB accepts.
 const OPEN_FILES_MIN: u64 = 20;
@@ -52,9 +54,11 @@ impl Default for Options {
 
 impl Options {
     pub(super) fn database(&self, open_files: u32) -> rocksdb::Options {
-        // Otherwise RocksDB takes up to 70 MB of the disk for a file before it knows the file's size.
-        let options = rocksdb::Options::default().get_options_from_string("allow_fallocate=false");
-        let mut options = options.expect("RocksDB knows this option");
+        // With fallocate, RocksDB takes up to 70 MB of the disk for a file before it knows the file's size. With strict
+        // syncs, a sync of the log waits for one piece of a flush instead of all.
+        let options = rocksdb::Options::default()
+            .get_options_from_string("allow_fallocate=false;strict_bytes_per_sync=true");
+        let mut options = options.expect("RocksDB knows these options");
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_paranoid_checks(true);
@@ -70,7 +74,7 @@ impl Options {
         options.set_allow_concurrent_memtable_write(false);
         options.set_max_background_jobs(2);
         options.set_bytes_per_sync(MIB as u64);
-        options.set_ratelimiter(BACKGROUND_BYTES_PER_SECOND, 100_000, 10);
+        options.set_ratelimiter(BACKGROUND_BYTES_PER_SECOND, REFILL_MICROS, 10);
         // The list of files grows with each flush. RocksDB rewrites it at this size, or at six times its content.
         options.set_max_manifest_file_size(256 * KIB);
         options.set_keep_log_file_num(4);

@@ -381,7 +381,9 @@ fn write_options() -> WriteOptions {
 }
 
 fn db_options() -> Options {
-    let mut options = Options::default();
+    // A flush passes its file to the disk in pieces, so that a sync of the write-ahead log waits only for one.
+    let options = Options::default().get_options_from_string("bytes_per_sync=1M;strict_bytes_per_sync=true");
+    let mut options = options.expect("RocksDB knows these options");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // A crash may leave an incomplete batch at the end, which this mode removes. After damage further up it

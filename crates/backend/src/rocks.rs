@@ -123,8 +123,6 @@ impl DiskBackend {
     fn new(db: DB, generation: Generation, options: Options) -> Self {
         let mut write = WriteOptions::default();
         write.disable_wal(true);
-        // In the table with the most writes, the keys of a batch ascend.
-        write.set_memtable_insert_hint_per_batch(true);
         let path = generation.dir();
         Self {
             db,

@@ -376,7 +376,6 @@ fn convert(operation: &'static str, path: &Path, error: &rocksdb::Error) -> Erro
 fn write_options() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
-    options.set_memtable_insert_hint_per_batch(true);
     options
 }
 

@@ -143,6 +143,32 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Ok(0)
     }
 
+    /// What [`Size::total_bytes`] would be if the values in [`Table::Rev`] were not compressed. This may read from each
+    /// file of that table.
+    ///
+    /// # Errors
+    /// The engine failed.
+    fn uncompressed_bytes(&self) -> Result<u64> {
+        Ok(self.size()?.total_bytes)
+    }
+
+    /// Announces deletes all over [`Table::Rev`], so that the engine can keep them apart from new records. It may
+    /// flush. The default does nothing.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    fn begin_deletes(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Reports that the [announced](Self::begin_deletes) deletes are committed.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    fn end_deletes(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Frees the space of this table's deleted records. It works in steps and does not block reads and
     /// writes.
     ///

@@ -10,6 +10,7 @@ mod generation;
 mod load;
 mod options;
 mod small_files;
+mod tombstones;
 mod without_links;
 
 use std::ffi::CStr;
@@ -30,6 +31,7 @@ use crate::{Backend, Cursor, Error, Operation, ReadTx, Record, Result, Size, Tab
 
 use generation::{Generation, Step};
 pub use options::{Options, open_files_max};
+use tombstones::Tombstones;
 
 /// A read of this many keys or more is treated as a list: its blocks are not cached, because they would evict
 /// more useful ones.
@@ -52,6 +54,7 @@ pub struct DiskBackend {
     failed: AtomicBool,
     /// Whether background compactions are paused.
     paused: AtomicBool,
+    tombstones: Tombstones,
     keyspace_counter: AtomicU64,
 }
 
@@ -132,6 +135,7 @@ impl DiskBackend {
             write,
             failed: false.into(),
             paused: false.into(),
+            tombstones: Tombstones::default(),
             keyspace_counter: 0.into(),
         }
     }
@@ -251,6 +255,7 @@ impl Backend for DiskBackend {
         }
         let families = Table::ALL.map(|table| self.family(table));
         let capacity = tx.len_bytes() + tx.len() * BATCH_OVERHEAD_BYTES;
+        self.tombstones.count_commit(tx.len_bytes());
         let mut batch = WriteBatch::with_capacity_bytes(capacity);
         for operation in tx.operations() {
             match operation {
@@ -312,6 +317,24 @@ impl Backend for DiskBackend {
         // A file may be deleted meanwhile.
         let bytes: u64 = tables.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
         Ok(bytes.saturating_sub(size.total_bytes - size.unflushed_bytes))
+    }
+
+    fn uncompressed_bytes(&self) -> Result<u64> {
+        let sums =
+            self.db.property_value_cf(self.family(Table::Rev), properties::AGGREGATED_TABLE_PROPERTIES);
+        let sums = sums.map_err(|error| self.reading(error))?.unwrap_or_default();
+        let sum =
+            |name| sums.split("; ").find_map(|sum| sum.strip_prefix(name)?.parse().ok()).unwrap_or(0_u64);
+        let saved = (sum("raw key size=") + sum("raw value size=")).saturating_sub(sum("data block size="));
+        Ok(self.size()?.total_bytes + saved)
+    }
+
+    fn begin_deletes(&self) -> Result<()> {
+        self.sink_records()
+    }
+
+    fn end_deletes(&self) -> Result<()> {
+        self.flush_tombstones()
     }
 
     /// Compacts the key range of one file at a time, so that each step is short and RocksDB's automatic

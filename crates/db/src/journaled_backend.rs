@@ -162,6 +162,14 @@ impl Backend for JournaledBackend {
         self.state.size()
     }
 
+    fn begin_deletes(&self) -> Result<()> {
+        self.state.begin_deletes()
+    }
+
+    fn end_deletes(&self) -> Result<()> {
+        self.state.end_deletes()
+    }
+
     fn compact(&self, table: Table) -> Result<()> {
         self.state.compact(table)
     }

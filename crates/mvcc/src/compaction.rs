@@ -113,6 +113,8 @@ pub(crate) struct Progress {
     /// The number of changes deleted since the store was opened.
     deleted: u64,
     stage: Option<Stage>,
+    /// Whether the backend knows of the deletes of the running compaction.
+    is_announced: bool,
 }
 
 #[derive(Debug)]
@@ -129,7 +131,7 @@ impl Progress {
     /// Resumes at the position on disk; `scheduled` is the last scheduled compaction.
     pub(crate) fn resume(saved: Saved, scheduled: i64) -> Self {
         let interrupted = if saved.finished < scheduled { scheduled } else { -1 };
-        Self { saved, interrupted, deleted: 0, stage: None }
+        Self { saved, interrupted, deleted: 0, stage: None, is_announced: false }
     }
 
     fn advance(&mut self, compaction: &Compaction, limit: usize) -> Result<()> {
@@ -185,6 +187,9 @@ impl Progress {
 
     /// Deletes a chunk and returns whether there are more.
     fn delete(&mut self, shared: &Shared, limit: usize, scanned: usize) -> Result<bool> {
+        if !std::mem::replace(&mut self.is_announced, true) {
+            shared.backend.begin_deletes()?;
+        }
         let mut tx = shared.backend.begin();
         let (mut deleted, mut bytes) = (0, 0);
         let Saved { finished, target, position, .. } = self.saved;
@@ -216,6 +221,10 @@ impl Progress {
         shared.deleted.store(saved.deleted, Ordering::Release);
         self.saved = saved;
         self.deleted += deleted as u64;
+        if next.is_none() {
+            self.is_announced = false;
+            shared.backend.end_deletes()?;
+        }
         Ok(next.is_some())
     }
 }

@@ -28,13 +28,35 @@ const OPEN_FILES_MIN: u64 = 20;
 const OPEN_FILES_MAX: u64 = 512;
 
 /// The number of table files that a [`DiskBackend`](super::DiskBackend) keeps open: an eighth of the file
-/// limit of this process, at most 512. There is a file for each 64 MB of data. While a snapshot is
+/// limit of this process, at most 512. A file has up to 64 MB of data. While a snapshot is
 /// [installed](crate::Backend::install), two backends are open.
 #[must_use]
 pub fn open_files_max() -> u32 {
     use rustix::process::{Resource, getrlimit};
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     u32::try_from((limit / 8).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)).expect("it is at most 512")
+}
+
+/// When and how RocksDB merges the files of a table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Levels {
+    pub(super) file_bytes: u64,
+    /// The size up to which the first level is left alone. A tombstone counts as twice the mean value.
+    pub(super) base_bytes: u64,
+    /// What one step reads at most.
+    pub(super) step_bytes: u64,
+    /// This many flushed files are merged into the first level.
+    pub(super) flushed_files: i32,
+}
+
+impl Levels {
+    /// The size of the first level and that of a step together stay within the workspace.
+    pub(super) const PLAIN: Self = Self {
+        file_bytes: FILE_BYTES,
+        base_bytes: 4 * FILE_BYTES,
+        step_bytes: crate::WORKSPACE_BYTES_MAX / 2,
+        flushed_files: 4,
+    };
 }
 
 /// The memory limits of a [`DiskBackend`](super::DiskBackend).
@@ -154,12 +176,11 @@ impl Options {
         // The memory budget of all tables together triggers a flush, not the size of a single table.
         options.set_write_buffer_size(self.write_buffer_bytes);
         options.set_max_write_buffer_number(4);
-        options.set_target_file_size_base(FILE_BYTES);
-        options.set_max_bytes_for_level_base(4 * FILE_BYTES);
-        // With the size of the first level, this keeps a step within the workspace.
-        options.set_max_compaction_bytes(crate::WORKSPACE_BYTES_MAX / 2);
+        options.set_target_file_size_base(Levels::PLAIN.file_bytes);
+        options.set_max_bytes_for_level_base(Levels::PLAIN.base_bytes);
+        options.set_max_compaction_bytes(Levels::PLAIN.step_bytes);
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_level_zero_file_num_compaction_trigger(4);
+        options.set_level_zero_file_num_compaction_trigger(Levels::PLAIN.flushed_files);
         options
     }
 }

@@ -198,6 +198,7 @@ impl Progress {
             let key = KeyValue::decode(record.kv).ok_or_else(|| corrupt_record(place))?.key;
             let mut remove = |revision: Revision, len: u64| {
                 remove(&mut tx, key, revision, &mut entry);
+                shared.values.remove(revision);
                 deleted += 1;
                 bytes += len;
             };

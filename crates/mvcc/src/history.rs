@@ -46,7 +46,16 @@ pub(crate) type Past = (Bytes, KeyMeta);
 
 impl Shared {
     /// Returns the messages of these changes, in the same order; `None` for records that no longer exist.
-    pub(crate) fn messages(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {
+    /// See [`cached`](Self::cached) for `live_at`.
+    pub(crate) fn messages(
+        &self,
+        revisions: &[Revision],
+        live_at: Option<i64>,
+    ) -> Result<Vec<Option<Bytes>>> {
+        self.cached(revisions, live_at, |missing| self.load(missing))
+    }
+
+    fn load(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {
         if let [revision] = revisions {
             let key = revision.to_bytes();
             let record = self.backend.get(Table::Rev, &key)?;

@@ -102,6 +102,7 @@ mod stream;
 mod sync;
 mod tree;
 mod usage;
+mod value_cache;
 mod view;
 mod write;
 
@@ -123,4 +124,5 @@ pub use space::{HistoryGrowth, KeySpace, SpaceCursor};
 pub use store::Store;
 pub use stream::{Chunk, RangeStream};
 pub use usage::{Child, Usage, end_of_level};
+pub use value_cache::CacheStats;
 pub use write::{Deleted, WriteTxn, check_size};

@@ -1,7 +1,7 @@
 //! Reads a range whose size is known before its values are loaded.
 //!
 //! The index has the length of each value. So a server can begin a response with its length, and send the
-//! first values while it loads the others. They come from a snapshot of the backend, so that no compaction can
+//! first values while it loads the others. They come from the cache or from a snapshot of the backend, so that no compaction can
 //! interrupt a response that has begun.
 
 use std::fmt;
@@ -23,6 +23,13 @@ pub struct List<'a> {
     pub more: bool,
     /// The last change of each key, and the length of its message.
     pairs: Vec<(Revision, usize)>,
+    values: Values<'a>,
+}
+
+/// Loads the values of the keys that were live at a revision.
+struct Values<'a> {
+    shared: &'a Shared,
+    revision: i64,
     snapshot: Box<dyn ReadTx + 'a>,
 }
 
@@ -54,12 +61,12 @@ impl Reader {
 impl Shared {
     fn list(&self, view: &View, options: &RangeOptions) -> Result<List<'_>> {
         let revision = asked_revision(options.revision, view.revision, self)?;
-        let snapshot = self.backend.read()?;
+        let values = Values { shared: self, revision, snapshot: self.backend.read()? };
         // A compaction is published before it deletes anything, so the snapshot has all records.
         self.check_compacted(revision)?;
         let list = match self.tree_at(view, revision) {
-            Some(tree) => List::new(range::select(&tree, options), options, snapshot),
-            None => List::new(self.range_at(options, revision)?, options, snapshot),
+            Some(tree) => List::new(range::select(&tree, options), options, values),
+            None => List::new(self.range_at(options, revision)?, options, values),
         };
         self.keep_for_next_page(view, revision, list.more);
         Ok(list)
@@ -67,16 +74,12 @@ impl Shared {
 }
 
 impl<'a> List<'a> {
-    fn new<E: Entry>(
-        (mut found, keys): (Vec<E>, usize),
-        options: &RangeOptions,
-        snapshot: Box<dyn ReadTx + 'a>,
-    ) -> Self {
+    fn new<E: Entry>((mut found, keys): (Vec<E>, usize), options: &RangeOptions, values: Values<'a>) -> Self {
         range::sort(&mut found, options.target, options.order);
         let pair =
             |entry: &E| (entry.meta().mod_revision, key_value::stored_len(&entry.key(), &entry.meta()));
         let pairs = found.iter().take(options.limit()).map(pair).collect();
-        Self { count: options::count(keys), more: found.len() > options.limit(), pairs, snapshot }
+        Self { count: options::count(keys), more: found.len() > options.limit(), pairs, values }
     }
 
     /// The length of each key's encoded `mvccpb.KeyValue`, in the order of the result.
@@ -93,7 +96,7 @@ impl<'a> List<'a> {
             bytes >= chunk_bytes
         };
         self.pairs.split_inclusive(ends_chunk).map(|pairs| {
-            let kvs = range::fetch_changes(pairs.iter().map(|(revision, _)| *revision), self)?;
+            let kvs = range::fetch_changes(pairs.iter().map(|(revision, _)| *revision), &self.values)?;
             match pairs.iter().zip(&kvs).find(|((_, length), kv)| kv.len() != *length) {
                 Some(((revision, _), _)) => {
                     Err(corrupt(*revision, "the index has another length for the record"))
@@ -104,9 +107,11 @@ impl<'a> List<'a> {
     }
 }
 
-impl Messages for List<'_> {
+impl Messages for Values<'_> {
     fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
-        let found = history::messages(revisions, |keys| self.snapshot.multi_get(Table::Rev, keys))?;
+        let found = self.shared.cached(revisions, Some(self.revision), |missing| {
+            history::messages(missing, |keys| self.snapshot.multi_get(Table::Rev, keys))
+        })?;
         let present = |(kv, revision): (Option<Bytes>, &Revision)| {
             kv.ok_or_else(|| corrupt(*revision, "the record of a live key is missing"))
         };

@@ -13,12 +13,12 @@ use crate::stream::RangeStream;
 use crate::sync::ArcSwap;
 use crate::tree::Tree;
 use crate::view::{Shared, View, lock};
-use crate::{Error, KeyMeta, KvHash, RangeOptions, RangeResult, Result, Revision, Target, Usage};
+use crate::{CacheStats, Error, KeyMeta, KvHash, RangeOptions, RangeResult, Result, Revision, Target, Usage};
 
 /// The size of a key in a response beyond key and value: its numeric fields, and the memory to hold them.
 const KEY_OVERHEAD: usize = 96;
 
-/// Reads committed state from any thread. It is cheap to clone and takes no lock that the writer holds.
+/// Reads committed state from any thread. It is cheap to clone and never waits for a transaction.
 ///
 /// When the [store is replaced](crate::Store::replace), all its readers switch to the new one. Each call
 /// reads one of the two states, never a mix; a [`ReadTxn`] created before keeps the old state.
@@ -58,6 +58,12 @@ impl Reader {
     #[must_use]
     pub fn index_bytes(&self) -> u64 {
         self.current.load().view.load().tree.memory_bytes() as u64
+    }
+
+    /// The state of the [value cache](crate::Store::open_with_cache).
+    #[must_use]
+    pub fn cache_stats(&self) -> CacheStats {
+        self.current.load().values.stats()
     }
 
     /// Returns an immutable view of the last commit, for several reads that must be consistent with each
@@ -182,7 +188,7 @@ impl Reader {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn record(&self, revision: Revision) -> Result<Option<Bytes>> {
-        Ok(self.current.load().messages(&[revision])?.pop().flatten())
+        Ok(self.current.load().messages(&[revision], None)?.pop().flatten())
     }
 
     /// etcd's hash of the history up to a revision, 0 for the current one. Equal histories have equal hashes,
@@ -337,7 +343,8 @@ pub(crate) struct Committed<'a> {
 
 impl Messages for Committed<'_> {
     fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
-        let found = self.shared.messages(revisions)?.into_iter().collect::<Option<Vec<Bytes>>>();
+        let found =
+            self.shared.messages(revisions, Some(self.revision))?.into_iter().collect::<Option<Vec<Bytes>>>();
         found.ok_or_else(|| missing(self.shared, self.revision))
     }
 }

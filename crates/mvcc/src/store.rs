@@ -12,6 +12,7 @@ use crate::meta::{Saved, State};
 use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
 use crate::tree::Tree;
+use crate::value_cache::ValueCache;
 use crate::view::{Shared, View, lock};
 use crate::{Error, Reader, Result, WriteTxn, restore};
 
@@ -35,6 +36,15 @@ impl Store {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn open(backend: Arc<dyn Backend>) -> Result<Self> {
+        Self::open_with_cache(backend, 0)
+    }
+
+    /// Like [`open`](Self::open), and keeps current values in up to `cache_bytes` of memory once they are written or read.
+    /// Lists are then several times as fast.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_with_cache(backend: Arc<dyn Backend>, cache_bytes: usize) -> Result<Self> {
         let counter = backend.keyspace_counter().map_or(0, |counter| counter.load(Ordering::Acquire) & !1);
         let saved = Saved::load(&*backend)?;
         let state = restore::state(&*backend)?;
@@ -47,6 +57,7 @@ impl Store {
             deleted: AtomicU64::new(saved.deleted),
             failed: AtomicBool::new(false),
             replaced: AtomicBool::new(false),
+            values: ValueCache::new(cache_bytes),
             pins: Mutex::new(Pins::default()),
             counts: Mutex::default(),
             progress: Mutex::new(Progress::resume(saved, state.scheduled)),

@@ -11,6 +11,7 @@ use crate::hash::CompactionHashes;
 use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};
 use crate::tree::Tree;
+use crate::value_cache::ValueCache;
 use crate::{Error, Result};
 
 /// The keyspace as of one commit.
@@ -22,7 +23,7 @@ pub(crate) struct View {
 
 /// The state of a keyspace that several threads use.
 ///
-/// Lock order: `progress` before `hashes`. No other two locks are held together.
+/// Lock order: `progress` before `hashes` and `values`. No other two locks are held together.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) backend: Arc<dyn Backend>,
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) failed: AtomicBool,
     /// Whether another keyspace has replaced this one; only older reads still use it.
     pub(crate) replaced: AtomicBool,
+    pub(crate) values: ValueCache,
     /// Old roots of the index, for reads in pages.
     pub(crate) pins: Mutex<Pins>,
     /// The sizes of ranges at old revisions, for reads in pages.

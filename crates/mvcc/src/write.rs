@@ -456,6 +456,15 @@ impl<'a> WriteTxn<'a> {
 
     fn publish(&mut self, shared: &Shared) {
         self.store.state = self.state;
+        // This comes first, because a compaction may remove these messages once it is published.
+        for edit in &self.edits {
+            if let Some(previous) = edit.previous {
+                shared.values.supersede(previous);
+            }
+            if edit.meta.is_some() {
+                shared.values.put(edit.revision, &edit.kv);
+            }
+        }
         if self.has_gap {
             // No reader may see the revisions of the gap, not even for a moment.
             shared.compact_revision.store(self.state.scheduled, Ordering::Release);
@@ -478,7 +487,7 @@ impl Drop for WriteTxn<'_> {
 impl Messages for WriteTxn<'_> {
     fn messages(&self, revisions: &[Revision]) -> Result<Vec<Bytes>> {
         let old = revisions.partition_point(|revision| revision.main() <= self.base.revision);
-        let stored = self.store.shared.messages(&revisions[..old])?.into_iter();
+        let stored = self.store.shared.messages(&revisions[..old], None)?.into_iter();
         let stored: Option<Vec<Bytes>> = stored.collect();
         let mut kvs = stored.ok_or_else(|| missing(&self.store.shared, self.base.revision))?;
         for revision in &revisions[old..] {

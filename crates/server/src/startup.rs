@@ -2,6 +2,7 @@
 
 mod check_files;
 mod environment;
+mod memory_limit;
 mod peer_log;
 mod program;
 mod running_member;
@@ -130,6 +131,12 @@ impl Server {
     /// Runs a member as a program: until a signal or a fatal error stops it.
     #[must_use]
     pub fn run(config: Config) -> ExitCode {
+        Self::run_in(config, Environment::default())
+    }
+
+    /// Like [`run`](Self::run), in an environment.
+    #[must_use]
+    pub fn run_in(config: Config, environment: Environment) -> ExitCode {
         serve::raise_file_limit();
         // With huge pages a member takes up to half as much memory again. Only answers of many megabytes would need
         // less CPU time.
@@ -141,12 +148,12 @@ impl Server {
                 return ExitCode::FAILURE;
             }
         };
-        let outcome = runtime.block_on(Self::run_until_signal(config));
+        let outcome = runtime.block_on(Self::run_until_signal(config, environment));
         runtime.shutdown_timeout(Duration::from_secs(1));
         outcome
     }
 
-    async fn run_until_signal(config: Config) -> ExitCode {
+    async fn run_until_signal(config: Config, environment: Environment) -> ExitCode {
         use tokio::signal::unix::{SignalKind, signal};
         let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
         let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
@@ -156,7 +163,7 @@ impl Server {
         // Starting may take long if many entries are replayed. It can be interrupted at any point, like by a
         // crash.
         let started = tokio::select! {
-            started = Self::start(config) => started,
+            started = Self::start_in(config, environment) => started,
             _ = interrupt.recv() => return broken_off("interrupt"),
             _ = terminate.recv() => return broken_off("terminated"),
         };

@@ -34,14 +34,23 @@ pub struct Options {
     pub tokens: Tokens,
     /// The limit of the [`Quota`], in bytes.
     pub quota_bytes: Option<u64>,
+    /// The budget of the [value cache](Store::open_with_cache).
+    pub value_cache_bytes: usize,
 }
 
 impl Options {
-    /// The settings of a replay: etcd's defaults for leases, no tokens and no quota.
+    /// The settings of a replay: etcd's defaults for leases, no tokens, no quota and no cache.
     #[must_use]
     pub fn new(member_id: MemberId, cluster_id: ClusterId) -> Self {
         let tokens = Tokens::parse("", Duration::ZERO).expect("an empty specification disables tokens");
-        Self { member_id, cluster_id, lease: lease::Options::default(), tokens, quota_bytes: None }
+        Self {
+            member_id,
+            cluster_id,
+            lease: lease::Options::default(),
+            tokens,
+            quota_bytes: None,
+            value_cache_bytes: 0,
+        }
     }
 }
 
@@ -92,9 +101,9 @@ impl StateMachine {
     }
 
     fn empty(options: Options) -> Result<Self, Fatal> {
-        let Options { member_id, cluster_id, lease, tokens, quota_bytes } = options;
+        let Options { member_id, cluster_id, lease, tokens, quota_bytes, value_cache_bytes } = options;
         let empty: Arc<dyn Backend> = Arc::new(MemBackend::new());
-        let store = Store::open(Arc::clone(&empty))?;
+        let store = Store::open_with_cache(Arc::clone(&empty), value_cache_bytes)?;
         let state = ReplicatedState {
             member_id,
             cluster_id,
@@ -119,7 +128,7 @@ impl StateMachine {
     pub fn load(&mut self, backend: Arc<dyn Backend>, observer: &dyn Observer) -> Result<(), Fatal> {
         let (state, tables) = (&self.state, &*backend);
         self.meta = AppliedMeta::open(tables)?;
-        let next = Store::open(Arc::clone(&backend))?;
+        let next = Store::open_with_cache(Arc::clone(&backend), state.reader.cache_stats().bytes_max)?;
         // Load the rules first, then publish the keys they protect. Otherwise users could read data written
         // after they lost the right to read it.
         state.users.reload(tables)?;

@@ -159,9 +159,9 @@ struct Run {
 }
 
 impl Run {
-    fn new() -> Self {
+    fn new(cache_bytes: usize) -> Self {
         let backend = Arc::new(MemBackend::forgetful());
-        let store = Store::open(backend.clone()).unwrap();
+        let store = Store::open_with_cache(backend.clone(), cache_bytes).unwrap();
         let (model, flushed) = <(Keyspace, Keyspace)>::default();
         Self { backend, store, compactions: Vec::new(), model, flushed, hashed: Vec::new(), interrupted: -1 }
     }
@@ -241,8 +241,12 @@ impl Run {
         }
     }
 
+    fn open(&self) -> Store {
+        Store::open_with_cache(self.backend.clone(), self.store.reader().cache_stats().bytes_max).unwrap()
+    }
+
     fn reopen(&mut self) {
-        self.store = Store::open(self.backend.clone()).unwrap();
+        self.store = self.open();
         self.found();
     }
 
@@ -253,7 +257,7 @@ impl Run {
         self.backend.flush().unwrap();
         self.flushed = self.model.clone();
         self.backend = Arc::new(self.backend.crash());
-        self.store.replace(Store::open(self.backend.clone()).unwrap());
+        self.store.replace(self.open());
         for compaction in &self.compactions {
             assert!(!compaction.run_chunk(1).unwrap(), "a compaction of a replaced store does nothing");
         }
@@ -452,8 +456,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, max_shrink_iters: 20_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_store_behaves_like_the_model(steps in prop::collection::vec(step(), 0..40)) {
-        let mut run = Run::new();
-        steps.into_iter().for_each(|step| run.step(step));
+    fn a_store_behaves_like_the_model(steps in prop::collection::vec(step(), 0..40), cache_bytes in 0..8000_usize) {
+        let mut run = Run::new(cache_bytes);
+        for step in steps {
+            run.step(step);
+            assert!(run.store.reader().cache_stats().bytes <= cache_bytes);
+        }
     }
 }

@@ -17,7 +17,7 @@ use crate::state::parts::Parts;
 pub(crate) fn parts(id: u64, backend: &Arc<MemBackend>) -> Parts {
     let identity = Identity::new(MemberId::new(id), ClusterId::new(2));
     let backend = Arc::clone(backend) as Arc<dyn Backend>;
-    Parts::open(host::Host::REAL, &Config::default(), backend, identity).unwrap()
+    Parts::open(host::Host::REAL, &Config::default(), backend, identity, 1 << 20).unwrap()
 }
 
 /// A member that applies entries from the test.

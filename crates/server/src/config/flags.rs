@@ -271,7 +271,7 @@ fn configure(
         }
     }
     derive(&mut config, &given, &mut notices).map_err(Refusal::startup)?;
-    notices.settings = given.settings;
+    (notices.settings, notices.value_cache_bytes) = (given.settings, given.value_cache_bytes);
     config.check().map_err(|error| match from_file {
         Some(path) => Refusal::startup(file::locate(path, &lines, &error.to_string())),
         None => Refusal::startup(error.to_string()),
@@ -288,13 +288,17 @@ struct Given {
     settings: startup::ChangedSettings,
     /// The value of `--name` as it was typed.
     typed_name: Option<String>,
+    /// The released [`Config`] has no field for this.
+    value_cache_bytes: Option<usize>,
 }
 
 impl Given {
     fn add(&mut self, flag: &Flag, value: &str) {
         self.names.push(flag.name);
-        if flag.name == "name" {
-            self.typed_name = Some(value.to_owned());
+        match flag.name {
+            "name" => self.typed_name = Some(value.to_owned()),
+            "value-cache-bytes" => self.value_cache_bytes = value::number(bare(value)).ok(),
+            _ => {}
         }
         self.names.extend(features::ignored_gates(flag.name, bare(value)));
         if value != flag.default {
@@ -450,6 +454,17 @@ mod tests {
             let mut config = Config::default();
             assert_eq!(flag.set(&mut config, flag.default), Ok(()), "--{}", flag.name);
         }
+    }
+
+    #[test]
+    fn the_budget_for_values_comes_from_its_flag_or_variable() {
+        assert_eq!(notices(&[], &[]).value_cache_bytes(), None);
+        assert_eq!(notices(&["--value-cache-bytes=0"], &[]).value_cache_bytes(), Some(0));
+        assert_eq!(
+            notices(&[], &[("ETCD_VALUE_CACHE_BYTES", " '1e6'")]).value_cache_bytes(),
+            Some(1_000_000)
+        );
+        assert_eq!(run(&["--value-cache-bytes=-1"], &[]).unwrap_err().code, 2);
     }
 
     #[test]

@@ -190,6 +190,11 @@ fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Live bytes.", live);
     let size = server.member.backend.get().size().map_or(0, |size| size.total_bytes);
     page.gauge("etcd_rs_state_bytes", "Size of the state's files, including deleted data.", size);
+    let cache = reader.cache_stats();
+    page.gauge("etcd_rs_value_cache_bytes", "Memory used by cached values.", cache.bytes);
+    page.gauge("etcd_rs_value_cache_limit_bytes", "Budget for cached values.", cache.bytes_max);
+    page.counter("etcd_rs_value_cache_hits_total", "Values read from memory.", cache.hits);
+    page.counter("etcd_rs_value_cache_misses_total", "Values that the cache lacked.", cache.misses);
     page.counter("etcd_mvcc_put_total", "Keys put.", counters.puts.get());
     page.gauge(
         "etcd_debugging_mvcc_total_put_size_in_bytes",

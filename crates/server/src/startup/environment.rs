@@ -15,9 +15,16 @@ pub struct Environment {
     pub(super) host: Host,
     pub(super) network: Option<Arc<dyn Network>>,
     pub(super) disks: Option<(Arc<dyn Backend>, MemoryLog)>,
+    pub(super) value_cache_bytes: Option<usize>,
 }
 
 impl Environment {
+    /// Sets the memory for current values. The default is a quarter of the cgroup's limit or of the machine's memory.
+    #[must_use]
+    pub fn with_value_cache_bytes(self, bytes: usize) -> Self {
+        Self { value_cache_bytes: Some(bytes), ..self }
+    }
+
     /// Replaces the threads, the wall clock and the random numbers.
     #[must_use]
     pub fn with_host(self, host: Host) -> Self {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::Server;
+use super::{Environment, Server};
 use crate::config::{flags, logging};
 
 /// Runs the program `etcd-rs` with the arguments and the environment of the process: parses the flags, sets up
@@ -23,7 +23,11 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     notices.log();
-    Server::run(*config)
+    let mut environment = Environment::default();
+    if let Some(bytes) = notices.value_cache_bytes() {
+        environment = environment.with_value_cache_bytes(bytes);
+    }
+    Server::run_in(*config, environment)
 }
 
 #[cfg(feature = "program")]

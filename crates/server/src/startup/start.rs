@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::running_member::{GONE, RunningMember, Threads, first_failure, reason};
 use super::tasks::Tasks;
-use super::{Environment, Server, check_files};
+use super::{Environment, Server, check_files, memory_limit};
 use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::cluster::bootstrap;
@@ -165,7 +165,9 @@ pub(super) async fn start(
     let settings = Arc::clone(&config);
     let opened = host.blocking(move || {
         let backend = given_state.map_or_else(|| open_state(&settings, &data_dir, state_size), Ok)?;
-        let parts = Parts::open(host, &settings, backend, identity).map_err(check_files::explain)?;
+        let cache_bytes = environment.value_cache_bytes.unwrap_or_else(|| memory_limit::of_process() / 4);
+        let parts =
+            Parts::open(host, &settings, backend, identity, cache_bytes).map_err(check_files::explain)?;
         Ok::<_, Error>((parts, data_dir))
     });
     let (parts, data_dir) = opened.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;

@@ -45,6 +45,7 @@ impl Parts {
         config: &Config,
         backend: Arc<dyn Backend>,
         identity: Identity,
+        value_cache_bytes: usize,
     ) -> Result<Self> {
         let mut options = ::state::Options::new(identity.member_id, identity.cluster_id);
         options.lease.min_ttl = Duration::from_secs(config.min_lease_ttl().unsigned_abs());
@@ -54,6 +55,9 @@ impl Parts {
         options.lease.checkpoint_interval = Some(Duration::from_millis(millis as u64));
         options.tokens = authenticator::tokens(config)?;
         options.quota_bytes = config.quota_backend_bytes;
+        // A simulation needs room for a few values, not for a few bytes.
+        let simulated = host.limit("value cache bytes", usize::MAX).saturating_mul(256);
+        options.value_cache_bytes = value_cache_bytes.min(simulated);
         let machine = StateMachine::open(Arc::clone(&backend), options)?;
         let clock = Clock::start(host);
         let (compactions, compactor) = compactor::channel(config, clock);
@@ -121,7 +125,7 @@ mod tests {
     fn parts_on(backend: Arc<dyn Backend>) -> Parts {
         let config = Config::default();
         let identity = Identity::new(MemberId::new(1), ClusterId::new(2));
-        Parts::open(Host::REAL, &config, backend, identity).unwrap()
+        Parts::open(Host::REAL, &config, backend, identity, 1 << 20).unwrap()
     }
 
     fn applier(parts: Parts) -> Applier {

@@ -31,6 +31,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Number of log entries kept after truncation, so that a slow follower needs no snapshot.";
     "backend-cache-bytes", Kind::Number("BYTES"), "33554432", [cache_bytes: number],
         "Memory for the block cache of the database (only in etcd-rs).";
+    "value-cache-bytes", Kind::Number("BYTES"), "", [|_, v| if v.is_empty() { Ok(()) } else { number::<usize>(v).map(drop) }],
+        "Memory for current values; 0 keeps none. Default: a quarter of the cgroup's limit or of the machine's memory (only in etcd-rs).";
     "socket-reuse-port", Kind::Switch, "false", [socket_reuse_port: boolean],
         "Set SO_REUSEPORT on listeners, so that another process can listen on the same ports.";
 };

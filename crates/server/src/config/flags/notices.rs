@@ -15,6 +15,7 @@ pub struct StartupNotices {
     notices: Vec<StartupNotice>,
     /// The settings that differ from their defaults, without secrets.
     pub(super) settings: startup::ChangedSettings,
+    pub(super) value_cache_bytes: Option<usize>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -45,6 +46,12 @@ pub(super) enum StartupNotice {
 impl StartupNotices {
     pub(super) fn push(&mut self, notice: StartupNotice) {
         self.notices.push(notice);
+    }
+
+    /// The value of `--value-cache-bytes`, which is a setting of the [`Environment`](crate::Environment).
+    #[must_use]
+    pub fn value_cache_bytes(&self) -> Option<usize> {
+        self.value_cache_bytes
     }
 
     /// Logs the start of the server, and then the notices, with etcd's messages where it has them.

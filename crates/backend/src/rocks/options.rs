@@ -139,7 +139,7 @@ impl Options {
     }
 
     /// Keys only grow, so files do not overlap, and RocksDB moves them to lower levels without rewriting
-    /// them, provided that all levels have the same options; hence no level is compressed. Point reads need
+    /// them, provided that all levels have the same options. LZ4 halves Kubernetes' objects. Point reads need
     /// small blocks. The deletes of a compaction widen the key range of new files; the bloom filter keeps
     /// point reads out of those.
     ///
@@ -151,7 +151,7 @@ impl Options {
         blocks.set_optimize_filters_for_memory(true);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         let mut options = self.common(&blocks);
-        options.set_compression_type(DBCompressionType::None);
+        options.set_compression_type(DBCompressionType::Lz4);
         options
     }
 

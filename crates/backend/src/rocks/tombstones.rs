@@ -193,6 +193,7 @@ mod tests {
         let mut tx = backend.begin();
         tx.put(Table::Rev, b"key", &vec![0; 10_000_000]);
         backend.commit(tx).and_then(|()| backend.flush()).unwrap();
+        assert!(backend.size().unwrap().total_bytes < 1_000_000);
         assert_eq!(backend.uncompressed_bytes().unwrap() / 1_000_000, 10);
     }
 }

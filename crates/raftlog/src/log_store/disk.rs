@@ -411,6 +411,7 @@ fn db_options() -> Options {
 
 fn log_options() -> Options {
     let mut options = meta_options();
+    options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(4 << 20);
     options.set_num_levels(2);
     options.set_level_zero_file_num_compaction_trigger(2);

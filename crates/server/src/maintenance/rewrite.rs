@@ -48,9 +48,9 @@ impl Rewriter {
         let (size, live) = (backend.size()?, member.reader.live_bytes());
         backend.pause_compactions(member.disk.pauses_compactions(size))?;
         let compacted = Some(member.compactions.last_finished());
-        let is_due = compacted != self.rewritten && size.total_bytes > live + live / 100;
         if member.disk.is_short()
-            && is_due
+            && compacted != self.rewritten
+            && backend.uncompressed_bytes()? > live + live / 100
             && let Ok(rewriting) = Arc::clone(&member.disk.rewriting).try_lock_owned()
             && tables(member, rewriting)?
         {

@@ -20,7 +20,7 @@ const TRANSFERS: &str = "snapshot";
 pub(crate) const INCOMING: &str = "incoming";
 
 /// A smaller log is not worth a flush of the application.
-const SHRINK_BYTES_MIN: u64 = 8 << 20;
+const SHRINK_BYTES_MIN: usize = 8 << 20;
 /// How long to wait for a snapshot or a purge. openraft puts both off while another member needs the log.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to look whether the step is done.
@@ -75,9 +75,15 @@ pub fn received_snapshot_bytes(dir: &Path) -> Option<u64> {
 
 /// Flushes the application, purges the log up to `unneeded`, and deletes its files. A small log stays.
 pub(crate) async fn shrink_log(raft: &Raft, log: &LogStore, unneeded: Option<LogId>) -> Result<()> {
-    if log.table_bytes()? < SHRINK_BYTES_MIN {
+    if log.excess(SHRINK_BYTES_MIN)?.is_none() {
         return Ok(());
     }
+    purge(raft, log, unneeded.map(|last| last.index)).await
+}
+
+/// Like [`shrink_log`], for a log of any size.
+pub(crate) async fn purge(raft: &Raft, log: &LogStore, unneeded: Option<u64>) -> Result<()> {
+    let purged = || log.positions().purged.map(|last| last.index);
     let stopped = |error| Error::Core(format!("cannot shrink the log: {error}"));
     let before = flushed(raft);
     if before < unneeded {
@@ -85,16 +91,16 @@ pub(crate) async fn shrink_log(raft: &Raft, log: &LogStore, unneeded: Option<Log
         wait_for_step(|| flushed(raft) > before).await;
     }
     let upto = flushed(raft).min(unneeded);
-    if let Some(last) = upto.filter(|_| log.positions().purged < upto) {
-        raft.trigger().purge_log(last.index).await.map_err(stopped)?;
-        wait_for_step(|| log.positions().purged >= upto).await;
+    if let Some(last) = upto.filter(|_| purged() < upto) {
+        raft.trigger().purge_log(last).await.map_err(stopped)?;
+        wait_for_step(|| purged() >= upto).await;
     }
     log.free_purged().await
 }
 
-/// The position of the newest snapshot.
-fn flushed(raft: &Raft) -> Option<LogId> {
-    raft.data_metrics().borrow_watched().snapshot.as_ref().map(types::from_raft)
+/// The index of the newest snapshot.
+fn flushed(raft: &Raft) -> Option<u64> {
+    raft.data_metrics().borrow_watched().snapshot.as_ref().map(|last| types::from_raft(last).index)
 }
 
 /// Returns when `is_done`, or after [`STEP_TIMEOUT`].

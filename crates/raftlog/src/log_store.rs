@@ -231,9 +231,14 @@ impl LogStore {
         self.shared.save(Meta::Identity, identity).await
     }
 
-    /// The size of the files that purging can free.
-    pub(crate) fn table_bytes(&self) -> Result<u64> {
-        self.shared.disk.table_bytes()
+    /// The index up to which a purge leaves at most `bytes` in files; `None` if they take no more.
+    pub(crate) fn excess(&self, bytes: usize) -> Result<Option<u64>> {
+        let (mut tables, mut sum) = (self.shared.disk.tables()?, 0);
+        tables.sort_unstable();
+        Ok(tables.into_iter().rev().find_map(|(last, size)| {
+            sum += size;
+            (sum > bytes).then_some(last)
+        }))
     }
 
     /// Deletes all files of purged entries, and returns when their space is free.

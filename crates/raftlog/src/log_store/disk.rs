@@ -79,9 +79,9 @@ pub(crate) trait Disk: Send + Sync {
         self.reclaim(before)
     }
 
-    /// The size of the files that purging can free.
-    fn table_bytes(&self) -> Result<u64> {
-        Ok(0)
+    /// The last index and the size of each file that purging can free, in any order.
+    fn tables(&self) -> Result<Vec<(u64, usize)>> {
+        Ok(Vec::new())
     }
 
     /// Closes the files. Later operations fail.
@@ -334,9 +334,12 @@ impl Disk for RocksDisk {
         self.reclaim(before)
     }
 
-    fn table_bytes(&self) -> Result<u64> {
+    fn tables(&self) -> Result<Vec<(u64, usize)>> {
         self.with("reading", |OpenDisk { db, .. }| {
-            Ok(db.property_int_value_cf(family(db, "log"), properties::LIVE_SST_FILES_SIZE)?.unwrap_or(0))
+            let files = db.live_files()?.into_iter().filter(|file| file.column_family_name == "log");
+            Ok(files
+                .filter_map(|file| Some((u64::from_be_bytes(file.end_key?.try_into().ok()?), file.size)))
+                .collect())
         })
     }
 

@@ -108,6 +108,10 @@ impl Disk for MemoryLog {
         Ok(())
     }
 
+    fn tables(&self) -> Result<Vec<(u64, usize)>> {
+        Ok(self.contents().entries.values().map(|entry| (entry.index, entry.size())).collect())
+    }
+
     fn close(&self) {}
 
     fn path(&self) -> &Path {

@@ -17,14 +17,35 @@ impl Node {
     ///
     /// Fails if the node has stopped or the disk fails.
     pub async fn shrink_log(&self) -> Result<()> {
-        let inner = &*self.inner;
         let voters = self.membership().borrow().voters.clone();
+        disk_space::shrink_log(&self.inner.raft, &self.inner.log, self.unneeded(|id| voters.contains(&id)))
+            .await
+    }
+
+    /// If the files of the log take more than `bytes_max`, purges it to half of that, regardless of
+    /// [`keep_entries`](crate::Config::keep_entries). Call this regularly if entries are large.
+    ///
+    /// It purges only entries that the flushed application contains. A leader keeps those that a responding member
+    /// lacks, so that one snapshot is enough to catch up.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node has stopped or the disk fails.
+    pub async fn limit_log(&self, bytes_max: usize) -> Result<()> {
+        let log = &self.inner.log;
+        if log.excess(bytes_max)?.is_none() {
+            return Ok(());
+        }
+        let unneeded = self.unneeded(|_| true).map(|last| last.index);
+        disk_space::purge(&self.inner.raft, log, log.excess(bytes_max / 2)?.min(unneeded)).await
+    }
+
+    /// The last applied entry that all responding members have which count.
+    fn unneeded(&self, counts: impl Fn(u64) -> bool) -> Option<LogId> {
         let others = self.progress().into_iter().filter(|(id, progress)| {
-            voters.contains(id)
-                && progress.acknowledged.is_some_and(|age| age <= inner.transfer.election_timeout)
+            counts(*id)
+                && progress.acknowledged.is_some_and(|age| age <= self.inner.transfer.election_timeout)
         });
-        let unneeded =
-            others.map(|(_, progress)| progress.matched).fold(self.status().applied, Option::<LogId>::min);
-        disk_space::shrink_log(&inner.raft, &inner.log, unneeded).await
+        others.map(|(_, progress)| progress.matched).fold(self.status().applied, Option::min)
     }
 }

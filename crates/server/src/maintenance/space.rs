@@ -35,6 +35,20 @@ const WANTED_INTERVAL: Duration = Duration::from_millis(2);
 /// one.
 const WARN_PERCENT: (u64, u64) = (80, 70);
 
+/// The limit of the log's files. The kept entries alone could take gigabytes, which each start reads.
+const LOG_KIB_MAX: usize = 512 << 10;
+
+/// Keeps the log within its limit, until the member stops.
+pub(crate) async fn limit_log(host: host::Host, node: Node) {
+    let bytes_max = host.limit("log KiB", LOG_KIB_MAX) << 10;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Err(error) = node.limit_log(bytes_max).await {
+            tracing::warn!(%error, "cannot free the disk space of the log");
+        }
+    }
+}
+
 /// Monitors the quota and the disk space of this member.
 pub(crate) struct Space {
     pub(crate) member: Arc<MemberState>,

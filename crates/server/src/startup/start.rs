@@ -38,7 +38,7 @@ use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
-use crate::maintenance::space::Space;
+use crate::maintenance::space::{Space, limit_log};
 use crate::maintenance::{auto_compaction, v2_compaction};
 use crate::net::Access;
 use crate::net::listener::{Binding, Listener, Network};
@@ -530,6 +530,7 @@ impl Joined {
         }
         let space =
             Space { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
+        tasks.spawn("log size", limit_log(member.host, node.clone()));
         tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         // `new` takes the first step, so that a leader can renew leases when the first client connects.
         let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);

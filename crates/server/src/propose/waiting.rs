@@ -188,13 +188,11 @@ impl Batch {
     }
 
     pub(super) fn entry(self, origin: u64) -> Entry {
-        let Self { requests, first_id, end_id } = self;
-        let mut proposer = Vec::new();
-        encode_key(2, WireType::Varint, &mut proposer);
-        encode_varint(origin, &mut proposer);
-        // The log keeps recent entries in memory. This copy has no spare capacity.
-        let bytes = [&requests[..], &proposer].concat().into();
-        Entry { bytes, requests_len: requests.len(), first_id, end_id }
+        let Self { mut requests, first_id, end_id } = self;
+        let requests_len = requests.len();
+        encode_key(2, WireType::Varint, &mut requests);
+        encode_varint(origin, &mut requests);
+        Entry { bytes: requests.freeze(), requests_len, first_id, end_id }
     }
 }
 

@@ -144,7 +144,10 @@ impl Port {
     /// A port for other members. They close no connection, so idle ones are closed here.
     #[must_use]
     pub fn peers(connections_max: usize, idle: Duration, keepalive: Duration) -> Self {
-        Self { idle: Some(idle), ..Self::new(connections_max) }.ping(keepalive, keepalive)
+        let mut port = Self { idle: Some(idle), ..Self::new(connections_max) };
+        // Each frame costs the sender a call of the kernel.
+        port.http.http2().max_frame_size(128 * 1024);
+        port.ping(keepalive, keepalive)
     }
 
     /// A port for metrics and health checks.

@@ -134,16 +134,11 @@ impl<'a> Import<'a> {
         }
         // The first put of a key supersedes nothing, and a compaction keeps only one record of a key.
         let may_supersede = revision.main() > self.finished && (tombstone || kv.version > 1);
-        let predecessor = self.live.predecessor(self.backend, kv.key, may_supersede)?;
+        let put = (!tombstone).then(|| Predecessor { revision, len: kv.encoded_len() as u64 });
+        let predecessor = self.live.replace(self.backend, kv.key, put, may_supersede)?;
         let (record, kv_at) = record::encode(&kv, tombstone, predecessor);
-        let len = (record.len() - kv_at) as u64;
         self.keys += usize::from(!tombstone);
         self.keys = self.keys.saturating_sub(usize::from(predecessor.is_some()));
-        if tombstone {
-            self.live.remove(kv.key);
-        } else {
-            self.live.insert(kv.key, Predecessor { revision, len });
-        }
         self.written = self.written.saturating_add(record::accounted(record.len() - kv_at));
         self.tx.put_shared(Table::Rev, &revision.to_bytes(), record);
         self.tx.put(Table::Index, &place, &entry);

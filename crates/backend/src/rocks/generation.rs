@@ -232,7 +232,7 @@ fn remove_files(root: &Path) -> io::Result<()> {
 fn is_of_database(name: &str) -> bool {
     let numbered = name.split_once('.').filter(|(number, _)| number.parse::<u64>().is_ok());
     numbered.is_some_and(|(_, kind)| ["sst", "sst.trash", "log", "dbtmp"].contains(&kind))
-        || ["CURRENT", "IDENTITY", "LOCK", "LOG", super::load::FILE].contains(&name)
+        || ["CURRENT", "IDENTITY", "LOCK", "LOG", super::load::FILE, super::load::INDEX_FILE].contains(&name)
         || ["LOG.old.", "MANIFEST-", "OPTIONS-"].iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -8,6 +8,8 @@ use crate::{Backend as _, Operation, Result, Table, Value, WriteTx};
 
 /// The name of a file until RocksDB has taken it over.
 pub(super) const FILE: &str = "load.part";
+/// The same for the index, which another thread writes.
+pub(super) const INDEX_FILE: &str = "load-index.part";
 
 /// The puts of each table.
 type Tables<'a> = [Vec<(&'a [u8], Value<'a>)>; Table::ALL.len()];
@@ -28,28 +30,43 @@ impl DiskBackend {
     pub(super) fn write_files(&self, tables: &Tables<'_>) -> Result<()> {
         // The files are durable at once, and must not overtake earlier commits.
         self.flush()?;
-        let (path, mut ingest) = (self.path.join(FILE), IngestExternalFileOptions::default());
-        ingest.set_move_files(true);
-        for table in Table::ALL.into_iter().filter(|table| !tables[table.at()].is_empty()) {
-            // After a crash, this name may be a second link to a file of the database.
-            drop(std::fs::remove_file(&path));
-            let options = self.options.file(table);
-            let write = || {
-                let mut file = SstFileWriter::create(&options);
-                file.open(&path)?;
-                tables[table.at()].iter().try_for_each(|(key, value)| file.put(key, value.as_slice()))?;
-                file.finish()?;
-                match self.db.ingest_external_file_cf_opts(self.family(table), &ingest, vec![&path]) {
-                    Err(error) if is_refused_link(&error) => {
-                        let copied = self.db.ingest_external_file_cf(self.family(table), vec![&path]);
-                        drop(std::fs::remove_file(&path));
-                        copied
-                    }
-                    moved => moved,
-                }
-            };
-            write().map_err(|error| self.writing("load data into", error))?;
+        let write = |table: Table, name| self.write_file(table, &tables[table.at()], name);
+        std::thread::scope(|scope| {
+            let index = scope.spawn(|| write(Table::Index, INDEX_FILE));
+            Table::ALL
+                .into_iter()
+                .filter(|table| *table != Table::Index)
+                .try_for_each(|table| write(table, FILE))?;
+            index.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+        .map_err(|error| self.writing("load data into", error))
+    }
+
+    fn write_file(
+        &self,
+        table: Table,
+        puts: &[(&[u8], Value<'_>)],
+        name: &str,
+    ) -> Result<(), rocksdb::Error> {
+        if puts.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let (path, mut ingest) = (self.path.join(name), IngestExternalFileOptions::default());
+        ingest.set_move_files(true);
+        // After a crash, this name may be a second link to a file of the database.
+        drop(std::fs::remove_file(&path));
+        let options = self.options.file(table);
+        let mut file = SstFileWriter::create(&options);
+        file.open(&path)?;
+        puts.iter().try_for_each(|(key, value)| file.put(key, value.as_slice()))?;
+        file.finish()?;
+        match self.db.ingest_external_file_cf_opts(self.family(table), &ingest, vec![&path]) {
+            Err(error) if is_refused_link(&error) => {
+                let copied = self.db.ingest_external_file_cf(self.family(table), vec![&path]);
+                drop(std::fs::remove_file(&path));
+                copied
+            }
+            moved => moved,
+        }
     }
 }

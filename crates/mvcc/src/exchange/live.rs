@@ -45,35 +45,22 @@ impl Live {
         Self { puts: HashMap::new(), bytes: 0, room, complete: true }
     }
 
-    /// Returns the put that a change of `key` supersedes. With `may` false, the caller knows that there is
-    /// none on disk.
-    pub(super) fn predecessor(
-        &self,
+    /// Records a put of `key`, or its delete, and returns the put that it supersedes. With `may` false, the caller knows
+    /// that there is none on disk.
+    pub(super) fn replace(
+        &mut self,
         backend: &dyn Backend,
         key: &[u8],
+        put: Option<Predecessor>,
         may: bool,
     ) -> Result<Option<Predecessor>> {
-        match self.puts.get(key) {
-            Some(put) => Ok(Some(*put)),
-            None if self.complete || !may => Ok(None),
-            None => newest_put(backend, key),
-        }
-    }
-
-    pub(super) fn insert(&mut self, key: &[u8], put: Predecessor) {
-        // Most puts change an existing key; these need no allocation.
-        if let Some(known) = self.puts.get_mut(key) {
-            *known = put;
-        } else {
-            self.bytes += key.len() + KEY_OVERHEAD;
-            self.puts.insert(key.into(), put);
-        }
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8]) {
-        if self.puts.remove(key).is_some() {
-            self.bytes -= key.len() + KEY_OVERHEAD;
-        }
+        let cached = match put {
+            Some(put) => self.puts.insert(key.into(), put),
+            None => self.puts.remove(key),
+        };
+        self.bytes += usize::from(put.is_some()) * (key.len() + KEY_OVERHEAD);
+        self.bytes -= usize::from(cached.is_some()) * (key.len() + KEY_OVERHEAD);
+        if cached.is_some() || self.complete || !may { Ok(cached) } else { newest_put(backend, key) }
     }
 
     /// Tells the cache that the backend has committed all inserts and removals so far.

@@ -45,6 +45,9 @@ pub(crate) struct Flags {
     /// The updates per second in that time [default: half the highest rate of the slower server]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
+    /// Give the load `kubernetes` objects that do not compress, like encrypted ones.
+    #[arg(long)]
+    pub(crate) random_objects: bool,
     /// How long the load `soak` runs, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 1800, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) soak_seconds: u64,

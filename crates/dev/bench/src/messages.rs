@@ -61,6 +61,22 @@ pub(crate) fn value_of(number: u64, bytes: usize) -> Bytes {
     value.into()
 }
 
+/// Like [`value_of`], but with names of fields between random bytes. LZ4 leaves about 0.45 of it, as of a pod.
+pub(crate) fn object_of(number: u64, bytes: usize) -> Bytes {
+    const FIELDS: [&[u8; 20]; 4] = [
+        b"\"f:resourceVersion\":",
+        b"\"f:imagePullPolicy\":",
+        b"\"f:securityContext\":",
+        b"\"f:ownerReferences\":",
+    ];
+    let mut value = Vec::from(value_of(number, bytes));
+    for field in value.chunks_exact_mut(30) {
+        let name = FIELDS[usize::from(field[0]) % FIELDS.len()];
+        field[..name.len()].copy_from_slice(name);
+    }
+    value.into()
+}
+
 /// Key `number` of the loads with many keys: 60 bytes long, in a different order than the numbers.
 pub(crate) fn key(number: u64, total: u64) -> Bytes {
     let shuffled = (number.wrapping_mul(7_368_787)) % total.max(1);

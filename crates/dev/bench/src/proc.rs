@@ -1,6 +1,8 @@
 //! Reads the resource usage of a process from `/proc`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -30,6 +32,24 @@ impl Usage {
             resident: number_after(&read("status")?, "VmRSS:").context("no VmRSS in /proc/PID/status")? << 10,
         })
     }
+}
+
+/// The bytes that the block device of a directory has written so far, for all processes; `None` if there is no device.
+pub(crate) fn device_written(directory: &Path) -> Option<u64> {
+    let device = fs::metadata(directory).ok()?.dev();
+    let stat = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+    let sectors: u64 = fs::read_to_string(stat).ok()?.split_whitespace().nth(6)?.parse().ok()?;
+    Some(sectors * 512)
+}
+
+/// Gives all threads of a process the lowest priority.
+pub(crate) fn lower_priority(pid: u32) -> Result<()> {
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let id = rustix::process::Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
+        // The thread may have ended.
+        rustix::process::setpriority_process(id, 19).ok();
+    }
+    Ok(())
 }
 
 /// The CPU time so far of the thread with this name, if the process has one.

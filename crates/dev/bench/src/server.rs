@@ -14,7 +14,7 @@ use api::etcdserverpb as pb;
 use crate::closed_loop::call;
 use crate::conditions::{self, Conditions};
 use crate::messages::{STATUS, framed, unframed};
-use crate::proc::Usage;
+use crate::proc::{self, Usage};
 use crate::wire::Connection;
 
 /// The timeout for a server to become healthy, or to stop.
@@ -179,7 +179,8 @@ impl Server {
             total.written += usage.written;
             total.resident += usage.resident;
         }
-        Ok(total)
+        // The count of a process has a whole folio of the page cache, up to 2 MiB, for each sync of a reused file.
+        Ok(Usage { written: proc::device_written(&self.directory).unwrap_or(total.written), ..total })
     }
 
     /// Stops the server with a signal and starts it again with the same data. Returns the time from the start

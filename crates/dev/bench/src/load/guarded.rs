@@ -22,6 +22,8 @@ pub(super) struct Guarded {
     in_flight: HashMap<usize, usize>,
     /// The size of the value, by the number of the key.
     size: fn(usize) -> usize,
+    /// Makes a value from a number and a size.
+    pub(super) value: fn(u64, usize) -> Bytes,
     requests: u64,
     /// The bytes of all keys and values so far.
     pub(super) bytes: u64,
@@ -41,6 +43,7 @@ impl Guarded {
             idle,
             in_flight,
             size,
+            value: messages::value_of,
             requests: 0,
             bytes: 0,
             revision: 0,
@@ -64,7 +67,7 @@ impl Load for Guarded {
         let number = self.unwritten.next().unwrap_or_else(|| self.idle.swap_remove(random % self.idle.len()));
         self.in_flight.insert(slot, number);
         let ((key, mod_revision), value) =
-            (&self.keys[number], messages::value_of(self.requests, (self.size)(number)));
+            (&self.keys[number], (self.value)(self.requests, (self.size)(number)));
         self.bytes += (key.len() + value.len()) as u64;
         frame(&messages::guarded_put(key, value, *mod_revision), out);
     }

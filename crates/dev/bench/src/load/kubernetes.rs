@@ -40,6 +40,9 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let keys =
         (0..count).map(|number| format!("{}namespace-{:03}/object-{number:06}", kind(number), number % 997));
     let mut objects = RefCell::new(Guarded::new(keys, size));
+    if !bench.flags.random_objects {
+        objects.get_mut().value = messages::object_of;
+    }
     let mut leases = RefCell::new(Guarded::node_leases(NODES));
     for (load, count) in [(&objects, count), (&leases, NODES)] {
         let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Requests(count as u64) };

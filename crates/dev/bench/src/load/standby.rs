@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -72,7 +73,7 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     fill(bench, data).await?;
 
     let begun = now();
-    let standby = start_standby(bench).await?;
+    let standby = start_standby(bench, &bench.flags.data).await?;
     catch_up(bench.server, &standby).await?;
     let note = format!("{} keys and {} leases", data.keys, data.leases);
     seconds(bench, "standby: first copy", begun.elapsed(), Some(note));
@@ -91,16 +92,19 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
     promotion(bench, &standby, data).await
 }
 
-async fn start_standby(bench: &Bench<'_>) -> Result<Server> {
+async fn start_standby(bench: &Bench<'_>, data: &Path) -> Result<Server> {
     let flags = vec![format!("--standby-of=http://{}", bench.server.address())];
-    Server::start(&Product::new("standby", &bench.flags.server)?, 1, &bench.flags.data, flags, None).await
+    Server::start(&Product::new("standby", &bench.flags.server)?, 1, data, flags, None).await
 }
 
 /// Puts at the source during the first comparison of a standby, and then for at least as long without a comparison.
 pub(crate) async fn comparison(bench: &Bench<'_>) -> Result<()> {
     let data = SourceData { keys: bench.flags.keys().max(2), leases: 1 };
     fill(bench, data).await?;
-    let standby = start_standby(bench).await?;
+    // A real standby has its own host. This one at least leaves the disk to the source, and gives way on the cores.
+    let memory = tempfile::tempdir_in("/dev/shm")?;
+    let standby = start_standby(bench, memory.path()).await?;
+    crate::proc::lower_priority(standby.pid().context("the standby has ended")?)?;
     let (mut connection, begun) = (Connection::open(standby.address()).await?, now());
     let compared = async {
         let request = StandbyStatusRequest::default();

@@ -70,7 +70,7 @@ lint: ## Check formatting, lints, the console's types, generated code and house 
 doc: prepare ## Build the documentation, warnings denied, into target/doc.
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --no-deps
 
-bench: build ## Measure against a real etcd; plots and tables go to target/bench.
+bench: build ## Measure against a real etcd; the table and its plot go to target/bench.
 	$(CARGO) build --release --locked --package etcd-rs-bench
 	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && exec target/release/etcd-rs-bench $(ARGS)
 

@@ -69,7 +69,7 @@ pub(crate) struct Flags {
     /// The directory for the servers' data. Use a real disk to get meaningful figures.
     #[arg(long, value_name = "DIR", default_value = "target/bench/data")]
     pub(crate) data: PathBuf,
-    /// The directory for the table and the plots.
+    /// The directory for the table and the plot.
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     pub(crate) out: PathBuf,
 }

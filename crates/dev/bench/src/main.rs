@@ -4,7 +4,7 @@
 //! killed. In loads of single requests, the two servers take turns of half a second. Short groups are repeated in
 //! rounds, and the median is reported. The load generator needs little
 //! CPU time (see `wire`), because it shares the machine with the servers. Compare ratios and the server's CPU
-//! time per request rather than rates. The table and the plots are written to `target/bench/`.
+//! time per request rather than rates. The table and the plot are written to `target/bench/`.
 //!
 //! It measures one member and three members on one machine, also with the delays of a cloud. It is not a test:
 //! no figure makes it fail.
@@ -87,7 +87,7 @@ async fn bench(flags: &Flags) -> Result<()> {
     // Write the results also after a failure.
     let table = report::markdown(flags, &products, &results);
     println!("{table}");
-    let written = write_out(&flags.out, &products, &results, &table)?;
+    let written = write_out(&flags.out, &results, &table)?;
     println!("written: {}", written.join(", "));
     if outcome.is_ok() {
         // Keep the servers' logs after a failure.
@@ -202,9 +202,8 @@ async fn measure(
     }
 }
 
-fn write_out(out: &Path, products: &[Product], results: &Results, table: &str) -> Result<Vec<String>> {
-    let mut files = vec![("table.md", table.to_owned())];
-    files.extend(plot::all(products, results).into_iter().map(|plot| (plot.file, plot.svg)));
+fn write_out(out: &Path, results: &Results, table: &str) -> Result<Vec<String>> {
+    let files = [("table.md", table.to_owned()), ("ratios.svg", plot::ratios(results))];
     let mut written = Vec::new();
     for (name, text) in files {
         let path = out.join(name);

@@ -1,110 +1,42 @@
-//! Plots as SVG files: a pair of bars for each load.
-//!
-//! Each pair has its own scale, because the rates of different loads differ by a factor of a thousand. The
-//! longer bar always has the full length, so the plot shows the ratio. The values are printed next to the
-//! bars.
+//! The plot of the ratios, as SVG: a bar for each load, on a logarithmic scale.
 
-use std::time::Duration;
+use crate::report::write_to;
+use crate::results::Results;
 
-use crate::report::{time, value, write_to};
-use crate::results::{Figure, Results, Row, Unit};
-use crate::server::Product;
+const WIDTH: usize = 1000;
+const LINE: usize = 18;
+/// Where the names of the loads end.
+const LABELS: usize = 520;
+/// The position of the ratio 1.
+const AXIS: f64 = 640.0;
+/// The length of a factor of two.
+const DOUBLING: f64 = 50.0;
+/// Bars end at these ratios.
+const RATIOS: (f64, f64) = (0.25, 64.0);
 
-const WIDTH: usize = 900;
-const LABELS: usize = 330;
-const BARS: usize = 430;
-const BAR: usize = 13;
-const PAIR: usize = 38;
-const COLOURS: [&str; 2] = ["#b7410e", "#7a8793"];
-
-/// The name and content of an SVG file.
-#[derive(Debug)]
-pub(crate) struct Plot {
-    pub(crate) file: &'static str,
-    pub(crate) svg: String,
-}
-
-/// The name of a load, and for each product the length and label of its bar.
-type Pair = (String, Vec<Option<(f64, String)>>);
-
-/// Returns the length and label of a bar.
-type Show = fn(Unit, &Figure) -> Option<(f64, String)>;
-
-/// Creates all plots.
-pub(crate) fn all(products: &[Product], results: &Results) -> Vec<Plot> {
-    let of_unit = |unit: Unit| {
-        let show: Show = |unit, figure| Some((figure.value, value(unit, figure.value)));
-        pairs(results.rows.iter().filter(|row| row.unit == unit), products.len(), show)
-    };
-    let latencies = pairs(results.rows.iter(), products.len(), |_, figure| {
-        figure.p99.map(|p99: Duration| (p99.as_secs_f64(), time(p99)))
-    });
-    let cpu =
-        pairs(results.rows.iter().filter(|row| row.unit == Unit::PerSecond), products.len(), |_, figure| {
-            figure.cpu_micros.map(|micros| (micros, format!("{micros:.1} us")))
-        });
-    [
-        ("rates.svg", "Rates (longer is better)", of_unit(Unit::PerSecond)),
-        ("times.svg", "Times (shorter is better)", of_unit(Unit::Seconds)),
-        ("memory.svg", "Memory (shorter is better)", of_unit(Unit::Bytes)),
-        ("latencies.svg", "99th percentile of latency (shorter is better)", latencies),
-        ("cpu.svg", "Server CPU per request (shorter is better)", cpu),
-    ]
-    .into_iter()
-    .filter(|(_, _, pairs)| !pairs.is_empty())
-    .map(|(file, title, pairs)| Plot { file, svg: draw(title, products, &pairs) })
-    .collect()
-}
-
-fn pairs<'a>(rows: impl Iterator<Item = &'a Row>, products: usize, show: Show) -> Vec<Pair> {
-    rows.map(|row| {
-        let bars =
-            (0..products).map(|product| row.median(product).and_then(|figure| show(row.unit, &figure)));
-        (row.load.clone(), bars.collect::<Vec<_>>())
-    })
-    .filter(|(_, bars)| bars.iter().any(Option::is_some))
-    .collect()
-}
-
-fn draw(title: &str, products: &[Product], pairs: &[Pair]) -> String {
-    let height = 70 + pairs.len() * PAIR;
-    let mut svg = String::new();
+/// Draws the loads that both products have run.
+pub(crate) fn ratios(results: &Results) -> String {
+    let bars: Vec<_> =
+        results.rows.iter().filter_map(|row| Some((escaped(&row.load), row.ratio()?))).collect();
+    let (height, mut svg) = ((bars.len() + 3) * LINE, String::new());
     let mut put = |what: std::fmt::Arguments<'_>| write_to(&mut svg, format_args!("{what}\n"));
     put(format_args!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
-         font-family=\"sans-serif\" font-size=\"12\">"
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" font-size="12">"#
     ));
-    put(format_args!("<rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>"));
-    put(format_args!("<text x=\"12\" y=\"24\" font-size=\"16\">{}</text>", escaped(title)));
-    for (index, product) in products.iter().enumerate() {
-        let x = LABELS + index * 220;
+    put(format_args!(r#"<rect width="{WIDTH}" height="{height}" fill="white"/>"#));
+    put(format_args!(
+        r#"<text x="{LABELS}" y="22" font-size="14">How many times better than etcd (logarithmic scale)</text>"#
+    ));
+    for (line, (load, ratio)) in bars.iter().enumerate() {
+        let (top, end) = ((line + 2) * LINE, AXIS + ratio.clamp(RATIOS.0, RATIOS.1).log2() * DOUBLING);
+        let (left, right, y) = (end.min(AXIS), end.max(AXIS), top + 11);
+        let colour = if *ratio >= 1.0 { "#b7410e" } else { "#7a8793" };
+        put(format_args!(r#"<text x="{LABELS}" y="{y}" text-anchor="end">{load}</text>"#));
         put(format_args!(
-            "<rect x=\"{x}\" y=\"36\" width=\"11\" height=\"11\" fill=\"{}\"/>",
-            COLOURS[index % 2]
+            r#"<rect x="{left:.0}" y="{top}" width="{:.0}" height="13" fill="{colour}"/>"#,
+            right - left
         ));
-        let name = escaped(&format!("{} {}", product.name, product.version));
-        put(format_args!("<text x=\"{}\" y=\"46\">{name}</text>", x + 16));
-    }
-    for (row, (load, bars)) in pairs.iter().enumerate() {
-        let top = 62 + row * PAIR;
-        put(format_args!(
-            "<text x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>",
-            LABELS - 10,
-            top + BAR + 4,
-            escaped(load)
-        ));
-        let longest = bars.iter().flatten().map(|(length, _)| *length).fold(f64::MIN_POSITIVE, f64::max);
-        for (index, bar) in bars.iter().enumerate() {
-            let Some((length, label)) = bar else { continue };
-            let y = top + index * (BAR + 2);
-            let width = length / longest * f64::from(u16::try_from(BARS).unwrap_or(u16::MAX));
-            put(format_args!(
-                "<rect x=\"{LABELS}\" y=\"{y}\" width=\"{width:.1}\" height=\"{BAR}\" fill=\"{}\"/>",
-                COLOURS[index % 2]
-            ));
-            let x = f64::from(u16::try_from(LABELS + 6).unwrap_or(u16::MAX)) + width;
-            put(format_args!("<text x=\"{x:.1}\" y=\"{}\">{}</text>", y + BAR - 2, escaped(label)));
-        }
+        put(format_args!(r#"<text x="{:.0}" y="{y}">{ratio:.2}</text>"#, right + 5.0));
     }
     put(format_args!("</svg>"));
     svg
@@ -117,18 +49,18 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::{Figure, Unit};
 
     #[test]
-    fn the_longer_bar_has_full_length_and_labels_are_escaped() {
+    fn a_loss_points_left_a_gain_right_and_labels_are_escaped() {
         let mut results = Results { products: 2, ..Results::default() };
-        results.add(0, "a < b", Unit::PerSecond, Figure { value: 50.0, ..Figure::default() });
-        results.add(1, "a < b", Unit::PerSecond, Figure { value: 100.0, ..Figure::default() });
-        let product =
-            |name: &str| Product { name: name.to_owned(), program: "x".into(), version: "1".to_owned() };
-        let plots = all(&[product("one"), product("two")], &results);
-        assert_eq!(plots.iter().map(|plot| plot.file).collect::<Vec<_>>(), ["rates.svg"]);
-        let svg = &plots[0].svg;
-        assert!(svg.contains("width=\"430.0\"") && svg.contains("width=\"215.0\""), "{svg}");
-        assert!(svg.contains("a &lt; b"), "{svg}");
+        for (load, unit) in [("a < b", Unit::PerSecond), ("time", Unit::Seconds)] {
+            results.add(0, load, unit, Figure { value: 50.0, ..Figure::default() });
+            results.add(1, load, unit, Figure { value: 100.0, ..Figure::default() });
+        }
+        let svg = ratios(&results);
+        for part in [r#"x="590" y="36" width="50""#, r#"x="640" y="54" width="50""#, "a &lt; b"] {
+            assert!(svg.contains(part), "{svg}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Snapshots for members that the log can no longer bring up to date.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -53,6 +54,39 @@ async fn a_member_that_is_far_behind_receives_a_snapshot_and_then_entries() {
     let last = soon("a proposal", node.propose("once more".into())).await.unwrap();
     applied(&cluster.node(slow), last.index).await;
     assert_eq!(cluster.data(slow), cluster.data(leader));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_above_its_limit_keeps_its_newest_entries_and_an_absent_member_catches_up() {
+    let mut cluster = Cluster::start_with(3, 10_000).await;
+    let leader = cluster.leader().await;
+    let (absent, node) = (leader % 3 + 1, cluster.node(leader));
+    cluster.stop(absent).await;
+    // These 256 KiB do not compress.
+    let hasher = RandomState::new();
+    let data: Bytes = (0..32 << 10).flat_map(|word: u32| hasher.hash_one(word).to_le_bytes()).collect();
+    for _ in 0..80 {
+        soon("a proposal", node.propose(data.clone())).await.unwrap();
+    }
+    node.limit_log(24 << 20).await.unwrap();
+    assert_eq!(node.status().purged, None);
+    let purging = async {
+        while node.status().purged.is_none() {
+            node.limit_log(12 << 20).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("the purge", purging).await;
+    assert!(
+        node.status().purged.is_some_and(|purged| (24..72).contains(&purged.index)),
+        "{:?}",
+        node.status()
+    );
+    cluster.open(absent).await;
+    let last = soon("a proposal", node.propose("last".into())).await.unwrap();
+    applied(&cluster.node(absent), last.index).await;
+    assert_eq!(cluster.data(absent).len(), cluster.data(leader).len());
     cluster.shutdown().await;
 }
 

@@ -60,10 +60,15 @@ impl ReadIndex {
         confirmations: Arc<Confirmations>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, impl Future<Output = ()>) {
-        let (waiting, receiver) = mpsc::unbounded_channel();
+        let (waiting, mut receiver) = mpsc::unbounded_channel();
         let slow = Arc::<AtomicU64>::default();
-        let rounds = run(raft, log, links, confirmations, leadership, receiver, Arc::clone(&slow));
-        (Self { waiting, slow }, rounds)
+        let this = Self { waiting, slow: Arc::clone(&slow) };
+        (this, async move {
+            run(raft, log, links, confirmations, leadership, &mut receiver, slow).await;
+            // A channel would keep a waiter that arrives while its receiver is dropped.
+            receiver.close();
+            while receiver.recv().await.is_some() {}
+        })
     }
 
     /// Waits for a read index, and for a leader if there is none.
@@ -105,7 +110,7 @@ async fn run(
     links: Arc<Links>,
     confirmations: Arc<Confirmations>,
     mut leadership: watch::Receiver<Leadership>,
-    mut waiting: mpsc::UnboundedReceiver<Waiter>,
+    waiting: &mut mpsc::UnboundedReceiver<Waiter>,
     slow: Arc<AtomicU64>,
 ) {
     let pings = Pings::new(raft.clone(), Arc::clone(&links), Arc::clone(&confirmations));

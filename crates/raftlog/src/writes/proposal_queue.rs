@@ -61,7 +61,9 @@ impl ProposalQueue {
         let deadline = deadline_after(proposer.leader_timeout);
         if self.unfinished.load(Ordering::Acquire) == 0 && proposer.leads() {
             let proposal = proposer.propose_here(data);
-            return Proposal::routed(async move { while_led(&proposer, deadline, proposal).await? });
+            return Proposal::routed(async move {
+                while_led(&proposer, deadline, unless_stopped(&proposer, proposal)).await?
+            });
         }
         let share = match proposer.pending.take(data.len()) {
             Ok(share) => Some(share),
@@ -69,10 +71,10 @@ impl ProposalQueue {
         };
         let (reply, proposed) = oneshot::channel();
         self.unfinished.fetch_add(1, Ordering::AcqRel);
-        // If the node has stopped, this drops `reply`.
         self.queue.send(QueuedProposal { data, share, deadline, reply }).ok();
         Proposal::routed(async move {
-            let position = proposed.await.map_err(|_| ProposeError::Stopped)??;
+            let proposed = async { proposed.await.map_err(|_| ProposeError::Stopped)? };
+            let position = unless_stopped(&proposer, proposed).await?;
             let mut applied = proposer.applied.clone();
             let is_applied = async { applied.wait_for(|last| *last >= Some(position)).await.is_ok() };
             while_led(&proposer, deadline, is_applied).await?.then_some(position).ok_or(ProposeError::Stopped)
@@ -83,6 +85,15 @@ impl ProposalQueue {
 /// The end of a timeout that starts now. `Duration::MAX` would overflow.
 pub(crate) fn deadline_after(timeout: std::time::Duration) -> Instant {
     Instant::now() + timeout.min(std::time::Duration::from_secs(u32::MAX.into()))
+}
+
+/// A channel keeps a message that arrives while its receiver is dropped, so a stopping node may never drop the reply.
+async fn unless_stopped(proposer: &Proposer, reply: impl Future<Output = Proposed>) -> Proposed {
+    tokio::select! {
+        biased;
+        outcome = reply => outcome,
+        stopped = proposer.until_stopped(std::future::pending()) => stopped,
+    }
 }
 
 /// Gives `work` up if there is no leader at some time after the deadline.

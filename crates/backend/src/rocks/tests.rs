@@ -165,7 +165,9 @@ fn compaction_frees_disk_space() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     for n in 0..2000u32 {
-        put(&backend, &n.to_be_bytes(), &[7; 1000]);
+        let incompressible =
+            (250 * n..250 * (n + 1)).flat_map(|word| word.wrapping_mul(0x9e37_79b9).to_le_bytes());
+        put(&backend, &n.to_be_bytes(), &incompressible.collect::<Vec<_>>());
     }
     backend.flush().unwrap();
     let before = backend.size().unwrap().total_bytes;

@@ -1,6 +1,7 @@
 //! Simulated disk problems.
 
 use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -151,4 +152,14 @@ impl Drop for SlowSyncs {
         send_signal(&self.tracer, "TERM");
         drop(self.tracer.wait());
     }
+}
+
+/// Random letters, which take their full size on a disk: LZ4 finds no repetition in them.
+pub fn incompressible(bytes: usize) -> String {
+    let mut hasher = DefaultHasher::new();
+    let letter = |at| {
+        hasher.write_usize(at);
+        char::from(b'a' + hasher.finish().to_le_bytes()[0] % 26)
+    };
+    (0..bytes).map(letter).collect()
 }

@@ -48,7 +48,7 @@ pub use calls::{
 };
 pub use cluster::{Cluster, Shape};
 pub use console::{Console, Outcome};
-pub use disk::{SlowSyncs, SmallDisk};
+pub use disk::{SlowSyncs, SmallDisk, incompressible};
 pub use http::Http;
 pub use member::{Member, Settings, send_signal};
 pub use ports::free as free_port;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{FaultTarget, RECOVERY_WRITES, find};
 use crate::load::Load;
-use crate::{Cluster, SlowSyncs, eventually, put};
+use crate::{Cluster, SlowSyncs, eventually, incompressible, put};
 
 /// The timeout of a put, after which it is retried.
 const PUT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) async fn fill(cluster: &mut Cluster, load: &Load) {
         return;
     }
     let other = cluster.running().into_iter().find(|other| *other != small).expect("another member");
-    let value = "v".repeat(100_000);
+    let value = incompressible(100_000);
     cluster.small_disk().fill();
     // etcd preallocates space for its log, but not for its data, so it takes some puts until it fails.
     eventually("the end of a member whose disk is full", async || {

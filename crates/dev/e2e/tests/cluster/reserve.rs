@@ -6,7 +6,7 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
 
-use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, put};
+use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, incompressible, put};
 use crate::faults;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -106,7 +106,7 @@ faults! {
         fs::write(remains.join("000001.sst"), vec![1; 24 << 20]).unwrap();
         cluster[0].stop("TERM").await;
         cluster.small_disk().fill();
-        let value = "v".repeat(200_000);
+        let value = incompressible(200_000);
         for key in 0..100 {
             eventually("a put", async || cluster[1].kv().put(put(&format!("k{key}"), &value)).await.ok()).await;
         }
@@ -131,7 +131,7 @@ fn smallest() -> Shape {
 
 /// Lets this number of clients put values of this size until the member refuses them. Returns the keys.
 async fn fill(member: &Member, bytes: usize, clients: usize) -> Vec<String> {
-    let value = "v".repeat(bytes);
+    let value = incompressible(bytes);
     let client = async |client: usize| {
         let mut keys = Vec::new();
         loop {
@@ -163,7 +163,7 @@ faults! {
     /// Only the member that received a write compared it with its quota.
     async fn the_smallest_quota_applies_to_writes_through_any_member(cluster, small_quota()) {
         let (small, other) = (cluster.id(0).await, &cluster[1]);
-        let (value, mut number) = ("v".repeat(50_000), 0);
+        let (value, mut number) = (incompressible(50_000), 0);
         let refusal = eventually("a refusal", async || {
             number += 1;
             other.kv().put(put(&format!("k{number}"), &value)).await.err()
@@ -190,7 +190,7 @@ fn alone() -> Shape {
 
 async fn write(member: &Member) {
     for number in 0..20 {
-        member.kv().put(put(&format!("k{number}"), &"v".repeat(10_000))).await.expect("there is room");
+        member.kv().put(put(&format!("k{number}"), &incompressible(10_000))).await.expect("there is room");
     }
 }
 

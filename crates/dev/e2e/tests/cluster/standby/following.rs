@@ -213,7 +213,7 @@ fn mistakes_at_the_start_are_explained() {
 fn a_first_copy_that_fails_backs_off() {
     e2e::run_alone(async {
         let source = Member::start(Target::Binary).await;
-        source.put("k", &"v".repeat(1 << 20)).await;
+        source.put("k", &e2e::incompressible(1 << 20)).await;
         let directory = tempfile::tempdir().unwrap();
         let script = "mkdir data && mount -t tmpfs -o size=512k none data && exec \"$@\" --data-dir data";
         let mut command = std::process::Command::new("unshare");

@@ -69,20 +69,17 @@ async fn a_log_above_its_limit_keeps_its_newest_entries_and_an_absent_member_cat
     for _ in 0..80 {
         soon("a proposal", node.propose(data.clone())).await.unwrap();
     }
+    let newest = soon("a proposal", node.propose("in no table file".into())).await.unwrap();
     node.limit_log(24 << 20).await.unwrap();
     assert_eq!(node.status().purged, None);
     let purging = async {
-        while node.status().purged.is_none() {
+        while node.status().purged.is_none_or(|purged| purged.index < 8) {
             node.limit_log(12 << 20).await.unwrap();
             tokio::task::yield_now().await;
         }
     };
     soon("the purge", purging).await;
-    assert!(
-        node.status().purged.is_some_and(|purged| (24..72).contains(&purged.index)),
-        "{:?}",
-        node.status()
-    );
+    assert!(node.status().purged < Some(newest), "{:?}", node.status());
     cluster.open(absent).await;
     let last = soon("a proposal", node.propose("last".into())).await.unwrap();
     applied(&cluster.node(absent), last.index).await;

@@ -16,22 +16,26 @@ const KEEP_MILLIS: c_long = 30_000;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A process is quiet if it uses less CPU time than this in an interval.
 const QUIET_MILLIS: usize = 100;
+/// Fewer quiet intervals are only a gap between two bursts.
+const QUIET_INTERVALS: u32 = 5;
+/// The free memory is about 50 MB. A process that has always been smaller than this cannot afford that.
+const PEAK_BYTES_MIN: usize = 384 << 20;
 
-/// Starts a thread that returns free memory to the system: rarely while the process is busy, and at once when it is
-/// quiet. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of its last peak.
+/// Starts a thread that returns free memory to the system: rarely while the process is large and busy, and otherwise
+/// each second. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of its last peak.
 #[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
 pub fn release_free_memory() {
     // SAFETY: This sets one aligned number, and each value of it is valid.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, KEEP_MILLIS) };
     let release = || {
+        let mut activity = Activity::default();
         loop {
-            let before = cpu_millis();
             thread::sleep(INTERVAL);
-            let is_quiet = cpu_millis().saturating_sub(before) < QUIET_MILLIS;
+            let is_due = activity.is_release_due(Usage::of_process());
             // SAFETY: Any thread may call both functions at any time, and they touch no memory that is in use.
             unsafe {
                 libmimalloc_sys::mi_thread_init();
-                libmimalloc_sys::mi_collect(is_quiet);
+                libmimalloc_sys::mi_collect(is_due);
             }
         }
     };
@@ -39,13 +43,79 @@ pub fn release_free_memory() {
     drop(thread::Builder::new().name("allocator".to_owned()).spawn(release));
 }
 
-/// The CPU time of this process so far.
-#[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
-fn cpu_millis() -> usize {
-    let (mut user, mut system, none) = (0, 0, std::ptr::null_mut());
-    // SAFETY: The function writes only to the pointers that are not null.
-    unsafe {
-        libmimalloc_sys::mi_process_info(none, &raw mut user, &raw mut system, none, none, none, none, none);
-    };
-    user + system
+#[derive(Default)]
+struct Activity {
+    cpu_millis: usize,
+    quiet_intervals: u32,
+}
+
+impl Activity {
+    /// Takes the usage at the end of each interval.
+    fn is_release_due(&mut self, usage: Usage) -> bool {
+        let is_quiet = usage.cpu_millis.saturating_sub(self.cpu_millis) < QUIET_MILLIS;
+        self.cpu_millis = usage.cpu_millis;
+        self.quiet_intervals = if is_quiet { self.quiet_intervals.saturating_add(1) } else { 0 };
+        usage.peak_bytes < PEAK_BYTES_MIN || self.quiet_intervals >= QUIET_INTERVALS
+    }
+}
+
+/// What a process has used since its start.
+struct Usage {
+    cpu_millis: usize,
+    peak_bytes: usize,
+}
+
+impl Usage {
+    #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
+    fn of_process() -> Self {
+        let (mut user, mut system, mut peak_bytes, none) = (0, 0, 0, std::ptr::null_mut());
+        // SAFETY: The function writes only to the pointers that are not null.
+        unsafe {
+            libmimalloc_sys::mi_process_info(
+                none,
+                &raw mut user,
+                &raw mut system,
+                none,
+                &raw mut peak_bytes,
+                none,
+                none,
+                none,
+            );
+        };
+        Self { cpu_millis: user + system, peak_bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes `#` for a busy interval, and returns `r` for a release.
+    fn releases(peak_bytes: usize, intervals: &str) -> String {
+        let (mut activity, mut cpu_millis) = (Activity::default(), 0);
+        let end = |interval| {
+            cpu_millis += if interval == '#' { 500 } else { 5 };
+            if activity.is_release_due(Usage { cpu_millis, peak_bytes }) { 'r' } else { '.' }
+        };
+        intervals.chars().map(end).collect()
+    }
+
+    #[test]
+    fn only_a_large_process_keeps_memory_and_only_between_bursts() {
+        assert_eq!(releases(100 << 20, "##..#"), "rrrrr");
+        assert_eq!(releases(1 << 30, "#..#......#"), "........rr.");
+    }
+
+    #[test]
+    fn the_peak_counts_bytes() {
+        let used = std::hint::black_box(vec![1_u8; 32 << 20]);
+        assert!(Usage::of_process().peak_bytes >= used.len());
+    }
+
+    #[test]
+    #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
+    fn the_number_of_the_option_still_means_the_delay_of_one_second() {
+        // SAFETY: No other test touches an option.
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);
+    }
 }

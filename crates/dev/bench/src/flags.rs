@@ -66,6 +66,9 @@ pub(crate) struct Flags {
     /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases and objects.
     #[arg(long)]
     pub(crate) quick: bool,
+    /// Stop the servers with SIGTERM instead of SIGKILL, so that an instrumented one writes its profile.
+    #[arg(long)]
+    pub(crate) shut_down: bool,
     /// The directory for the servers' data. Use a real disk to get meaningful figures.
     #[arg(long, value_name = "DIR", default_value = "target/bench/data")]
     pub(crate) data: PathBuf,

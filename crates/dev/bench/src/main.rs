@@ -199,7 +199,8 @@ async fn measure(
         Soak => load::soak::all(bench).await,
         LoadName::Embedded => bail!("this load needs no server"),
         Memory => load::memory::all(bench).await,
-    }
+    }?;
+    if flags.shut_down { bench.server.stop("TERM").await } else { Ok(()) }
 }
 
 fn write_out(out: &Path, results: &Results, table: &str) -> Result<Vec<String>> {

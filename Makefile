@@ -102,7 +102,11 @@ install: build ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bi
 
 dist: ## Make a static program and its packages in dist/: tarball, deb, RPM, image; ARCH=arm64 in dist/arm64/.
 	@scripts/prepare dist
-	@$(COMMIT) CARGO="$(CARGO)" scripts/build-static target/static/$(ARCH:%=%/)etcd-rs "$(ARCH)" --release
+ifeq ($(ARCH),)
+	@$(COMMIT) CARGO="$(CARGO)" scripts/build-profiled target/static/etcd-rs "$(PROFDATA)"
+else
+	@$(COMMIT) CARGO="$(CARGO)" scripts/build-static target/static/$(ARCH)/etcd-rs "$(ARCH)" --release
+endif
 	@$(CARGO) xtask dist target/static/$(ARCH:%=%/)etcd-rs dist/$(ARCH)
 
 clean: ## Remove everything that was built.

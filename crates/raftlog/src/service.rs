@@ -381,10 +381,12 @@ impl PeerHandler {
         if pre && self.log.pace().awaits_election(self.confirm_timeout) {
             response.vote_granted = false;
         }
-        if pre && !response.vote_granted && response.last_log_id > asker {
+        if pre && !response.vote_granted && response.last_log_id > asker && response.vote.committed {
             // The caller has no leader, and cannot be elected because its log is shorter. If this member has
             // no leader either, it starts an election now instead of waiting for its own election timeout,
             // which may be longer. If there is a leader, openraft does nothing.
+            // All members with longer logs do so at once, and may split the votes. So further elections are left to
+            // the random timeouts.
             self.raft.trigger().elect(true).await.map_err(internal)?;
         }
         Ok(VoteMessage::response(&response))

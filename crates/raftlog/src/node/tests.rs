@@ -38,6 +38,28 @@ async fn a_silent_leader_is_replaced_after_two_election_timeouts_at_most() {
     members.close().await;
 }
 
+/// Regression: each pre-vote of a shorter log made two members stand at the same moment, and they split the votes again.
+#[tokio::test(start_paused = true)]
+async fn after_a_failed_election_a_shorter_log_makes_no_member_stand() {
+    let members = Members::open(|_| {}).await;
+    let (old, term) = members.settled().await;
+    let (short, long) = (old % 3 + 1, (old + 1) % 3 + 1);
+    members.pipes.cut(Cuts::isolate(short));
+    members.nodes[&old].propose("more".into()).await.unwrap();
+    members.pipes.cut(Cuts::isolate(old));
+    let raft = &members.nodes[&long].inner.raft;
+    raft.runtime_config().elect(false);
+    let last = members.nodes[&long].inner.log.positions().last.map(crate::types::to_raft);
+    let mut request = openraft::raft::VoteRequest::new(Vote::new(term + 1, old), last);
+    request.leadership_transfer = true;
+    assert!(raft.vote(request).await.unwrap().vote_granted);
+    tokio::time::sleep(10 * ELECTION).await;
+    assert_eq!(members.nodes[&long].leadership().borrow().term, term + 1);
+    raft.runtime_config().elect(true);
+    assert_eq!(members.leader_but(old).await.0, long);
+    members.close().await;
+}
+
 /// An abandoned entry whose `failed` submitted the next one did so on the same stack, which overflowed after a
 /// few thousand entries and stopped the process.
 #[tokio::test(start_paused = true)]

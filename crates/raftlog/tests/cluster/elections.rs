@@ -107,6 +107,7 @@ async fn without_early_election_a_restarted_voter_waits_for_its_election_timeout
     }
     cluster.leader().await;
     assert!(begun.elapsed() >= ELECTION, "{:?}", begun.elapsed());
+    cluster.shutdown().await;
 }
 
 /// openraft keeps reporting a leader that has lost its quorum, and on a follower one that is silent.

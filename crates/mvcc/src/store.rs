@@ -39,7 +39,7 @@ impl Store {
         Self::open_with_cache(backend, 0)
     }
 
-    /// Like [`open`](Self::open), and keeps current values in up to `cache_bytes` of memory once they are written or read.
+    /// Like [`open`](Self::open), and keeps current values in up to `cache_bytes` of memory once they are read or updated.
     /// Lists are then several times as fast.
     ///
     /// # Errors

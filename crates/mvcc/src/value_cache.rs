@@ -5,6 +5,8 @@
 //!
 //! A put makes room for itself: superseded messages go first, then the oldest ones. A read only uses free room, so that a
 //! list of a large store evicts nothing.
+//!
+//! A new key may never be read. So the cache takes only as many bytes of new keys as reads have missed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -20,6 +22,8 @@ use crate::{Result, Revision};
 const SHARDS: usize = if cfg!(test) { 1 } else { 16 };
 /// Superseded messages stay a moment, for the watches that ask for previous values.
 const SUPERSEDED_BYTES_MAX: usize = (4 << 20) / SHARDS;
+/// What the cache takes of new keys before the first miss.
+const FIRST_CREDIT_BYTES: usize = (4 << 20) / SHARDS;
 
 /// The state of the [value cache](crate::Store::open_with_cache). The counters begin again when the store is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +52,8 @@ struct Shard {
     /// The superseded messages with their costs. Some may be gone already.
     superseded: VecDeque<(Revision, usize)>,
     superseded_bytes: usize,
+    /// What the shard still takes of new keys.
+    credit_bytes: usize,
     hits: u64,
     misses: u64,
 }
@@ -67,6 +73,12 @@ impl Shard {
         self.bytes -= self.messages.remove(&revision).map_or(0, |old| cost(&old));
     }
 
+    fn spend_credit(&mut self, bytes: usize) -> bool {
+        let Some(rest) = self.credit_bytes.checked_sub(bytes) else { return false };
+        self.credit_bytes = rest;
+        true
+    }
+
     fn evict(&mut self) {
         if let Some((revision, cost)) = self.superseded.pop_front() {
             self.superseded_bytes -= cost;
@@ -79,7 +91,8 @@ impl Shard {
 
 impl ValueCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, shards: std::array::from_fn(|_| Mutex::default()) }
+        let shard = |_| Mutex::new(Shard { credit_bytes: FIRST_CREDIT_BYTES, ..Shard::default() });
+        Self { bytes_max, shards: std::array::from_fn(shard) }
     }
 
     fn shard(&self, revision: Revision) -> MutexGuard<'_, Shard> {
@@ -97,8 +110,11 @@ impl ValueCache {
     }
 
     /// Adds the message of a committed put.
-    pub(crate) fn put(&self, revision: Revision, message: &[u8]) {
+    pub(crate) fn put(&self, revision: Revision, message: &[u8], is_new_key: bool) {
         let Some(room) = (self.bytes_max / SHARDS).checked_sub(cost(message)) else { return };
+        if is_new_key && !self.shard(revision).spend_credit(cost(message)) {
+            return;
+        }
         let (message, mut shard) = (message.into(), self.shard(revision));
         while shard.bytes > room {
             shard.evict();
@@ -156,6 +172,7 @@ impl Shared {
         for ((gap, loaded), revision) in gaps.zip(load(&missing)?).zip(missing) {
             if let (Some(message), Some(live_at)) = (&loaded, live_at) {
                 let mut shard = cache.shard(revision);
+                shard.credit_bytes = shard.credit_bytes.saturating_add(cost(message));
                 // A compaction that is published later takes this lock later, and removes the message.
                 if shard.bytes + cost(message) <= cache.bytes_max / SHARDS
                     && live_at >= self.compact_revision()
@@ -214,6 +231,21 @@ mod tests {
         assert_eq!(hits(&store, "aabcd"), "bcd");
         store.replace(Store::open_with_cache(backend, BUDGET).unwrap());
         assert_eq!(hits(&store, "abcdabcd"), "abc");
+    }
+
+    #[test]
+    fn new_keys_take_only_as_much_memory_as_reads_have_missed() {
+        let mut store = Store::open_with_cache(Arc::new(MemBackend::forgetful()), usize::MAX).unwrap();
+        let mut txn = store.write();
+        for key in 0..5000_u16 {
+            txn.put(key.to_be_bytes().to_vec().into(), vec![0; 900].into(), LeaseId::NONE).unwrap();
+        }
+        txn.commit().unwrap();
+        assert!(store.reader().cache_stats().bytes <= FIRST_CREDIT_BYTES);
+        put(&mut store, "abcc");
+        assert_eq!(hits(&store, "abcab"), "cab");
+        put(&mut store, "def");
+        assert_eq!(hits(&store, "def"), "de");
     }
 
     #[test]

@@ -462,7 +462,7 @@ impl<'a> WriteTxn<'a> {
                 shared.values.supersede(previous);
             }
             if edit.meta.is_some() {
-                shared.values.put(edit.revision, &edit.kv);
+                shared.values.put(edit.revision, &edit.kv, edit.previous.is_none());
             }
         }
         if self.has_gap {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use ::state::Command;
 use api::etcdserverpb::AlarmType;
 use api::internal::QuotaAlarm;
+use futures_util::FutureExt as _;
 use raftlog::Node;
 
 use crate::cluster::peer_client::PeerClient;
@@ -43,7 +44,10 @@ pub(crate) async fn limit_log(host: host::Host, node: Node) {
     let bytes_max = host.limit("log KiB", LOG_KIB_MAX) << 10;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if let Err(error) = node.limit_log(bytes_max).await {
+        // A node that has failed or was removed has closed its log, and the member reports why.
+        if let Err(error) = node.limit_log(bytes_max).await
+            && node.failed().now_or_never().is_none()
+        {
             tracing::warn!(%error, "cannot free the disk space of the log");
         }
     }

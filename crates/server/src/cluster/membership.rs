@@ -47,7 +47,7 @@ pub(crate) struct Membership {
     timeout: Duration,
     /// A member that has not responded for this time counts as disconnected.
     silence: Duration,
-    /// Held while a change is checked and proposed.
+    /// Held while a change is checked and proposed, and during an attempt of `move-leader`.
     changing: Mutex<()>,
 }
 
@@ -276,13 +276,18 @@ impl Membership {
         if !self.node.leadership().borrow().is_leader {
             return Err(status::NOT_LEADER.into());
         }
-        if self.member.members.get(to).is_none_or(|record| record.is_learner) {
-            return Err(status::BAD_LEADER_TRANSFEREE.into());
-        }
+        let check = || {
+            let record = self.member.members.get(to).filter(|record| !record.is_learner);
+            record.map(drop).ok_or(status::BAD_LEADER_TRANSFEREE)
+        };
+        check()?;
         let (own, mut leadership) = (self.member.member_id.get(), self.node.leadership());
         tracing::info!(local_member_id = own, transferee_member_id = to, "leadership transfer starting");
         let moved = async {
             loop {
+                // A transfer to a member that loses its vote meanwhile stops the writes for two election timeouts.
+                let changing = self.changing.lock().await;
+                check()?;
                 match self.node.transfer_leadership(to).await {
                     Ok(()) => return Ok(()),
                     Err(TransferError::Stopped) => return Err(status::STOPPED.into()),
@@ -290,6 +295,7 @@ impl Membership {
                     Err(TransferError::NotLeader) => {}
                     Err(error) => tracing::warn!(%error, "leadership transfer failed; will retry"),
                 }
+                drop(changing);
                 let other = leadership.wait_for(|leadership| leadership.leader == Some(to));
                 match tokio::time::timeout(RECONCILE_INTERVAL, other).await {
                     Ok(Ok(_)) => return Ok(()),

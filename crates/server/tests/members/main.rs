@@ -14,6 +14,8 @@ mod quotas;
 mod roles;
 mod routes;
 
+use std::time::Duration;
+
 use api::etcdserverpb as pb;
 use api::status;
 use etcd_rs_server::{ClusterState, Config, Error, Server};
@@ -285,6 +287,27 @@ async fn only_the_leader_transfers_leadership_and_only_to_a_running_voter() {
     let refused = cluster.move_leader(&follower, leader_id).await.unwrap_err();
     assert!(refused.is(status::LEADER_TRANSFER_TIMEOUT), "{refused:?}");
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_that_meets_the_removal_of_its_target_succeeds_or_is_refused() {
+    for delay_millis in 0..4 {
+        let mut cluster = Cluster::start(&["a", "b", "c"]).await;
+        let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+        let id = cluster.id(&follower).await;
+        let transfer = async {
+            tokio::time::sleep(Duration::from_millis(delay_millis)).await;
+            cluster.move_leader(&leader, id).await
+        };
+        let removal = eventually(async || {
+            cluster.remove(&leader, id).await.err().is_none_or(|error| error.is(status::MEMBER_NOT_FOUND))
+        });
+        if let ((), Err(refused)) = tokio::join!(removal, transfer) {
+            assert!(refused.is(status::BAD_LEADER_TRANSFEREE), "{refused:?}");
+        }
+        cluster.is_removed(&follower).await;
+        cluster.end().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,8 +14,6 @@ mod quotas;
 mod roles;
 mod routes;
 
-use std::time::Duration;
-
 use api::etcdserverpb as pb;
 use api::status;
 use etcd_rs_server::{ClusterState, Config, Error, Server};
@@ -291,12 +289,14 @@ async fn only_the_leader_transfers_leadership_and_only_to_a_running_voter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transfer_that_meets_the_removal_of_its_target_succeeds_or_is_refused() {
-    for delay_millis in 0..4 {
+    for round_trips in 0..3 {
         let mut cluster = Cluster::start(&["a", "b", "c"]).await;
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         let id = cluster.id(&follower).await;
         let transfer = async {
-            tokio::time::sleep(Duration::from_millis(delay_millis)).await;
+            for _ in 0..round_trips {
+                cluster.status(&leader).await;
+            }
             cluster.move_leader(&leader, id).await
         };
         let removal = eventually(async || {

@@ -314,12 +314,22 @@ impl Members {
 
     /// Stops a member for good.
     pub(crate) async fn stop(&mut self, id: u64) {
-        self.nodes.remove(&id).unwrap().shutdown().await.unwrap();
+        self.shut_down(id).await;
+        self.nodes.remove(&id);
     }
 
     pub(crate) async fn close(self) {
-        for node in self.nodes.values() {
-            node.shutdown().await.unwrap();
+        for &id in self.nodes.keys() {
+            self.shut_down(id).await;
+        }
+    }
+
+    /// A removed member has already stopped if it has heard of its removal. No other member may have failed.
+    async fn shut_down(&self, id: u64) {
+        let has_removed = |node: &Node| !node.membership().borrow().members.contains_key(&id);
+        match self.nodes[&id].shutdown().await {
+            Err(crate::Error::Removed { .. }) if self.nodes.values().any(has_removed) => {}
+            stopped => stopped.unwrap(),
         }
     }
 }

@@ -81,6 +81,8 @@ pub(crate) fn commit() -> &'static str {
 }
 
 /// Parses the arguments and the environment of this process. Prints the help, the version or an error.
+///
+/// `--value-cache-bytes` is not in the configuration: pass [`StartupNotices::value_cache_bytes`] to the environment.
 #[must_use]
 pub fn from_process() -> Launch {
     match environment().and_then(|environment| parse(std::env::args().skip(1), &environment)) {

@@ -189,7 +189,7 @@ fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
     page.gauge("etcd_mvcc_db_total_size_in_bytes", "Live bytes, which count towards the quota.", live);
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Live bytes.", live);
     let size = server.member.backend.get().size().map_or(0, |size| size.total_bytes);
-    page.gauge("etcd_rs_state_bytes", "Size of the state's files, including deleted data.", size);
+    page.gauge("etcd_rs_state_bytes", "Size of the state's files and write buffers.", size);
     let cache = reader.cache_stats();
     page.gauge("etcd_rs_value_cache_bytes", "Memory used by cached values.", cache.bytes);
     page.gauge("etcd_rs_value_cache_limit_bytes", "Budget for cached values.", cache.bytes_max);

@@ -28,7 +28,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Number of committed log entries after which the state is saved and the log is truncated.";
     "snapshot-catchup-entries", Kind::Number("ENTRIES"), "5000",
         [snapshot_catchup_entries: |v| unless_zero(number(v), 5000)],
-        "Number of log entries kept after truncation, so that a slow follower needs no snapshot.";
+        "Number of log entries kept after truncation, so that a slow follower needs no snapshot. A log of 512 MiB keeps fewer.";
     "backend-cache-bytes", Kind::Number("BYTES"), "33554432", [cache_bytes: number],
         "Memory for the block cache of the database (only in etcd-rs).";
     "value-cache-bytes", Kind::Number("BYTES"), "", [|_, v| if v.is_empty() { Ok(()) } else { number::<usize>(v).map(drop) }],

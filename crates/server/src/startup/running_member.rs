@@ -121,13 +121,9 @@ impl RunningMember {
     async fn failed(&mut self) -> Error {
         // The guards of the channels must not be held during a wait: their senders would block.
         let is_removed = async { self.role.wait_for(|role| *role == MemberRole::Removed).await.is_ok() };
-        tokio::select! {
+        let error = tokio::select! {
             error = first_failure(&self.node, &mut self.tasks) => error,
-            true = is_removed => {
-                // Give the member time to respond to the client that removed it.
-                tokio::time::sleep(REMOVED_STOP).await;
-                Error::Removed
-            }
+            true = is_removed => Error::Removed,
             Some(why) = reason(&mut self.diverged) => {
                 // Stop serving clients at once, because responses could be wrong.
                 self.stopping.send_replace(true);
@@ -137,7 +133,13 @@ impl RunningMember {
                 self.stopping.send_replace(true);
                 Error::Damaged(found)
             }
+        };
+        if matches!(error, Error::Removed) {
+            // Give the member time to respond to the client that removed it. Another member may report the removal
+            // before this one has applied it.
+            tokio::time::sleep(REMOVED_STOP).await;
         }
+        error
     }
 
     /// Stops the member: gives running calls a short time to end, and flushes all data. Afterwards the data

@@ -9,6 +9,7 @@ mod auth;
 mod disks;
 mod headers;
 mod leases;
+mod lost_responses;
 mod membership;
 mod network;
 mod processes;

@@ -8,6 +8,7 @@
 //!    election timeout, and neither can be configured. With slow links or disks there would never be a leader. So here
 //!    every timeout is at least the one set by [`raise_min_timeout`], and the network sets the shorter ones.
 
+use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -31,6 +32,21 @@ pub(crate) fn raise_min_timeout(timeout: Duration) {
 /// The longest wait that does not use a timer. Such a wait ends early, so openraft's loop of ticks would spin in any
 /// longer one.
 const SHORT_MAX: Duration = Duration::from_micros(1);
+
+/// How many short waits in a row may have the same deadline. A real clock passes the deadline long before that.
+const REPEATS_MAX: u32 = 100;
+
+/// Counts a short wait, and returns whether its caller spins. openraft waits again for a tick that came early, and a
+/// paused clock only advances while all tasks wait for timers.
+fn is_spinning(deadline: TokioInstant) -> bool {
+    thread_local! {
+        static LAST: Cell<(Option<TokioInstant>, u32)> = const { Cell::new((None, 0)) };
+    }
+    let (last, repeats) = LAST.get();
+    let repeats = if last == Some(deadline) { repeats.saturating_add(1) } else { 1 };
+    LAST.set((Some(deadline), repeats));
+    repeats > REPEATS_MAX
+}
 
 pub(crate) struct Runtime(TokioRuntime);
 
@@ -96,7 +112,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: TokioInstant) -> Sleep {
-        if deadline <= TokioInstant::now() + SHORT_MAX {
+        if deadline <= TokioInstant::now() + SHORT_MAX && !is_spinning(deadline) {
             Sleep::Short
         } else {
             Sleep::Timer(Box::pin(TokioRuntime::sleep_until(deadline)))
@@ -157,6 +173,18 @@ mod tests {
         Runtime::sleep(Duration::from_micros(1)).await;
         Runtime::sleep_until(TokioInstant::now() + Duration::from_micros(1)).await;
         assert_eq!(start.elapsed(), Duration::ZERO);
+    }
+
+    /// Regression: a simulation hung if a tick was due within a microsecond.
+    #[tokio::test(start_paused = true)]
+    async fn repeated_short_waits_reach_their_deadline_on_a_paused_clock() {
+        for nanos in 1..=1000 {
+            let deadline = TokioInstant::now() + Duration::from_nanos(nanos);
+            for _ in 0..=REPEATS_MAX {
+                Runtime::sleep_until(deadline).await;
+            }
+            assert!(TokioInstant::now() >= deadline, "{nanos} ns");
+        }
     }
 
     /// Regression: a tick that was due within 200 us was sent again and again until then.

@@ -104,7 +104,7 @@ containers:
     httpGet: {path: /livez, port: metrics}
     periodSeconds: 5
     timeoutSeconds: 15
-    # Ten minutes, for a member with much data.
+    # /livez also responds while the member opens its files and catches up, however long that takes.
     failureThreshold: 120
   livenessProbe:
     httpGet: {path: /livez, port: metrics}

@@ -74,9 +74,19 @@ impl StateDisk {
         std::iter::from_fn(|| records.next().ok()?.map(drop)).count()
     }
 
+    pub(crate) fn applied(&self) -> Option<LogId> {
+        applied(&self.drive.get().installed)
+    }
+
     pub(crate) fn fail_next_flush(&self) {
         self.drive.get().fails_next_flush = true;
     }
+}
+
+/// The position of a state in the log.
+fn applied(tables: &MemBackend) -> Option<LogId> {
+    let mut stored = tables.get(Table::Meta, b"applied").expect("the state is in memory")?;
+    Some(LogId { term: stored.get_u64(), index: stored.get_u64() })
 }
 
 /// Copies all records durably.
@@ -110,8 +120,7 @@ impl Backend for StateDisk {
             self.world.history.get().committed(&tx, &self.tables, self.cluster);
         }
         self.tables.commit(tx)?;
-        if let Some(mut applied) = self.tables.get(Table::Meta, b"applied")?.filter(|_| self.is_in_history) {
-            let applied = LogId { term: applied.get_u64(), index: applied.get_u64() };
+        if let Some(applied) = applied(&self.tables).filter(|_| self.is_in_history) {
             self.world.rules.get().applies(applied);
             let mut foremost = self.world.foremost.get();
             if applied.index > foremost.0 {

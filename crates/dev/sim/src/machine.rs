@@ -90,6 +90,7 @@ impl Machine {
             initial_advertise_peer_urls: peer,
             listen_client_urls: client.clone(),
             advertise_client_urls: client,
+            listen_metrics_urls: vec![url(number, network::METRICS_PORT)],
             leader_priority: if world.scenario.has_priorities { world.pick(&[0, 1, 2, 3]) } else { 0 },
             ..world.scenario.config()
         };
@@ -257,10 +258,12 @@ impl Machine {
             .with_host(Host::simulated(self))
             .with_network(Arc::new(Adapter { world: self.world, machine: self.number }))
             .with_disks(Arc::new(disks.state), disks.log);
+        let before = self.world.rules.get().applied();
         let mut server = tokio::select! {
             started = Box::pin(Server::start_in(config, environment)) => started?,
             _ = &mut stop => return Ok(()),
         };
+        self.world.rules.get().serves(self, before);
         if self.cluster == 0 {
             self.world.ids.get().serves(&self.state.get().config.data_dir);
         }

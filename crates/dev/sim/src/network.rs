@@ -23,6 +23,7 @@ use crate::world::{World, sleep};
 
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
+pub(crate) const METRICS_PORT: u16 = 2381;
 
 /// The address of the clients.
 pub(crate) const CLIENTS: usize = 0;

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::clients::{Caller, keys};
 use crate::grpc::{CallError, Client};
 use crate::machine::{End, Machine};
-use crate::network::{self, CLIENT_PORT, OPERATOR};
+use crate::network::{self, METRICS_PORT, OPERATOR};
 use crate::trace::{check, fail, note};
 use crate::world::{World, sleep, timeout};
 
@@ -64,9 +64,9 @@ impl Operator {
         }
     }
 
-    /// Reads a page over HTTP. Returns `None` unless its status is 200.
+    /// Reads a page from the port that probes use. Returns `None` unless its status is 200.
     async fn page(self, machine: &Machine, path: &str) -> Option<String> {
-        let mut socket = network::connect(self.0, (OPERATOR, machine.number), CLIENT_PORT).await.ok()?;
+        let mut socket = network::connect(self.0, (OPERATOR, machine.number), METRICS_PORT).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: member\r\nConnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).await.ok()?;
         let mut response = String::new();
@@ -77,6 +77,15 @@ impl Operator {
     /// Whether `/readyz` soon responds with 200.
     pub(crate) async fn is_ready(self, machine: &'static Machine) -> bool {
         timeout(self.0.scenario.election, self.page(machine, "/readyz")).await.flatten().is_some()
+    }
+
+    /// Waits until a new member passes the probe after which an operator goes on. It may be a learner.
+    pub(crate) async fn await_ready(self, machine: &'static Machine) {
+        let probe =
+            || timeout(self.0.scenario.request_timeout(), self.page(machine, "/readyz?exclude=non_learner"));
+        while probe().await.flatten().is_none() {
+            sleep(20).await;
+        }
     }
 
     /// Waits until a member is ready, and its gauges show no work. No client may be connected.

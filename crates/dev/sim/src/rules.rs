@@ -105,6 +105,19 @@ impl Rules {
         }
     }
 
+    pub(crate) fn applied(&self) -> Option<LogId> {
+        self.applied
+    }
+
+    /// Checks that a member that begins to serve has what was [applied](Self::applied) before its start.
+    pub(crate) fn serves(&self, machine: &Machine, before: Option<LogId>) {
+        let own = machine.state.get().disks.state.applied();
+        check!(
+            !self.is_on || own >= before,
+            "{machine} serves at {own:?}, before it has caught up with {before:?}"
+        );
+    }
+
     /// Checks a linearizable response of `machine` to a call that began at `begun`.
     pub(crate) fn answered(&self, world: &World, machine: &Machine, begun: u64) {
         if self.since <= begun {

@@ -1,5 +1,7 @@
-//! Registers a member's name, client URLs and incarnation in its cluster before it serves clients.
+//! Registers a member's name, client URLs and incarnation in its cluster, and lets it catch up, before it serves
+//! clients.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +14,15 @@ use raftlog::Node;
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::propose::read;
 use crate::state::MemberState;
 
 /// The pause before a retry.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Waits for a leader, proposes the initial members if this member bootstraps the cluster with `founders`,
-/// and then proposes its own name and client URLs. A new voter then waits for its vote.
+/// and then proposes its own name and client URLs. Returns when the member has caught up and, unless it is a learner,
+/// has its vote.
 ///
 /// # Errors
 /// Fails if the log fails, the member stops, or it was removed.
@@ -33,6 +37,7 @@ pub(crate) async fn publish(
         biased;
         error = node.failed() => Err(error.into()),
         published = register_member(config, member, node, founders) => published,
+        never = log_progress(node, config.request_timeout()) => match never {},
     }
 }
 
@@ -42,7 +47,8 @@ async fn register_member(
     node: &Node,
     founders: Vec<Member>,
 ) -> Result<()> {
-    wait_for_leader(node, config.request_timeout()).await;
+    // This fails only when the log stops; the caller then gets that error.
+    drop(node.leadership().wait_for(|leadership| leadership.leader.is_some()).await);
     if !founders.is_empty() && *member.signals.role().borrow() == MemberRole::Unknown {
         let found = Command::members_found(&MembersFound { members: founders });
         propose_with_retry(member, &found).await?;
@@ -56,6 +62,7 @@ async fn register_member(
     if own != published || !member.life.is_published() {
         publish_record(member, published).await?;
     }
+    catch_up(node, config.request_timeout()).await?;
     tracing::info!("published local member to cluster through raft");
     if member.members.version().is_none() {
         versions::agree(member, &[Some(versions::own())]).await;
@@ -84,19 +91,40 @@ pub(crate) async fn repeat_after_upgrades(member: Arc<MemberState>) {
     }
 }
 
-/// Waits until there is a leader, and logs a warning after each `interval`.
-async fn wait_for_leader(node: &Node, interval: Duration) {
-    let mut leadership = node.leadership();
-    // `wait_for` fails only when the log stops; the caller then gets that error.
-    while let Err(_late) =
-        tokio::time::timeout(interval, leadership.wait_for(|leadership| leadership.leader.is_some())).await
-    {
-        let id = node.status().id;
-        let peer_urls = node.membership().borrow().members.get(&id).map(|own| own.peer_urls.join(","));
-        tracing::warn!(
-            peer_urls,
-            error = "no leader: a majority of the members must run, belong to this cluster, and reach this member at its peer URLs",
-            "failed to publish local member to cluster through raft"
+/// Waits until a linearizable read succeeds within the timeout of a request. The state then has every change of keys and
+/// permissions from before the start. A member that can serve such reads passes, however many writes go on.
+async fn catch_up(node: &Node, timeout: Duration) -> Result<()> {
+    loop {
+        match read::barrier(node, timeout).await {
+            Ok(()) => return Ok(()),
+            Err(status::STOPPED) => return Err(node.failed().await.into()),
+            Err(_) => tokio::time::sleep(RETRY).await,
+        }
+    }
+}
+
+/// Logs after each `interval` what the member waits for.
+async fn log_progress(node: &Node, interval: Duration) -> Infallible {
+    loop {
+        tokio::time::sleep(interval).await;
+        let status = node.status();
+        if status.leader.is_none() {
+            let peer_urls =
+                node.membership().borrow().members.get(&status.id).map(|own| own.peer_urls.join(","));
+            tracing::warn!(
+                peer_urls,
+                error = "no leader: a majority of the members must run, belong to this cluster, and reach this member at its peer URLs",
+                "failed to publish local member to cluster through raft"
+            );
+            continue;
+        }
+        let leader_index = tokio::time::timeout(interval, node.read_index()).await;
+        tracing::info!(
+            applied_index = status.applied.map_or(0, |applied| applied.index),
+            leader_index = leader_index.ok().and_then(|index| index.ok()),
+            // During a snapshot only this grows.
+            received_bytes = node.metrics().peers.values().map(|peer| peer.bytes_received).sum::<u64>(),
+            "catching up with the leader before serving clients"
         );
     }
 }

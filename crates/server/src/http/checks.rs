@@ -64,6 +64,9 @@ impl Check {
     async fn failure(&self, server: &GrpcServer) -> Option<String> {
         let member = &server.member;
         match self.kind {
+            _ if self.probe == "readyz" && !member.signals.is_ready() => {
+                Some(super::health::STARTING.to_owned())
+            }
             CheckKind::DataCorruption => server
                 .standby
                 .alarms()

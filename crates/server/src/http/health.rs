@@ -10,6 +10,8 @@ use crate::services::{GrpcServer, ReadScope};
 
 /// The reason if reads may work, but writes do not.
 pub(super) const STUCK: &str = "no entries are committed";
+/// The reason until the member serves clients.
+pub(super) const STARTING: &str = "the member has not caught up with its cluster yet";
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
     let reason = unhealthy(server, query).await;
@@ -48,6 +50,9 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     }
     if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
+    }
+    if !server.member.signals.is_ready() {
+        return STARTING.to_owned();
     }
     if server.node.is_stuck() {
         return STUCK.to_owned();

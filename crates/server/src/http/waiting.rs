@@ -1,4 +1,4 @@
-//! The HTTP endpoints of a member that waits for others to form the cluster: it is alive, but not ready.
+//! The HTTP endpoints of a member whose log is not open yet: it is alive, but not ready.
 
 use http::{Request, Response, StatusCode};
 
@@ -15,7 +15,7 @@ pub(crate) async fn serve_waiting<B>(request: Request<B>) -> Response<Body> {
         _ if path.starts_with("/livez") => text(StatusCode::OK, "ok\n"),
         _ => text(
             StatusCode::SERVICE_UNAVAILABLE,
-            "the member is waiting for other members to form the cluster\n",
+            "the member is opening its files, or waiting for other members to form the cluster\n",
         ),
     }
 }

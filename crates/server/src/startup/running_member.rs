@@ -17,6 +17,7 @@ use super::tasks::Tasks;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::error::{Error, Result};
+use crate::net::listener::Listener;
 use crate::propose::Proposals;
 use crate::services::peer_handler::PeerHandler;
 use crate::spans::Tracer;
@@ -78,13 +79,14 @@ impl RunningMember {
     pub(super) async fn supervise(
         mut self,
         starting: Starting,
+        metrics: oneshot::Receiver<Vec<Listener>>,
         source_dialer: SourceDialer,
         mut started: oneshot::Sender<Result<Server>>,
     ) {
         let finished = tokio::select! {
             biased;
             () = started.closed() => Err(GONE),
-            finished = Box::pin(starting.finish(&mut self, source_dialer)) => finished,
+            finished = Box::pin(starting.finish(&mut self, metrics, source_dialer)) => finished,
         };
         if let Err(error) = finished {
             drop(self.shutdown().await);

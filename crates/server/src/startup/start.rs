@@ -129,10 +129,33 @@ pub(super) async fn start(
     config: Arc<Config>,
     environment: Environment,
     dial: Arc<dyn Dial>,
-    ports: Ports,
+    mut ports: Ports,
 ) -> Result<Server> {
+    let (metrics, memory) = (std::mem::take(&mut ports.metrics), ports.memory.clone());
+    let ((hand_over, handed_over), (started, handle)) = (oneshot::channel(), oneshot::channel());
+    let opening = Box::pin(async {
+        let source_dialer =
+            SourceDialer::new(&config.standby, environment.network.clone().map(|network| network as _))?;
+        let (server, starting) = open(config, environment, dial, ports, &source_dialer).await?;
+        tokio::spawn(server.supervise(starting, handed_over, source_dialer, started));
+        Ok::<_, Error>(())
+    });
+    // Large files, other members or a source may take long. Respond to probes meanwhile, so that a supervisor does not
+    // restart this member.
+    serve::metrics_during(&metrics, &memory, crate::http::serve_waiting, opening).await?;
+    drop(hand_over.send(metrics));
+    handle.await.unwrap_or(Err(GONE))
+}
+
+/// Checks the files, finds the cluster, and opens the state and the log.
+async fn open(
+    config: Arc<Config>,
+    environment: Environment,
+    dial: Arc<dyn Dial>,
+    ports: Ports,
+    source_dialer: &SourceDialer,
+) -> Result<(RunningMember, Starting)> {
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
-    let source_dialer = SourceDialer::new(&config.standby, environment.network.map(|network| network as _))?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let mut data_dir = open_dir(&config.data_dir)?;
     let mut state_size = Size::default();
@@ -153,15 +176,10 @@ pub(super) async fn start(
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
-    let known = Box::pin(async {
-        let (identity, origin) = bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers).await?;
-        first_copy::create(&source_dialer, host, &data_dir, (identity, &origin), given_state.clone()).await?;
-        Ok::<_, Error>((identity, origin))
-    });
-    // Waiting for other members or for a source may take long. Serve metrics and health meanwhile, so that a supervisor does not
-    // restart this member.
     let (identity, origin) =
-        serve::metrics_during(&ports.metrics, &ports.memory, crate::http::serve_waiting, known).await?;
+        Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers)).await?;
+    Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
+        .await?;
     let settings = Arc::clone(&config);
     let opened = host.blocking(move || {
         let backend = given_state.map_or_else(|| open_state(&settings, &data_dir, state_size), Ok)?;
@@ -181,9 +199,7 @@ pub(super) async fn start(
     let (mut server, starting) =
         open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
-    let (started, handle) = oneshot::channel();
-    tokio::spawn(server.supervise(starting, source_dialer, started));
-    handle.await.unwrap_or(Err(GONE))
+    Ok((server, starting))
 }
 
 fn open_state(config: &Config, data_dir: &DataDir, size: Size) -> Result<Arc<dyn Backend>> {
@@ -222,7 +238,7 @@ async fn open_log(
     parts: Parts,
 ) -> Result<(RunningMember, Starting)> {
     let Parts { machine, member, compactor } = parts;
-    let Ports { mut peers, clients, metrics, connections_max, memory } = ports;
+    let Ports { mut peers, clients, connections_max, memory, .. } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
     let hub = hub(&config, &member);
     let applier = Applier::new(machine, Arc::clone(&member)).warn_above(config.warning_apply_duration);
@@ -299,14 +315,8 @@ async fn open_log(
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
     let joined = Joined { config, member, node, membership, peer_client, memory };
-    let serving = Serving {
-        clients,
-        in_process: Listener::in_process(accepted),
-        metrics,
-        connections_max,
-        stop,
-        alive,
-    };
+    let serving =
+        Serving { clients, in_process: Listener::in_process(accepted), connections_max, stop, alive };
     Ok((server, Starting { joined, founders, initialized, hub, compactor, serving }))
 }
 
@@ -386,7 +396,6 @@ struct Joined {
 struct Serving {
     clients: Vec<(Listener, Traffic)>,
     in_process: Listener,
-    metrics: Vec<Listener>,
     connections_max: usize,
     /// Becomes true when the member begins to stop.
     stop: watch::Receiver<bool>,
@@ -398,14 +407,19 @@ struct Serving {
 impl Starting {
     /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
     /// down.
-    pub(super) async fn finish(self, server: &mut RunningMember, source_dialer: SourceDialer) -> Result<()> {
+    pub(super) async fn finish(
+        self,
+        server: &mut RunningMember,
+        metrics: oneshot::Receiver<Vec<Listener>>,
+        source_dialer: SourceDialer,
+    ) -> Result<()> {
         let Self { joined, founders, initialized, hub, compactor, serving } = self;
         joined.start_threads(server, hub, compactor)?;
-        let Serving { clients, in_process, metrics, connections_max, stop, alive } = serving;
+        let Serving { clients, in_process, connections_max, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
         let grpc_server = joined.grpc_server(server, source_dialer, stop.clone(), alive);
         // Serve metrics and health first, because the member may wait long for others.
-        for listener in metrics {
+        for listener in metrics.await.unwrap_or_default() {
             tracing::info!(address = listener.to_string(), "serving metrics");
             let grpc_server = Arc::clone(&grpc_server);
             let answer = move |request| crate::http::serve_metrics(Arc::clone(&grpc_server), request);
@@ -416,6 +430,7 @@ impl Starting {
         joined.start_tasks(server)?;
         server.tasks.spawn_finite("standby", Arc::clone(&grpc_server.standby).run());
         server.tasks.spawn_finite("v2 expiry", services::expire_directories(Arc::clone(&grpc_server)));
+        joined.member.signals.set_ready();
         tracing::info!("ready to serve client requests");
         for (listener, traffic) in clients {
             joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
@@ -468,6 +483,8 @@ impl Joined {
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
         server.tasks.spawn("reconciler", Arc::clone(membership).reconcile());
+        // The log also grows while the member catches up.
+        server.tasks.spawn("log size", limit_log(member.host, node.clone()));
         let ready = async {
             publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {
@@ -530,7 +547,6 @@ impl Joined {
         }
         let space =
             Space { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
-        tasks.spawn("log size", limit_log(member.host, node.clone()));
         tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         // `new` takes the first step, so that a leader can renew leases when the first client connects.
         let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);

@@ -1,5 +1,7 @@
 //! Wakes the tasks that wait for a change of the replicated state. The Applier sends the signals.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ::state::MemberRole;
 use tokio::sync::{Notify, watch};
 
@@ -10,6 +12,7 @@ use crate::grpc::KnownLeader;
 pub(crate) struct Signals {
     role: watch::Sender<MemberRole>,
     members: watch::Sender<()>,
+    is_ready: AtomicBool,
     pub(crate) leader: KnownLeader,
     /// Notified when another member has published its incarnation after an upgrade.
     pub(crate) member_upgraded: Notify,
@@ -24,11 +27,21 @@ impl Signals {
         Self {
             role: watch::Sender::new(role),
             members: watch::Sender::default(),
+            is_ready: AtomicBool::new(false),
             leader: KnownLeader::default(),
             member_upgraded: Notify::new(),
             quota_exceeded: Notify::new(),
             standby: watch::Sender::default(),
         }
+    }
+
+    /// Whether the start is complete. Until then no port serves clients or reports readiness, and systemd is not notified.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_ready(&self) {
+        self.is_ready.store(true, Ordering::Release);
     }
 
     /// The role of this member, with notifications of changes.

@@ -11,6 +11,7 @@ mod divergence;
 mod founders;
 mod options;
 mod quotas;
+mod readiness;
 mod roles;
 mod routes;
 

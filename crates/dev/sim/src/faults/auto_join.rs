@@ -35,7 +35,7 @@ pub(super) async fn add(world: &'static World, machine: &'static Machine) {
             drop(voter.take_down(End::Stop).await);
         }
     }
-    until(|| machine.is_serving()).await;
+    Operator(world).await_ready(machine).await;
 }
 
 async fn lose_disks(world: &'static World, machine: &'static Machine) {
@@ -53,7 +53,7 @@ pub(super) async fn replace(world: &'static World, machine: &'static Machine) {
         sleep(world.skewed(4 * world.scenario.election)).await;
         lose_disks(world, machine).await;
     }
-    until(|| machine.is_serving()).await;
+    Operator(world).await_ready(machine).await;
 }
 
 /// If a voter lists only itself, it may lose its disks, and must then learn of its cluster from the calls of the others.

@@ -162,7 +162,7 @@ pub(super) async fn add(world: &'static World, is_observer: bool) {
     let is_learner = is_observer || world.chance(50);
     announce(world, machine, is_learner).await;
     machine.enable(&world.members(), ClusterState::Existing);
-    until(|| machine.is_serving()).await;
+    operator.await_ready(machine).await;
     while let Some(learner) = operator.find(machine).await.filter(|member| member.is_learner && !is_observer)
     {
         attempt::<MemberPromoteResponse>(

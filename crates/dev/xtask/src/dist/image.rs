@@ -89,7 +89,8 @@ fn config(architecture: &str, created: &str, layer: &str) -> Value {
                 "Test": ["CMD", "/usr/local/bin/etcd-rs-ctl", "endpoint", "health"],
                 "Interval": 10 * SECOND,
                 "Timeout": 10 * SECOND,
-                "StartPeriod": 30 * SECOND,
+                // Swarm kills an unhealthy container, and a member may catch up for hours. The first success ends this period.
+                "StartPeriod": 24 * 3600 * SECOND,
             },
             "Labels": {
                 "org.opencontainers.image.title": "etcd-rs",

@@ -1,9 +1,10 @@
 //! Snapshots: how they are received, and what they say about their place in the stream.
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
+use api::etcdserverpb::SnapshotResponse;
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use boltdb::{Bucket, Reader, Source};
@@ -39,23 +40,32 @@ pub struct Snapshot {
 impl Snapshot {
     /// Receives a snapshot into an empty file.
     pub(crate) async fn receive(client: &Client, clock: &Clock, mut file: File) -> Result<Self> {
-        let (since, mut until) = (clock.stamp(), None);
-        let mut pieces = within(PIECE_TIMEOUT, client.snapshot()).await?;
-        let (mut hash, mut tail) = (Context::new(&SHA256), Vec::new());
-        while let Some(piece) = within(PIECE_TIMEOUT, pieces.next()).await? {
-            until.get_or_insert_with(|| clock.stamp());
-            file.write_all(&piece.blob)
-                .map_err(|error| Error::Snapshot(format!("cannot write the temporary file: {error}")))?;
-            tail.extend_from_slice(&piece.blob);
-            hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
-        }
-        let Some(until) = until.filter(|_| hash.finish().as_ref() == tail) else {
-            return Err(Error::Snapshot("the snapshot does not match its hash".to_owned()));
-        };
+        let since = clock.stamp();
+        let until = receive_pieces(client, clock, |piece| file.write_all(&piece.blob)).await?;
         let copy = file.try_clone().map_err(boltdb::Error::from)?;
         let reader = Reader::new(copy)?;
         Ok(Self { file, revision: revision(&reader)?, users: users(&reader)?, since, until })
     }
+}
+
+/// Passes each piece of a snapshot to `write`, and checks the hash. Returns the time of the first piece.
+pub(crate) async fn receive_pieces(
+    client: &Client,
+    clock: &Clock,
+    mut write: impl FnMut(&SnapshotResponse) -> io::Result<()>,
+) -> Result<i64> {
+    let mut pieces = within(PIECE_TIMEOUT, client.snapshot()).await?;
+    let (mut hash, mut tail, mut first) = (Context::new(&SHA256), Vec::new(), None);
+    while let Some(piece) = within(PIECE_TIMEOUT, pieces.next()).await? {
+        first.get_or_insert_with(|| clock.stamp());
+        write(&piece)
+            .map_err(|error| Error::Snapshot(format!("cannot write the temporary file: {error}")))?;
+        tail.extend_from_slice(&piece.blob);
+        hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
+    }
+    first
+        .filter(|_| hash.finish().as_ref() == tail)
+        .ok_or_else(|| Error::Snapshot("the snapshot does not match its hash".to_owned()))
 }
 
 /// What a snapshot file says about its place in the stream.

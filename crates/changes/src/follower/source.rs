@@ -1,8 +1,10 @@
 //! The calls to the member, and the differences between its versions.
 
 use std::fs::File;
+use std::io;
 use std::time::Duration;
 
+use api::etcdserverpb::SnapshotResponse;
 use api::internal::{HistoryQuota, PrefixQuota};
 use api::{LeaseId, status};
 use client::{Client, Code};
@@ -68,6 +70,15 @@ impl Source {
     /// Receives a snapshot into an empty file.
     pub async fn snapshot(&self, file: File) -> Result<Snapshot> {
         Snapshot::receive(&self.client, &Clock::default(), file).await
+    }
+
+    /// Passes each piece of a snapshot to `write`, and then checks the hash.
+    #[doc(hidden)]
+    pub async fn snapshot_pieces(
+        &self,
+        write: impl FnMut(&SnapshotResponse) -> io::Result<()>,
+    ) -> Result<()> {
+        crate::snapshot::receive_pieces(&self.client, &Clock::default(), write).await.map(drop)
     }
 
     /// Fails if the source is an etcd and the backlog exceeds `ETCD_BACKLOG_MAX` revisions.

@@ -46,12 +46,15 @@ mod error;
 pub mod fuzzing;
 mod meta;
 mod page;
+mod page_sieve;
 mod reader;
 mod source;
 mod writer;
 
 pub use cursor::{Cursor, Record};
 pub use error::{Error, Result};
+#[doc(hidden)]
+pub use page_sieve::PageSieve;
 pub use reader::{Bucket, Reader};
 pub use source::Source;
 pub use writer::{KEY_BYTES_MAX, PAGE_SIZE, Shape, VALUE_BYTES_MAX, Writer};

@@ -124,6 +124,8 @@ methods! {
     HealthWatch: "/grpc.health.v1.Health/Watch", [], READ | LONG;
     Reflection: "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", [], READ | LONG;
     ReflectionAlpha: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", [], READ | LONG;
+    StandbyForget: "/etcdrs.v1.Store/StandbyForget", ["/etcdrs/v1/standby/forget"], WRITE;
+    StandbyDetails: "/etcdrs.v1.Store/StandbyDetails", ["/etcdrs/v1/standby/details"], READ;
 }
 
 impl Method {

@@ -2,8 +2,9 @@
 
 use api::MemberId;
 use api::etcdrs::v1::{
-    StandbyChangeResponse, StandbyFenceRequest, StandbyFollowRequest, StandbyPromoteRequest,
-    StandbyStatusRequest, StandbyStatusResponse,
+    StandbyChangeResponse, StandbyDetailsRequest, StandbyDetailsResponse, StandbyFenceRequest,
+    StandbyFollowRequest, StandbyForgetRequest, StandbyPromoteRequest, StandbyStatusRequest,
+    StandbyStatusResponse,
 };
 use api::etcdserverpb::{AlarmResponse, AlarmType};
 
@@ -28,6 +29,20 @@ impl Client {
     /// Makes the cluster refuse writes, so that a snapshot has all of them.
     pub async fn standby_fence(&self) -> Result<StandbyChangeResponse> {
         unary!(self, Repeat::Unsafe, store.standby_fence(StandbyFenceRequest {})).await
+    }
+
+    /// Makes a promoted cluster stop watching and fencing its old source.
+    pub async fn standby_forget(&self) -> Result<StandbyChangeResponse> {
+        unary!(self, Repeat::Unsafe, store.standby_forget(StandbyForgetRequest::default())).await
+    }
+
+    /// The life of the cluster, and the warnings of a standby. Both are empty if the server does not know the call.
+    #[doc(hidden)]
+    pub async fn standby_details(&self) -> Result<StandbyDetailsResponse> {
+        match unary!(self, Repeat::Harmless, store.standby_details(StandbyDetailsRequest::default())).await {
+            Err(error) if error.code() == Some(Code::Unimplemented) => Ok(StandbyDetailsResponse::default()),
+            result => result,
+        }
     }
 
     /// Like [`disarm`](Self::disarm), but also lifts the fence of a cluster that has taken over. That cluster must not

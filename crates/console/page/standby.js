@@ -14,6 +14,8 @@ export async function readStandby(signal) {
     if (!status.source) {
         return null;
     }
+    // An older member behind the same address lacks this call.
+    const details = await call("/etcdrs/v1/standby/details", {}, signal).catch(() => null);
     return {
         /** @type {string} */
         role: status.role.toLowerCase(),
@@ -24,6 +26,8 @@ export async function readStandby(signal) {
         comparedRevision: String(status.compared_revision ?? 0),
         /** @type {string[]} */
         obstacles: status.obstacles ?? [],
+        /** @type {string[]} */
+        warnings: details?.warnings ?? [],
     };
 }
 
@@ -34,6 +38,9 @@ export function showStandby(standby) {
     }
     /** @param {string} term @param {string} text */
     const fact = (term, text) => h("div", {}, h("dt", {}, term), h("dd", {}, h("bdi", {}, text)));
+    /** @param {string} text */
+    const warning = (text) =>
+        h("div", { class: "alarm warning", role: "alert" }, h("p", {}, h("bdi", {}, text)));
     const time = new Date(standby.comparedTime * 1000).toLocaleString();
     return h(
         "section",
@@ -52,12 +59,7 @@ export function showStandby(standby) {
                     : "not compared yet",
             ),
         ),
-        ...standby.obstacles.map((text) =>
-            h(
-                "div",
-                { class: "alarm warning", role: "alert" },
-                h("p", {}, h("bdi", {}, `No promotion: ${text}.`)),
-            ),
-        ),
+        ...standby.obstacles.map((text) => warning(`No promotion: ${text}.`)),
+        ...standby.warnings.map((text) => warning(`Warning: ${text}.`)),
     );
 }

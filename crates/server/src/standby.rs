@@ -13,11 +13,13 @@
 //! | `forward` | reads, writes and renewals of clients |
 //! | `alarms` | shows the alarms of the source, and protects the fences of this cluster |
 //! | `leader`, `gap` | proposes the changes of the source, and disarms obsolete fences |
+//! | `users` | copies the users, and knows when the copy is too old |
+//! | `snapshot_file` | writes snapshots without filling the disk |
 //! | `compare` | compares the data |
 //! | `renewals` | keeps the leases of a fenced source alive |
 //! | `versions` | knows whether members of version 0.1.0 are left |
 //! | `obstacles`, `promote` | takes over from the source |
-//! | `guard` | keeps the old source fenced |
+//! | `guard`, `key_sample` | recognizes the old source, and keeps it fenced |
 //! | `handover` | fences this cluster, and makes it a standby again |
 //!
 //! # Why only one cluster takes writes
@@ -36,11 +38,14 @@ mod forward;
 mod gap;
 mod guard;
 mod handover;
+mod key_sample;
 mod leader;
 mod link;
 mod obstacles;
 mod promote;
 mod renewals;
+mod snapshot_file;
+mod users;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -59,6 +64,7 @@ use tokio::sync::watch;
 pub(crate) use self::dialer::SourceDialer;
 pub(crate) use self::forward::Forwarded;
 use self::link::Link;
+use self::users::OldUsers;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::grpc::Failure;
@@ -85,6 +91,10 @@ pub(crate) struct Standby {
     breach: watch::Sender<Option<String>>,
     /// Whether this member has long been waiting for the source without any progress.
     is_cut_off: watch::Sender<bool>,
+    /// The earliest change of the source's users that this member has seen and may lack.
+    old_users: watch::Sender<Option<OldUsers>>,
+    /// Why this member, as the leader, has failed to bridge the current gap.
+    gap_problem: watch::Sender<Option<String>>,
 }
 
 /// The result of a command that changes the role.
@@ -105,7 +115,7 @@ impl Standby {
     ) -> Self {
         let link = Link::new(dialer, member.clock, 2 * config.election_timeout);
         let (request_timeout, tick) = (config.request_timeout(), config.election_timeout);
-        let (upgraded, abandoned, breach, is_cut_off) = Default::default();
+        let (upgraded, abandoned, breach, is_cut_off, old_users, gap_problem) = Default::default();
         Self {
             member,
             node,
@@ -117,6 +127,8 @@ impl Standby {
             abandoned,
             breach,
             is_cut_off,
+            old_users,
+            gap_problem,
         }
     }
 
@@ -135,6 +147,7 @@ impl Standby {
                 tokio::join!(
                     self.keep_link(&record, first),
                     self.watch_alarms(&record),
+                    self.watch_users(record.generation),
                     self.measure_lag(record.generation),
                     self.abort_stalled_attempts(),
                     self.lead(record.generation),
@@ -146,6 +159,8 @@ impl Standby {
                 _ = Box::pin(async { tokio::join!(work, self.watch_versions()) }) => return,
             }
             self.breach.send_replace(None);
+            self.old_users.send_replace(None);
+            self.gap_problem.send_replace(None);
             self.set_cut_off(false);
         }
     }
@@ -190,6 +205,12 @@ impl Standby {
     /// The last revision that this member has seen at the source, and how long the member needs to reach one.
     pub(crate) fn lag(&self) -> (i64, Duration) {
         self.link.lag()
+    }
+
+    /// What an operator should know, although it would not stop a promotion.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let kept = self.member.standby.notes(self.record().generation).kept;
+        kept.into_iter().chain(self.users_warning()).collect()
     }
 
     fn record(&self) -> Arc<StandbyRecord> {

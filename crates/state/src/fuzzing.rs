@@ -66,6 +66,8 @@ pub fn members(bytes: &[u8]) {
         backend.commit(tx).expect("writes to memory succeed");
         Life::open(&backend, MemberId::new(1))
     };
+    assert_ne!(Life::is_same(bytes, bytes), Some(false));
+    drop(crate::standby::SourceNotes::of_observation(bytes.to_vec().into()));
     let none = open(Table::Cluster, b"none", &[]).expect("there are no members");
     if let Ok(life) = life(bytes) {
         drop(life.admit(&none, 2, bytes));

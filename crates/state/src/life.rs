@@ -188,6 +188,30 @@ impl Life {
         view.encode_to_vec().into()
     }
 
+    /// The record for a standby of this cluster. It has the removed members, too, because the standby may be away
+    /// while all members are replaced.
+    #[doc(hidden)]
+    pub fn for_standby(&self, members: &Members) -> Bytes {
+        self.view(members).encode_to_vec().into()
+    }
+
+    /// Whether two records of [`for_standby`](Self::for_standby) are from one history. `None` means that they do not
+    /// tell: one is empty, or a new cluster was forced between them, perhaps from old data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_same(one: &[u8], other: &[u8]) -> Option<bool> {
+        let (one, other) = (LifeRecord::decode(one).ok()?, LifeRecord::decode(other).ok()?);
+        let agreements: Vec<_> = one
+            .incarnations
+            .iter()
+            .filter_map(|(id, own)| Some(other.incarnations.get(id)? == own))
+            .collect();
+        if one.start? != other.start? || agreements.contains(&false) {
+            return Some(false);
+        }
+        (!agreements.is_empty() && one.forced_mark == other.forced_mark).then_some(true)
+    }
+
     /// Refuses a caller from another life.
     pub fn admit(&self, members: &Members, from: u64, introduction: &[u8]) -> Result<(), String> {
         if introduction.is_empty() {

@@ -11,6 +11,8 @@
 //! generation of the record, and the steps of a promotion also the number of their [`Fence`]. So a late step has no
 //! effect, and an attempt ends either by `promote` or by `abort`, never by both.
 
+mod source_notes;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -25,12 +27,16 @@ use api::status::{self, Status};
 use backend::{Backend, Table, WriteTx};
 use prost::Message as _;
 
+#[doc(hidden)]
+pub use self::source_notes::{KeySample, SourceNotes};
 use crate::{Event, Fatal, Observer, STANDBY, Unobserved, alarms};
 
 /// The key of the record in `Table::Meta`. Snapshots in etcd's format lack it, so a restored cluster is no standby.
 const KEY: &[u8] = b"standby";
 /// The key of the record from before the last promotion. Version 0.1.0 does not write it, so no entry depends on it.
 const FORMER_KEY: &[u8] = b"standby_former";
+/// The key of the notes about the source.
+const NOTES_KEY: &[u8] = b"standby_notes";
 
 /// The role of the cluster. Only the state machine changes it.
 ///
@@ -42,6 +48,8 @@ pub struct Standby {
     record: RwLock<Arc<StandbyRecord>>,
     /// The record from before the last promotion. Held only briefly.
     former: RwLock<StandbyRecord>,
+    /// Held only briefly.
+    notes: RwLock<SourceNotes>,
     /// Whether the phase is that of a standby. Each write and each linearizable read asks for it.
     is_active: AtomicBool,
 }
@@ -67,6 +75,8 @@ impl Standby {
         })?;
         let former = StandbyRecord::decode(backend.get(Table::Meta, FORMER_KEY)?.unwrap_or_default());
         *self.former.write().unwrap_or_else(PoisonError::into_inner) = former.unwrap_or_default();
+        let notes = SourceNotes::decode(backend.get(Table::Meta, NOTES_KEY)?.unwrap_or_default());
+        *self.notes.write().unwrap_or_else(PoisonError::into_inner) = notes.unwrap_or_default();
         if record != *self.record() {
             self.publish(record, observer);
         }
@@ -91,8 +101,24 @@ impl Standby {
         self.former.write().unwrap_or_else(PoisonError::into_inner).clone_from(record);
     }
 
-    /// The source from which the primary of this generation has taken over.
+    pub(crate) fn add_notes(&self, tx: &mut WriteTx, generation: u64, notes: SourceNotes) {
+        let notes = SourceNotes { generation, ..notes }.or(self.notes(generation));
+        tx.put(Table::Meta, NOTES_KEY, &notes.encode_to_vec());
+        *self.notes.write().unwrap_or_else(PoisonError::into_inner) = notes;
+    }
+
+    /// The notes of a generation. They last until a later generation has notes.
+    #[doc(hidden)]
+    pub fn notes(&self, generation: u64) -> SourceNotes {
+        let notes = self.notes.read().unwrap_or_else(PoisonError::into_inner);
+        if notes.generation == generation { notes.clone() } else { SourceNotes::default() }
+    }
+
+    /// The source from which the primary of this generation has taken over, until `standby forget`.
     pub fn old_source(&self, generation: u64) -> Option<StandbySource> {
+        if self.notes(generation).is_forgotten {
+            return None;
+        }
         let former = self.former.read().unwrap_or_else(PoisonError::into_inner);
         former.source.clone().filter(|_| Some(former.generation) == generation.checked_sub(1))
     }

@@ -470,6 +470,24 @@ pub struct StandbyFollowRequest {
     pub source: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct StandbyForgetRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct StandbyDetailsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct StandbyDetailsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// An opaque record, by which a standby of this cluster notices a restore.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub life: ::prost::bytes::Bytes,
+    /// What an operator should know, although it would not stop a promotion.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandbyChangeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -903,6 +921,56 @@ pub mod store_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyFollow"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a promoted cluster stop watching and fencing its old source. It needs the role root, and can be repeated.
+        pub async fn standby_forget(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyForgetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyChangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyForget",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyForget"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the life of the cluster and the warnings of a standby, as this member knows them. Any user may call it.
+        pub async fn standby_details(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyDetailsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StandbyDetailsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/StandbyDetails",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyDetails"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -1,4 +1,4 @@
-//! `standby status`, `promote`, `fence` and `follow`: which of two clusters takes the writes.
+//! `standby status`, `promote`, `fence`, `follow` and `forget`: which of two clusters takes the writes.
 
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{
@@ -18,7 +18,7 @@ pub(super) static COMMAND: Command = Command::new(
     "standby",
     "<subcommand>",
     "Shows and changes the role of a cluster that follows another one",
-    Action::Parent(&[&FENCE, &FOLLOW, &PROMOTE, &STATUS]),
+    Action::Parent(&[&FENCE, &FOLLOW, &FORGET, &PROMOTE, &STATUS]),
 );
 
 static STATUS: Command =
@@ -30,7 +30,8 @@ static PROMOTE: Command =
             "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
          revision, and takes over the writes. If that fails, the source takes writes\n\
          again. Do not disarm the alarm of the old source: two clusters would take writes.\n\
-         If the old source is an etcd, stop it right after the promotion.",
+         If the old source is an etcd, stop it right after the promotion. This cluster\n\
+         keeps the old source fenced until `standby forget`.",
         )
         .flags(&[
             Flag::bool(
@@ -56,6 +57,13 @@ static FOLLOW: Command = Command::new(
          standby new URLs for its source. The members log in there with their flags\n\
          --standby-cert or --standby-user.",
 );
+
+static FORGET: Command =
+    Command::new("forget", "", "Makes a promoted cluster leave its old source alone", run!(forget)).long(
+        "After a promotion, this cluster fences its old source again if the fence is lost.\n\
+         This command ends that for good. Run it when no client can reach the old source\n\
+         any more. An existing fence stays until `alarm disarm --force` at the old source.",
+    );
 
 async fn connect(invocation: Invocation, name: &str) -> Outcome<(Session, Client)> {
     if !invocation.args().is_empty() {
@@ -91,7 +99,8 @@ async fn status(invocation: Invocation) -> Outcome {
         _ => {
             let mut lines = lines(&status);
             if !status.source.is_empty() {
-                let errors = session.within(client.status()).await?.errors;
+                let mut errors = session.within(client.status()).await?.errors;
+                errors.extend(session.within(client.standby_details()).await?.warnings);
                 lines.extend(errors.iter().map(|error| format!("warning: {error}")));
             }
             lines.into_iter().try_for_each(|line| say(printable(line.as_bytes())))
@@ -171,4 +180,10 @@ async fn follow(invocation: Invocation) -> Outcome {
     let (session, client) = invocation.connect().await?;
     let response = call(&session, &client, client.standby_follow(source)).await?;
     print(&session, &response, ["Following from revision {}", "Already following, at revision {}"])
+}
+
+async fn forget(invocation: Invocation) -> Outcome {
+    let (session, client) = connect(invocation, "forget").await?;
+    let response = call(&session, &client, client.standby_forget()).await?;
+    print(&session, &response, ["Forgot the old source", "No old source is watched"])
 }

@@ -212,6 +212,8 @@ static METHODS: &[ServedMethod] = &[
     stream!(HealthWatch, Nothing, health::watch),
     stream!(Reflection, Nothing, reflection::open),
     stream!(ReflectionAlpha, Nothing, reflection::open),
+    unary!(StandbyForget, Root, standby::forget),
+    unary!(StandbyDetails, User, standby::details),
 ];
 
 #[cfg(test)]
@@ -270,6 +272,7 @@ mod tests {
             Method::RoleGrantPermission,
             Method::RoleRevokePermission,
             Method::Reflection,
+            Method::StandbyDetails,
         ];
         for service in api::json::POOL.services() {
             for described in service.methods() {

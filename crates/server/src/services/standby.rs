@@ -5,8 +5,9 @@ use std::sync::Arc;
 use ::state::standby::Phase;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{
-    StandbyChangeResponse, StandbyFenceRequest, StandbyFollowRequest, StandbyPromoteRequest,
-    StandbyStatusRequest, StandbyStatusResponse,
+    StandbyChangeResponse, StandbyDetailsRequest, StandbyDetailsResponse, StandbyFenceRequest,
+    StandbyFollowRequest, StandbyForgetRequest, StandbyPromoteRequest, StandbyStatusRequest,
+    StandbyStatusResponse,
 };
 use bytes::Bytes;
 
@@ -52,10 +53,13 @@ pub(super) async fn status(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
     let record = server.member.standby.record();
     if check && record.phase() != Phase::Primary {
         let obstacles = server.standby.obstacles(&record, true).await;
-        return encode::response(
-            &server.member,
-            &StandbyStatusResponse { obstacles, ..known_status(server) },
-        );
+        // The reason of a stop during the check matters more.
+        if server.member.standby.record().stopped == record.stopped {
+            return encode::response(
+                &server.member,
+                &StandbyStatusResponse { obstacles, ..known_status(server) },
+            );
+        }
     }
     encode::response(&server.member, &known_status(server))
 }
@@ -77,6 +81,21 @@ pub(super) async fn fence(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> 
 pub(super) async fn follow(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let StandbyFollowRequest { source } = decode(raw)?;
     change(server, server.standby.follow_source(&source)).await
+}
+
+pub(super) async fn forget(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+    decode::<StandbyForgetRequest>(raw)?;
+    change(server, server.standby.forget()).await
+}
+
+pub(super) async fn details(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+    decode::<StandbyDetailsRequest>(raw)?;
+    let (member, mut response) = (&server.member, StandbyDetailsResponse::default());
+    (response.header, response.warnings) = (Some(member.header_now()), server.standby.warnings());
+    if !member.host.acts_as_etcd() {
+        response.life = member.life.for_standby(&member.members);
+    }
+    encode::response(member, &response)
 }
 
 async fn change(

@@ -65,6 +65,7 @@ impl Standby {
         match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => Ok(alarms),
             Ok(AlarmAction::Deactivate) if alarms.contains(&named) => {
+                self.check_rights()?;
                 let disarmed = client.disarm(MemberId::new(named.member_id), named.alarm());
                 let disarmed = within(self.request_timeout, disarmed).await?.alarms;
                 self.link.alarms.send_modify(|alarms| alarms.retain(|alarm| *alarm != named));

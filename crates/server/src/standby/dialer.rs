@@ -1,15 +1,11 @@
 //! Connects to members of a source.
 
-use std::fs::{self, File};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use changes::{Snapshot, Source};
+use changes::Source;
 use client::Client;
-use host::Host;
 use http::Method;
 use raftlog::Dial;
 
@@ -79,15 +75,4 @@ impl SourceDialer {
             http_client::fetch(&*dial, &url, Method::GET, "/metrics", Bytes::new(), CONNECT_TIMEOUT);
         Ok(String::from_utf8_lossy(&fetched.await?.1).into_owned())
     }
-}
-
-/// Receives a current snapshot into a file in `directory` that has no name.
-pub(super) async fn snapshot(source: &Source, host: Host, directory: &Path) -> Result<Snapshot, Failure> {
-    let path = directory.join(format!("source-{:x}.part", host.random()));
-    let created = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
-    let file = created.and_then(|file| fs::remove_file(&path).map(|()| file));
-    let file =
-        file.map_err(|error| Failure::unknown(format!("etcd-rs: create {}: {error}", path.display())))?;
-    source.revision().await?;
-    Ok(source.snapshot(file).await?)
 }

@@ -1,5 +1,6 @@
 //! Creates the state of the first member of a standby. Members that join get it from their leader.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +10,9 @@ use ::state::standby::Phase;
 use api::internal::{StandbyRecord, StandbySource};
 use api::status::Code;
 use backend::Backend;
-use changes::Snapshot;
 use host::Host;
 
-use super::{SourceDialer, cause, dialer, handover};
+use super::{SourceDialer, cause, handover, snapshot_file};
 use crate::error::{Error, Result};
 use crate::state::life;
 
@@ -45,7 +45,7 @@ pub(crate) async fn create(
         return Ok(());
     }
     tracing::info!(source = urls.join(","), "copying the source of the standby");
-    let (cluster_id, snapshot) = download(dialer, host, data_dir, &urls).await?;
+    let (cluster_id, file) = download(dialer, host, data_dir, &urls).await?;
     let record = StandbyRecord {
         phase: Phase::Following.into(),
         generation: 1,
@@ -55,7 +55,6 @@ pub(crate) async fn create(
     };
     let (founder, state) =
         (Founder::new(identity, origin.clone(), life::random(host)), data_dir.state.clone());
-    let Snapshot { file, revision, .. } = snapshot;
     let import = host.blocking(move || match given {
         Some(backend) => ::migrate::standby::fill(&*backend, file, &founder, &record),
         None => ::migrate::standby::create(&state, file, &founder, &record),
@@ -63,7 +62,7 @@ pub(crate) async fn create(
     import
         .await
         .map_err(|error| Error::DataDir(format!("the copy of the source was interrupted: {error}")))??;
-    tracing::info!(revision, "copied the source of the standby");
+    tracing::info!("copied the source of the standby");
     Ok(())
 }
 
@@ -72,14 +71,14 @@ async fn download(
     host: Host,
     data_dir: &DataDir,
     urls: &[String],
-) -> Result<(u64, Snapshot)> {
+) -> Result<(u64, File)> {
     let mut backoff = RETRY_INTERVAL;
     loop {
         let mut pause = RETRY_INTERVAL;
         let attempt = async {
             let source = dialer.connect_any(urls).await?;
             (pause, backoff) = (backoff, (2 * backoff).min(BACKOFF_MAX));
-            dialer::snapshot(&source, host, &data_dir.member)
+            snapshot_file::download(&source, host, &data_dir.member)
                 .await
                 .map(|snapshot| (source.cluster(), snapshot))
         };

@@ -38,6 +38,7 @@ impl Standby {
                 if record.phase() == Phase::Primary {
                     return self.reach(record.final_revision).await;
                 }
+                self.check_rights()?;
                 tokio::select! {
                     biased;
                     () = self.ends(&record) => {}
@@ -82,6 +83,7 @@ impl Standby {
                     refusal = self.link.refused() => return Err(refusal),
                 };
                 authorize().await?;
+                self.check_rights()?;
                 let floor = self.member.reader.revision();
                 match member.source.client().call_encoded(path, request.clone()).await {
                     Ok(response) => return self.applied(&record, floor, response).await.map(Some),
@@ -153,6 +155,7 @@ impl Standby {
                     member = self.link.member(record.generation) => member,
                     refusal = self.link.refused() => return Err(refusal),
                 };
+                self.check_rights()?;
                 let response = tokio::select! {
                     biased;
                     response = call(member.source.client().clone()) => response.map_err(Failure::from),

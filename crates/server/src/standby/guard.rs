@@ -3,10 +3,14 @@
 //! An etcd-rs gets a [seal](Fence::seal), and then refuses `alarm disarm`. An etcd cannot refuse, so the guard raises a
 //! fence again. The guard looks first, and then learns from a quorum that its own cluster still takes writes. A request
 //! that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a standby.
+//!
+//! Another cluster may get the URLs of the old source, and so its id, at any time. So each look must identify the old
+//! source anew: by a fence of this cluster, by its life, or by its [keys](key_sample). In doubt the guard only alerts.
 
 use std::time::Duration;
 
-use ::state::standby::Fence;
+use ::state::STANDBY_NOTES;
+use ::state::standby::{Fence, Phase, SourceNotes};
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
@@ -16,7 +20,7 @@ use tokio::time::Instant;
 
 use super::link::{REFUSED_PAUSE, check_cluster, is_refusal};
 use super::promote::FORCED_RAISE;
-use super::{Standby, within};
+use super::{RoleChange, Standby, key_sample, within};
 use crate::grpc::Failure;
 
 /// The guard ends when the old source has not responded for this long.
@@ -25,28 +29,67 @@ const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
 impl Standby {
     /// What is wrong with the old source, while it responds.
     pub(crate) fn breach(&self) -> Option<String> {
-        self.breach.borrow().clone()
+        let breach = self.breach.borrow().clone();
+        breach.filter(|_| self.is_guarding(&self.record()))
     }
 
-    /// Watches the old source until it is gone or follows. `is_known` says whether this process has followed it.
+    fn is_guarding(&self, record: &StandbyRecord) -> bool {
+        self.member.standby.old_source(record.generation).is_some()
+    }
+
+    /// Ends the guard on all members, for good. A member that lags learns that from a quorum before it fences.
+    pub(crate) async fn forget(&self) -> Result<RoleChange, Failure> {
+        let refusal =
+            |reason: &str| Failure::precondition(format!("etcd-rs: cannot forget the source: {reason}"));
+        let record = self.learn_role().await?;
+        if record.phase() != Phase::Primary {
+            return Err(refusal("this cluster is still its standby"));
+        }
+        let is_new = self.is_guarding(&record);
+        // A repeated command reaches a member that was down with an older version.
+        if record.generation > 0 {
+            for peer in self.member.members.list() {
+                if self
+                    .peer_client
+                    .status(&peer)
+                    .await
+                    .is_some_and(|status| status.features & STANDBY_NOTES == 0)
+                {
+                    return Err(refusal(&format!(
+                        "member {:x} runs an older version; upgrade it first",
+                        peer.id
+                    )));
+                }
+            }
+            let notes = SourceNotes { is_forgotten: true, ..SourceNotes::default() };
+            self.propose(record.generation, notes.into_step()).await?;
+        }
+        Ok(RoleChange { is_new, revision: self.member.reader.revision() })
+    }
+
+    /// Watches the old source until it is gone, follows or is forgotten. `is_known` says whether this process has been
+    /// in contact with it until now.
     pub(super) async fn guard(&self, record: &StandbyRecord, mut is_known: bool) {
         let Some(old) = self.member.standby.old_source(record.generation) else { return };
         let mut responded = Instant::now();
-        for url in old.urls.iter().cycle() {
+        for url in old.urls.iter().cycle().take_while(|_| self.is_guarding(record)) {
             let watched = async {
                 let source = self.link.dialer.connect(url).await?;
                 check_cluster(source.cluster(), old.cluster_id)?;
-                while within(self.request_timeout, self.inspect(&source, record, &mut is_known)).await? {
+                while self.is_guarding(record)
+                    && within(self.request_timeout, self.inspect(&source, record, &mut is_known)).await?
+                {
                     responded = Instant::now();
                     tokio::time::sleep(self.tick).await;
                 }
                 Ok::<_, Failure>(())
             };
             let Err(failure) = watched.await else { break };
+            is_known = false;
             if is_refusal(&failure) {
                 responded = Instant::now();
                 self.alert(
-                    "the old source refuses the credentials, so its fence is unknown; stop it".to_owned(),
+                    "the old source refuses the credentials, so its fence is unknown; stop it, or run `standby forget`".to_owned(),
                 );
                 tokio::time::sleep(REFUSED_PAUSE).await;
             } else if responded.elapsed() > SILENCE_MAX {
@@ -78,15 +121,22 @@ impl Standby {
         {
             return Ok(false);
         }
-        // A new or restored cluster may have the same URLs, and so the same id.
-        *is_known |= !fences.is_empty() || revision == last;
-        if !(last..last + FORCED_RAISE).contains(&revision) {
+        let is_source = if !(last..last + FORCED_RAISE).contains(&revision) {
+            Some(false)
+        } else if fences.is_empty() {
+            self.recognize(source, record, *is_known).await?
+        } else {
+            Some(true)
+        };
+        *is_known = is_source == Some(true);
+        if is_source == Some(false) {
             tracing::warn!(revision, "a cluster with another history runs at the URLs of the old source");
             return Ok(false);
         }
         if !*is_known {
             self.alert(
-                "a cluster without a fence runs at the URLs of the old source; if it is that source, stop it"
+                "a cluster without a fence runs at the URLs of the old source; if it is that source, stop it, and \
+                 otherwise run `standby forget`"
                     .to_owned(),
             );
             return Ok(true);
@@ -96,6 +146,7 @@ impl Standby {
         let lacks_seal = (!source.is_etcd() || has_rival) && !fences.contains(&Fence::seal(record.tag));
         if !(is_open || lacks_seal || has_rival || revision > last)
             || self.learn_role().await?.generation != record.generation
+            || !self.is_guarding(record)
             || !self.member.alarms.fences().is_empty()
         {
             return Ok(true);
@@ -128,6 +179,29 @@ impl Standby {
             self.seal(source).await?;
         }
         Ok(true)
+    }
+
+    /// Whether a cluster without a fence is the old source; `None` if nothing tells.
+    async fn recognize(
+        &self,
+        source: &Source,
+        record: &StandbyRecord,
+        is_known: bool,
+    ) -> Result<Option<bool>, Failure> {
+        let followed = record.generation - 1;
+        if let (_, Some(is_same)) = self.life_of(source, followed).await? {
+            return Ok(Some(is_same));
+        }
+        let sample = match self.member.standby.notes(followed).sample {
+            // An older version has promoted this cluster.
+            None => self.sample(record.final_revision).await?,
+            noted => noted,
+        };
+        // Every cluster was empty at revision 1. Without any data to compare, only the unbroken contact tells.
+        match sample.filter(|sample| sample.revision > 1) {
+            Some(sample) => key_sample::is_at(source, &sample).await,
+            None => Ok(is_known.then_some(true)),
+        }
     }
 
     /// Tells the old source that this cluster has taken over. That also fences it.

@@ -5,20 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::state::Command;
-use ::state::standby::{Fence, FenceKind, Phase};
+use ::state::standby::{Fence, FenceKind, Phase, SourceNotes};
 use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use api::{MemberId, status};
-use changes::{Discontinuity, Follower, Position, Record, Revision, Source, Update, UsersVersion};
+use changes::{Discontinuity, Follower, Position, Record, Revision, Update};
 use futures_util::FutureExt as _;
 use mvcc::ChangeKind;
 use prost::Message as _;
+use tokio::time::Instant;
 
 use super::link::SourceMember;
-use super::{RETRY, Standby, cause, dialer, within};
+use super::users::USERS_TICKS;
+use super::{RETRY, Standby, cause, within};
 use crate::grpc::{Failure, blocking};
 
 /// An entry takes further revisions until it has this size.
@@ -27,12 +29,13 @@ const ENTRY_BYTES: usize = 512 * 1024;
 pub(super) const REVISION_BYTES_MAX: usize = 128 << 20;
 /// The number of its own last revisions that a new leader compares with those of the source.
 const COMPARED_REVISIONS: i64 = 16;
-/// The users are compared once in this many ticks, because `AuthStatus` is an entry in etcd's log.
-const USERS_TICKS: u32 = 5;
 /// The interval at which the data is compared.
 const COMPARISON_SECONDS: usize = 3600;
 /// The longest pause after work that reads all data of the source has failed.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
+/// A pause is also at most this many times as long as the failed work, or as a tick. So work that fails at once, as for
+/// lack of space, is repeated soon after the repair.
+const BACKOFF_FACTOR: u32 = 20;
 
 impl Standby {
     /// Does the leader's work in each term that this member leads, until the log stops.
@@ -54,6 +57,7 @@ impl Standby {
                 () = leadership.wait_for(|now| !now.is_leader || now.term != term).map(drop) => {}
                 _ = work => {}
             }
+            self.gap_problem.send_replace(None);
         }
     }
 
@@ -65,12 +69,14 @@ impl Standby {
         let mut pause = shortest;
         loop {
             let member = self.link.member(generation).await;
+            let began = Instant::now();
             let result = tokio::select! {
                 biased;
                 result = Box::pin(work(Arc::clone(&member))) => result,
                 failure = self.falls_silent(&member) => Err(failure),
             };
-            pause = if result.is_ok() { shortest } else { (2 * pause).max(self.tick).min(BACKOFF_MAX) };
+            let longest = (BACKOFF_FACTOR * began.elapsed().max(self.tick)).min(BACKOFF_MAX);
+            pause = if result.is_ok() { shortest } else { (2 * pause).max(self.tick).min(longest) };
             result.unwrap_or_else(|failure| self.report(&member, &failure));
             tokio::time::sleep(pause).await;
         }
@@ -107,7 +113,9 @@ impl Standby {
 
     async fn follow_or_bridge(&self, member: Arc<SourceMember>, term: u64) -> Result<(), Failure> {
         if self.urgently(&member, self.follow(&member, term)).await {
-            self.bridge_gap(&member).await?;
+            let bridged = self.bridge_gap(&member).await;
+            self.gap_problem.send_replace(bridged.as_ref().err().map(|failure| cause(failure).to_owned()));
+            bridged?;
         }
         Ok(())
     }
@@ -122,16 +130,31 @@ impl Standby {
         };
         let (reader, cluster) = (self.member.reader.clone(), member.source.cluster());
         let position = blocking(self.member.host, move || position(&reader, cluster)).await??;
+        let (life, is_same) = self.life_of(&member.source, member.generation).await?;
+        let mut notes =
+            (!life.is_empty()).then(|| SourceNotes { life: Some(life), ..SourceNotes::default() });
         let error = match Follower::resume(member.source.client(), &member.url, position, self.tick).await {
-            Ok(mut follower) => loop {
-                let (steps, error) = next_steps(&mut follower).await;
-                for step in steps {
-                    propose(step).await?;
+            Ok(mut follower) => {
+                // A restore may have lost nothing. The follower alone cannot tell that at the compacted revision.
+                if is_same == Some(false) {
+                    self.verify(member).await?;
                 }
-                if let Some(error) = error {
-                    break error;
+                loop {
+                    let (steps, error) = next_steps(&mut follower).await;
+                    // The follower has compared the histories before its first record.
+                    for step in notes
+                        .take_if(|_| !steps.is_empty())
+                        .map(SourceNotes::into_step)
+                        .into_iter()
+                        .chain(steps)
+                    {
+                        propose(step).await?;
+                    }
+                    if let Some(error) = error {
+                        break error;
+                    }
                 }
-            },
+            }
             Err(error) => error,
         };
         match &error {
@@ -194,6 +217,11 @@ impl Standby {
     /// Copies the users if they have changed.
     async fn check_users(&self, member: Arc<SourceMember>) -> Result<(), Failure> {
         self.following().await;
+        tokio::select! {
+            biased;
+            () = self.link.loses(&member) => return Ok(()),
+            () = self.lacks_users() => {}
+        }
         // The link reports a source that does not respond, which is no reason for a backoff.
         if self.has_users_of(&member.source).await == Ok(Some(false)) {
             self.copy_users(&member).await?;
@@ -212,22 +240,6 @@ impl Standby {
             self.copy_users(&member).await?;
         }
         self.verify(&member).await
-    }
-
-    /// Whether the users and roles are those of the source; `None` for etcd 3.4, which does not tell.
-    pub(super) async fn has_users_of(&self, source: &Source) -> Result<Option<bool>, Failure> {
-        let found = source.users().await?;
-        let rules = self.member.users.rules();
-        Ok(found.map(|found| found == UsersVersion { revision: rules.revision(), enabled: rules.enabled() }))
-    }
-
-    /// Replaces the users and roles. Only a snapshot has the hashes of the passwords.
-    pub(super) async fn copy_users(&self, member: &SourceMember) -> Result<(), Failure> {
-        let snapshot = dialer::snapshot(&member.source, self.member.host, &self.member.data_dir).await?;
-        let users = blocking(self.member.host, move || ::migrate::standby::users(snapshot.file)).await?;
-        let users = users.map_err(|error| Failure::unknown(error.to_string()))?;
-        self.propose(member.generation, Step::Users(users)).await?;
-        Ok(())
     }
 }
 

@@ -31,9 +31,9 @@ impl Standby {
     fn late(&self) -> String {
         let outdated =
             |member| format!("after a compaction it recovers only if member {member} runs and is upgraded");
-        let cause = self
-            .link
-            .problem()
+        let gap_problem = self.gap_problem.borrow().clone();
+        let cause = gap_problem
+            .or_else(|| self.link.problem())
             .or_else(|| self.outdated_member().map(outdated))
             .map_or(String::new(), |problem| format!(" ({problem})"));
         format!("the standby is more than {LAG_MAX:?} behind the source{cause}")
@@ -48,7 +48,14 @@ impl Standby {
         let spent =
             is_spent.then(|| format!("the standby has made its {} attempts; start a new one", record.fences));
         let refusal = self.link.refusal.borrow().as_ref().map(|refusal| cause(refusal).to_owned());
-        stopped.into_iter().chain(refusal).chain(alarms).chain(spent).collect()
+        let old_users = self.check_rights().err().filter(|_| stopped.is_none());
+        stopped
+            .into_iter()
+            .chain(refusal)
+            .chain(old_users.map(|failure| cause(&failure).to_owned()))
+            .chain(alarms)
+            .chain(spent)
+            .collect()
     }
 
     /// All obstacles for the standby with this record.

@@ -105,6 +105,8 @@ impl Standby {
         if record.phase() == Phase::Primary {
             return self.promoted_before(&record);
         }
+        // Only the guard needs the sample, so a failure must not stop the promotion.
+        drop(within(FORCED_TIMEOUT, self.note_sample(record.generation)).await);
         // The link of a standby that has stopped may have no member.
         let named = record.source.clone().unwrap_or_default();
         let source = match self.link.current() {
@@ -155,6 +157,7 @@ impl Standby {
             self.copy_users(member).await?;
         }
         let regranted = self.copy_leases(&member.source, member.generation).await?;
+        self.note_sample(member.generation).await?;
         Ok(if self.outdated_member().is_none() { regranted } else { BTreeSet::new() })
     }
 

@@ -32,6 +32,8 @@ const OWN: &[Method] = &[
     StandbyPromote,
     StandbyFence,
     StandbyFollow,
+    StandbyForget,
+    StandbyDetails,
     HealthCheck,
     HealthList,
     HealthWatch,
@@ -42,7 +44,7 @@ const OWN: &[Method] = &[
 const COPIED: &[Method] = &[Watch, Snapshot, Hash, HashKv, LeaseLeases, LeaseTimeToLive, AuthStatus];
 const ON_LEARNER: &[Method] = &[Status, Snapshot, Top, Activity, Load, Builds];
 /// These would end the role that is tested.
-const CHANGE_ROLE: &[Method] = &[StandbyPromote, StandbyFence];
+const CHANGE_ROLE: &[Method] = &[StandbyPromote, StandbyFence, StandbyForget];
 
 /// A request that passes the checks of its arguments, and never waits for another client.
 fn request(method: Method) -> Vec<u8> {

@@ -16,7 +16,7 @@ use prost::Message as _;
 
 use super::Context;
 use crate::records::{self, Lease, Observation, QuotaList, Record, RecordError, Regrants};
-use crate::standby::{Fence, FenceKind, Phase};
+use crate::standby::{Fence, FenceKind, Phase, SourceNotes};
 use crate::{Error, Event, Fatal, Output, Standby, prefix_quotas};
 
 /// The refusal of a step that another one has overtaken.
@@ -31,6 +31,12 @@ pub(super) fn apply(
     let before = cx.state.standby.record();
     if generation != before.generation && !matches!(step, Step::Compact(_)) {
         return Err(OVERTAKEN);
+    }
+    if let Step::Observation(bytes) = &step
+        && let Some(notes) = SourceNotes::of_observation(bytes.clone())
+    {
+        cx.state.standby.add_notes(txn.tx(), generation, notes);
+        return Ok(Output::Revision(txn.revision()));
     }
     let mut record = StandbyRecord::clone(&before);
     let (phase, has_next_fence) = (record.phase(), record.fences < Fence::NUMBER_MAX);

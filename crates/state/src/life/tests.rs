@@ -144,3 +144,18 @@ fn members_publish_again_only_for_one_that_was_upgraded() {
         assert_eq!(member.has_reported(Event::MemberUpgraded), is_upgrade, "{before:?}");
     }
 }
+
+#[test]
+fn a_standby_tells_a_restore_from_a_change_of_members() {
+    let record = |start, incarnations: &[(u64, u64)], forced_mark| {
+        let incarnations = incarnations.iter().copied().collect();
+        LifeRecord { start: Some(start), incarnations, forced_mark, forced_member: 0 }.encode_to_vec()
+    };
+    let is_same = |found: &[u8]| Life::is_same(&record(0, &[(1, 11)], 0), found);
+    assert_eq!(is_same(&record(0, &[(1, 11), (2, 12)], 0)), Some(true));
+    assert_eq!(is_same(&record(7, &[(2, 12)], 0)), Some(false), "restored");
+    assert_eq!(is_same(&record(0, &[(1, 21)], 0)), Some(false), "founded again");
+    assert_eq!(is_same(&record(0, &[(1, 11)], 5)), None, "forced");
+    assert_eq!(is_same(&record(0, &[(2, 12)], 0)), None, "no common member");
+    assert_eq!(is_same(&[]), None, "an etcd");
+}

@@ -5,6 +5,8 @@ mod fences;
 mod following;
 mod leases;
 mod promotion;
+mod restores;
+mod room;
 mod round_trip;
 
 use api::etcdserverpb as pb;
@@ -105,4 +107,14 @@ async fn health_says(member: &Member, text: &str) {
         Http::send(member, "GET", "/health", &[], "").await.body().await.contains(text).then_some(())
     };
     eventually(text, says).await;
+}
+
+/// Waits until `standby status` contains a text, and returns the status.
+async fn status_says(ctl: &Shell, text: &str) -> String {
+    eventually(text, async || Some(ctl.run(&["standby", "status"]).out).filter(|out| out.contains(text)))
+        .await
+}
+
+async fn logs(member: &Member, text: &str) {
+    eventually(text, async || std::fs::read_to_string(member.log()).ok()?.contains(text).then_some(())).await;
 }

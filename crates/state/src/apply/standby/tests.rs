@@ -229,3 +229,20 @@ fn users_and_quotas_are_replaced_as_a_whole() {
     assert_eq!(Vec::from_iter(state.prefix_quotas.read().iter().map(|quota| quota.prefix.clone())), ["b"]);
     assert!(member.record().stopped.starts_with("the users of the source are invalid"));
 }
+
+#[test]
+fn notes_add_up_within_their_generation() {
+    let member = Restarting::following();
+    let life = SourceNotes { life: Some("life".into()), ..SourceNotes::default() };
+    let forgotten = SourceNotes { is_forgotten: true, ..SourceNotes::default() }.into_step();
+    member.step(life.clone().into_step()).unwrap();
+    member.step(SourceNotes { kept: Some("here".to_owned()), ..SourceNotes::default() }.into_step()).unwrap();
+    member.step(Step::Force(10)).unwrap();
+    assert_eq!([1, 2].map(|generation| member.state().standby.notes(generation).life), [life.life, None]);
+    member.apply(&Command::standby(1, forgotten.clone())).unwrap_err();
+    assert!(member.state().standby.old_source(2).is_some());
+    member.step(forgotten.clone()).unwrap();
+    assert!(member.state().standby.old_source(2).is_none());
+    let Step::Observation(bytes) = forgotten else { panic!("older members know no other step") };
+    assert!(Observation::decode(bytes).unwrap().is_idle());
+}

@@ -102,7 +102,17 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
     succeeds(&admin, &format!("put y 1 --lease={lease}")).await;
     let follow = format!("standby follow {}", source.client_url());
     let (revoke, attach) = (format!("lease revoke {lease}"), format!("put a 2 --lease={lease}"));
-    for line in ["put z 2", "get z", "del z", &revoke, &attach, "standby promote", "standby fence", &follow] {
+    for line in [
+        "put z 2",
+        "get z",
+        "del z",
+        &revoke,
+        &attach,
+        "standby promote",
+        "standby fence",
+        "standby forget",
+        &follow,
+    ] {
         fails(&ann, line, "permission denied").await;
         fails(&Shell::ours(&standby), line, "user name is empty").await;
     }

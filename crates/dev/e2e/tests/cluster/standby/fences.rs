@@ -3,9 +3,14 @@
 use e2e::{Member, Shell, Target, eventually};
 use etcd_rs_e2e as e2e;
 
-use super::{each_source, fails, raise_no_space, reaches, standby_of, succeeds};
+use super::{each_source, fails, logs, raise_no_space, reaches, standby_of, succeeds};
 
-each_source!(a_forced_promotion_fences_a_source_that_responds, two_promoted_standbys_both_alert);
+each_source!(
+    a_forced_promotion_fences_a_source_that_responds,
+    two_promoted_standbys_both_alert,
+    a_source_that_has_gone_on_is_fenced_until_it_is_forgotten,
+    another_cluster_at_the_same_urls_is_left_alone
+);
 
 async fn a_forced_promotion_fences_a_source_that_responds(target: Target) {
     let source = Member::start(target).await;
@@ -43,22 +48,56 @@ async fn two_promoted_standbys_both_alert(target: Target) {
 }
 
 /// Regression: the restarted primary took the source for another cluster, and stopped watching without an alert.
-#[test]
-fn a_restart_after_a_forced_promotion_alerts_about_a_source_that_has_gone_on() {
-    e2e::run_alone(async {
-        let mut source = Member::start(Target::Binary).await;
-        let mut standby = standby_of(&source, &[]).await;
+async fn a_source_that_has_gone_on_is_fenced_until_it_is_forgotten(target: Target) {
+    let mut source = Member::start(target).await;
+    let mut standby = standby_of(&source, &[]).await;
+    let ctl = Shell::ours(&standby);
+    standby.put("old", "1").await;
+    fails(&ctl, "standby forget", "still its standby").await;
+    source.kill();
+    assert_eq!(ctl.run(&["standby", "promote", "--force"]).code, Some(0));
+    standby.stop("TERM").await;
+    source.launch().await;
+    source.put("k", "1").await;
+    source.compact(3).await;
+    standby.launch().await;
+    alerts(&standby, "the old source has the revisions 3 to 3").await;
+    becomes_fenced(&source).await;
+
+    assert_eq!(succeeds(&ctl, "standby forget").await, "Forgot the old source\n");
+    logs(&standby, "stopped watching the old source").await;
+    reaches(&standby, "etcd_rs_standby_fence_breached", "0").await;
+    succeeds(&Shell::ours(&source), "alarm disarm --force").await;
+    standby.kill();
+    standby.launch().await;
+    assert_eq!(succeeds(&ctl, "standby forget").await, "No old source is watched\n");
+    source.put("k", "2").await;
+}
+
+/// Regression: the guard fenced each cluster that had the id and at least the revision of the old source.
+async fn another_cluster_at_the_same_urls_is_left_alone(target: Target) {
+    for is_compacted in [false, true] {
+        let mut source = Member::start(target).await;
+        let standby = standby_of(&source, &[]).await;
+        standby.put("k", "shop").await;
+        succeeds(&Shell::ours(&standby), "standby promote").await;
+        standby.signal("STOP");
         source.kill();
-        assert_eq!(Shell::ours(&standby).run(&["standby", "promote", "--force"]).code, Some(0));
-        // After a crash, the member may replay its promotion, and then acts as if it had not restarted.
-        standby.stop("TERM").await;
+        source.wipe();
         source.launch().await;
-        source.put("k", "1").await;
-        standby.launch().await;
-        alerts(&standby, "a cluster without a fence runs").await;
-        // A new cluster at these URLs would look the same, and must not be fenced.
-        source.put("k", "2").await;
-    });
+        source.put("k", "billing").await;
+        if is_compacted {
+            source.put("k", "paid").await;
+            source.compact(3).await;
+        }
+        standby.signal("CONT");
+        if is_compacted && target == Target::Real {
+            alerts(&standby, "a cluster without a fence runs").await;
+        } else {
+            logs(&standby, "stopped watching the old source").await;
+        }
+        source.put("k", "more").await;
+    }
 }
 
 /// Regression: a routine `alarm disarm` made two clusters take writes.
@@ -92,6 +131,7 @@ fn an_old_etcd_is_fenced_again() {
         let source = Member::start(Target::Real).await;
         let mut standby = standby_of(&source, &[]).await;
         let ctl = Shell::ours(&standby);
+        standby.put("k", "1").await;
         succeeds(&ctl, "standby promote").await;
         standby.stop("TERM").await;
         standby.launch().await;

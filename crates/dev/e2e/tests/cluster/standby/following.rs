@@ -224,8 +224,8 @@ fn a_first_copy_that_fails_backs_off() {
         command.arg(format!("--initial-cluster=default={peer}"));
         let standby =
             e2e::Running::new(command.args(["--standby-of", source.client_url()]).current_dir(&directory));
-        let mut failures =
-            std::iter::repeat_with(|| standby.complaint()).filter(|line| line.contains("No space left"));
+        let mut failures = std::iter::repeat_with(|| standby.complaint())
+            .filter(|line| line.contains("the disk of the standby lacks"));
         let second = failures.nth(1).unwrap();
         assert!(second.contains("\"pause\":") && !second.contains("\"pause\":\"1s\""), "{second}");
     });

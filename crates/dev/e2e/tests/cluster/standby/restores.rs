@@ -1,0 +1,90 @@
+//! A restore of the source never costs the standby its data, and the same gap without a restore needs no operator.
+
+use std::fs;
+use std::path::PathBuf;
+
+use api::etcdserverpb as pb;
+use e2e::{Member, Shell, Target, get};
+use etcd_rs_e2e as e2e;
+
+use super::{each_source, health_says, standby_of, status_says};
+
+each_source!(
+    keys_that_a_restored_source_lacks_survive,
+    a_restore_that_loses_nothing_does_not_stop_the_standby
+);
+
+/// Gives a source a new life with the same ids, in which it has only had the put of `early`.
+async fn found_again(source: &mut Member) {
+    source.kill();
+    source.wipe();
+    source.launch().await;
+    source.put("early", "1").await;
+}
+
+async fn make_gap(source: &Member) {
+    for value in ["1", "2", "3"] {
+        source.put("heartbeat", value).await;
+        source.kv().delete_range(e2e::delete("heartbeat", "")).await.unwrap();
+    }
+    source.put("last", "1").await;
+    source.compact(source.revision().await).await;
+}
+
+fn copies(standby: &Member) -> Vec<PathBuf> {
+    let paths = fs::read_dir(standby.data_dir()).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "db")).collect()
+}
+
+/// Regression: the standby took the missing keys for deleted ones.
+async fn keys_that_a_restored_source_lacks_survive(target: Target) {
+    let mut source = Member::start(target).await;
+    let mut standby = standby_of(&source, &[]).await;
+    let ctl = Shell::ours(&standby);
+    standby.put("early", "1").await;
+    standby.put("late", "1").await;
+    standby.stop("TERM").await;
+    found_again(&mut source).await;
+    make_gap(&source).await;
+    standby.begin().await;
+    if target == Target::Binary {
+        assert!(status_says(&ctl, "role: stopped").await.contains("the source was restored"));
+        let found = standby.kv().range(pb::RangeRequest { serializable: true, ..get("late") }).await;
+        return assert_eq!(found.unwrap().into_inner().count, 1);
+    }
+    let status = status_says(&ctl, "has kept a copy of revision 3").await;
+    let copy = copies(&standby).remove(0);
+    assert!(status.contains(copy.to_str().unwrap()), "{status}");
+    health_says(&standby, "true").await;
+    assert_eq!(standby.get("late").await, None);
+
+    // A second gap leaves the first copy alone.
+    standby.stop("TERM").await;
+    make_gap(&source).await;
+    standby.launch().await;
+    standby.put("k", "1").await;
+    assert_eq!(copies(&standby).len(), 2);
+    let (mut restored, output) = Member::restored(Target::Binary, &copy, &[]);
+    assert!(output.status.success(), "{output:?}");
+    restored.launch().await;
+    assert_eq!(restored.get("late").await.unwrap().value, "1");
+}
+
+async fn a_restore_that_loses_nothing_does_not_stop_the_standby(target: Target) {
+    let mut source = Member::start(target).await;
+    let mut standby = standby_of(&source, &[]).await;
+    standby.put("early", "1").await;
+    standby.stop("TERM").await;
+    found_again(&mut source).await;
+    standby.launch().await;
+    standby.put("late", "1").await;
+
+    standby.stop("TERM").await;
+    source.kv().delete_range(e2e::delete("late", "")).await.unwrap();
+    source.kill();
+    source.launch().await;
+    make_gap(&source).await;
+    standby.launch().await;
+    assert_eq!(standby.get("late").await, None);
+    assert_eq!(copies(&standby).len(), usize::from(target == Target::Real));
+}

@@ -1,13 +1,14 @@
 //! The configuration of a member.
 //!
-//! [`flags`](crate::config::flags) converts the user's input to a [`Config`], and [`Config::check`] validates
-//! it with etcd's error messages.
+//! [`flags`](crate::config::flags) converts the user's input to [`Settings`], and [`Config::check`] validates
+//! them with etcd's error messages.
 
 mod discovery;
 pub mod flags;
 pub mod logging;
 mod retention;
 mod security;
+mod settings;
 mod standby;
 mod traces;
 pub(crate) mod url;
@@ -24,6 +25,7 @@ pub use discovery::{Discovery, Registry};
 pub use retention::AutoCompaction;
 pub(crate) use retention::Retention;
 pub use security::{ClientTls, PeerTls};
+pub use settings::Settings;
 pub use standby::StandbyOptions;
 pub use traces::Tracing;
 

@@ -1,7 +1,7 @@
 //! A complete etcd-rs member as a library.
 //!
 //! The program `etcd-rs` is a thin wrapper around this crate. Other programs can embed a member in the same
-//! way: start a [`Server`] with a [`Config`], and shut it down at the end.
+//! way: start a [`Server`] with a [`Config`] or with [`Settings`], and shut it down at the end.
 //!
 //! ```no_run
 //! # async fn run() -> etcd_rs_server::Result<()> {
@@ -71,7 +71,7 @@ mod watch_hub;
 pub use config::flags::Launch;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
-    Registry, StandbyOptions, Tracing,
+    Registry, Settings, StandbyOptions, Tracing,
 };
 pub use config::{flags, logging};
 pub use error::{Error, Result};

@@ -1,6 +1,6 @@
 //! The command line, the `ETCD_*` environment variables and the configuration file, all as in etcd.
 //!
-//! A table defines the flags: name, type, default, help, and the function that changes the [`Config`]. As in
+//! A table defines the flags: name, type, default, help, and the function that changes the [`Settings`]. As in
 //! Go, flags have one dash or two, and the form `--name value` or `--name=value`. clap parses them after
 //! single dashes were doubled. As in etcd, a flag and its variable together are an error, and a configuration
 //! file ([`file`]) replaces all flags and variables. An unknown flag is an error.
@@ -40,8 +40,8 @@ use std::sync::OnceLock;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::config::Config;
 use crate::config::url::Url;
+use crate::config::{Config, Settings};
 pub(crate) use features::{Feature, features};
 pub use notices::StartupNotices;
 use notices::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
@@ -80,23 +80,36 @@ pub(crate) fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or("unknown")
 }
 
-/// Parses the arguments and the environment of this process. Prints the help, the version or an error.
+/// Parses the arguments and the environment of this process.
 ///
-/// `--value-cache-bytes` is not in the configuration: pass [`StartupNotices::value_cache_bytes`] to the environment.
-#[must_use]
-pub fn from_process() -> Launch {
+/// # Errors
+/// The help, the version or an error was printed, and the process must exit with this code.
+pub fn settings_from_process() -> Result<(Settings, StartupNotices), ExitCode> {
     match environment().and_then(|environment| parse(std::env::args().skip(1), &environment)) {
-        Ok(Parsed::Config(config, notices)) => Launch::Run(config, notices),
+        Ok(Parsed::Settings(settings, notices)) => Ok((*settings, notices)),
         Ok(Parsed::Say(text)) => {
             // Fails if the reader, such as `head`, has read enough.
             drop(writeln!(std::io::stdout(), "{}", text.trim_end()));
-            Launch::Done(ExitCode::SUCCESS)
+            Err(ExitCode::SUCCESS)
         }
         Err(refusal) => {
             refusal.say();
-            Launch::Done(ExitCode::from(refusal.code))
+            Err(ExitCode::from(refusal.code))
         }
     }
+}
+
+/// Like [`settings_from_process`], but returns only the [`Config`]. The notices warn of each given flag that it lacks.
+#[must_use]
+pub fn from_process() -> Launch {
+    settings_from_process().map_or_else(Launch::Done, only_config)
+}
+
+fn only_config((settings, mut notices): (Settings, StartupNotices)) -> Launch {
+    for flag in std::mem::take(&mut notices.beside_config) {
+        notices.push(StartupNotice::NotInConfig(flag));
+    }
+    Launch::Run(Box::new(settings.config), notices)
 }
 
 /// The `ETCD_*` variables of this process.
@@ -110,7 +123,7 @@ fn environment() -> Result<Vec<(String, String)>, Refusal> {
 }
 
 enum Parsed {
-    Config(Box<Config>, StartupNotices),
+    Settings(Box<Settings>, StartupNotices),
     Say(String),
 }
 
@@ -156,7 +169,7 @@ fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -
     if matches.get_flag("version") {
         return Ok(Parsed::Say(version()));
     }
-    configure(&matches, environment).map(|(config, notices)| Parsed::Config(Box::new(config), notices))
+    configure(&matches, environment).map(|(settings, notices)| Parsed::Settings(Box::new(settings), notices))
 }
 
 /// Go's flags also accept a single dash: `-name`.
@@ -173,7 +186,7 @@ fn command() -> Command {
         .override_usage("etcd-rs [--FLAG VALUE]...\n       etcd-rs gateway|grpc-proxy start --help")
         .after_help(
             "Flags take one dash or two. Each is also an environment variable (--data-dir: ETCD_DATA_DIR) and a key of \
-             the configuration file.",
+             the configuration file. BYTES may have a unit, as in 512MiB or 2GB.",
         )
         .disable_version_flag(true)
         .next_help_heading("Configuration")
@@ -241,13 +254,13 @@ fn refusal(error: &clap::Error) -> Refusal {
 fn configure(
     matches: &ArgMatches,
     environment: &[(String, String)],
-) -> Result<(Config, StartupNotices), Refusal> {
+) -> Result<(Settings, StartupNotices), Refusal> {
     let mut notices = StartupNotices::default();
-    let (mut config, mut given) = (Config::default(), Given::default());
+    let (mut settings, mut given) = (Settings::default(), Given::default());
     for flag in table::all() {
         // The last value of a repeated flag counts, as in Go.
         let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
-        flag.set(&mut config, value).map_err(|why| {
+        flag.set(&mut settings, value).map_err(|why| {
             let kind = if flag.kind == Kind::Switch { "boolean value" } else { "value" };
             Refusal::bad_value(format!("invalid {kind} {value:?} for flag -{}: {why}", flag.name))
         })?;
@@ -259,26 +272,28 @@ fn configure(
     let mut lines = file::KeyLines::new();
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
-        (config, given, lines) = (contents.config, contents.given, contents.lines);
+        (settings, given, lines) = (contents.settings, contents.given, contents.lines);
         notices.push(StartupNotice::FromFile(path.into()));
         for (key, line) in contents.unknown {
             notices.push(StartupNotice::UnknownKey { key, line });
         }
     } else {
-        apply_variables(&mut config, &mut given, environment, &mut notices)?;
+        apply_variables(&mut settings, &mut given, environment, &mut notices)?;
         if given.contains("listen-client-urls") && !given.contains("advertise-client-urls") {
             return Err(Refusal::startup(
                 "--advertise-client-urls is required when --listen-client-urls is set explicitly",
             ));
         }
     }
-    derive(&mut config, &given, &mut notices).map_err(Refusal::startup)?;
-    (notices.settings, notices.value_cache_bytes) = (given.settings, given.value_cache_bytes);
-    config.check().map_err(|error| match from_file {
+    derive(&mut settings.config, &given, &mut notices).map_err(Refusal::startup)?;
+    let beside_config = table::all().filter(|flag| !flag.is_in_config && given.contains(flag.name));
+    notices.beside_config = beside_config.map(|flag| flag.name).collect();
+    (notices.settings, notices.value_cache_bytes) = (given.settings, settings.value_cache_bytes);
+    settings.config.check().map_err(|error| match from_file {
         Some(path) => Refusal::startup(file::locate(path, &lines, &error.to_string())),
         None => Refusal::startup(error.to_string()),
     })?;
-    Ok((config, notices))
+    Ok((settings, notices))
 }
 
 /// The flags that were given on the command line, by variables or in the file.
@@ -290,17 +305,13 @@ struct Given {
     settings: startup::ChangedSettings,
     /// The value of `--name` as it was typed.
     typed_name: Option<String>,
-    /// The released [`Config`] has no field for this.
-    value_cache_bytes: Option<usize>,
 }
 
 impl Given {
     fn add(&mut self, flag: &Flag, value: &str) {
         self.names.push(flag.name);
-        match flag.name {
-            "name" => self.typed_name = Some(value.to_owned()),
-            "value-cache-bytes" => self.value_cache_bytes = value::number(bare(value)).ok(),
-            _ => {}
+        if flag.name == "name" {
+            self.typed_name = Some(value.to_owned());
         }
         self.names.extend(features::ignored_gates(flag.name, bare(value)));
         if value != flag.default {
@@ -326,7 +337,7 @@ fn variable<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a S
 }
 
 fn apply_variables(
-    config: &mut Config,
+    settings: &mut Settings,
     given: &mut Given,
     environment: &[(String, String)],
     notices: &mut StartupNotices,
@@ -340,7 +351,7 @@ fn apply_variables(
                  (either unset environment variable or disable flag)"
             )));
         }
-        flag.set(config, value)
+        flag.set(settings, value)
             .map_err(|why| Refusal::startup(format!("invalid value {value:?} for {name}: {why}")))?;
         given.add(flag, value);
         notices.push(StartupNotice::Used { name, value: value.clone() });
@@ -432,30 +443,55 @@ fn derive(config: &mut Config, given: &Given, notices: &mut StartupNotices) -> R
 mod tests {
     use super::*;
 
-    fn run(args: &[&str], environment: &[(&str, &str)]) -> Result<Config, Refusal> {
+    fn parsed(args: &[&str], environment: &[(&str, &str)]) -> Result<(Settings, StartupNotices), Refusal> {
         let environment: Vec<_> =
             environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         match parse(args.iter().map(|arg| (*arg).to_owned()), &environment)? {
-            Parsed::Config(config, _) => Ok(*config),
+            Parsed::Settings(settings, notices) => Ok((*settings, notices)),
             Parsed::Say(text) => Err(Refusal { text, code: 0 }),
         }
     }
 
+    fn run(args: &[&str], environment: &[(&str, &str)]) -> Result<Config, Refusal> {
+        parsed(args, environment).map(|(settings, _)| settings.config)
+    }
+
     fn notices(args: &[&str], environment: &[(&str, &str)]) -> StartupNotices {
-        let environment: Vec<_> =
-            environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        match parse(args.iter().map(|arg| (*arg).to_owned()), &environment).unwrap() {
-            Parsed::Config(_, notices) => notices,
-            Parsed::Say(text) => panic!("{text}"),
-        }
+        parsed(args, environment).unwrap().1
     }
 
     #[test]
     fn every_flag_accepts_its_default() {
         for flag in table::all() {
-            let mut config = Config::default();
-            assert_eq!(flag.set(&mut config, flag.default), Ok(()), "--{}", flag.name);
+            assert_eq!(flag.set(&mut Settings::default(), flag.default), Ok(()), "--{}", flag.name);
         }
+    }
+
+    #[test]
+    fn every_size_takes_units() {
+        for flag in table::all().filter(|flag| flag.name.ends_with("-bytes")) {
+            let set = |value| {
+                let mut settings = Settings::default();
+                flag.set(&mut settings, value).map(|()| format!("{settings:?}"))
+            };
+            assert_ne!(set("536870912"), set("1500000000"), "--{}", flag.name);
+            for value in ["512MiB", "512Mi", "'512 mib'\r", "0.5GiB", "0x20000000"] {
+                assert_eq!(set(value), set("536870912"), "--{} {value}", flag.name);
+            }
+            assert_eq!(set("1.5GB"), set("1500000000"));
+            for value in ["MiB", "5 apples", "-1GB", "1,5GB", "99999EB"] {
+                assert!(set(value).unwrap_err().contains("such as 512MiB"), "--{} {value}", flag.name);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_program_that_takes_the_config_alone_is_warned_of_other_flags() {
+        let (settings, notices) = parsed(&["--value-cache-bytes=1kB", "--name=a"], &[]).unwrap();
+        let warning = StartupNotice::NotInConfig("value-cache-bytes");
+        assert!(settings.value_cache_bytes == Some(1000) && !notices.contains(&warning));
+        let Launch::Run(_, notices) = only_config((settings, notices)) else { panic!("the flags are valid") };
+        assert!(notices.contains(&warning) && !notices.contains(&StartupNotice::NotInConfig("name")));
     }
 
     #[test]
@@ -535,10 +571,10 @@ mod tests {
 
     #[test]
     fn a_password_loses_only_its_line_ending() {
-        let mut config = Config::default();
+        let mut settings = Settings::default();
         let flag = table::all().find(|flag| flag.name == "discovery-password").unwrap();
-        flag.set(&mut config, "'a' \r").unwrap();
-        assert_eq!(config.discovery.registry.password, "'a' ");
+        flag.set(&mut settings, "'a' \r").unwrap();
+        assert_eq!(settings.config.discovery.registry.password, "'a' ");
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Sets the memory for current values. The default is a quarter of the cgroup's limit or of the machine's memory.
+    /// Sets the default of [`Settings::value_cache_bytes`](crate::Settings::value_cache_bytes).
     #[must_use]
     pub fn with_value_cache_bytes(self, bytes: usize) -> Self {
         Self { value_cache_bytes: Some(bytes), ..self }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::{Environment, Server};
+use super::Server;
 use crate::config::{flags, logging};
 
 /// Runs the program `etcd-rs` with the arguments and the environment of the process: parses the flags, sets up
@@ -14,20 +14,16 @@ pub fn main() -> ExitCode {
     if let Some(launch) = proxy::from_process() {
         return run_proxy(launch);
     }
-    let (config, notices) = match flags::from_process() {
-        flags::Launch::Run(config, notices) => (config, notices),
-        flags::Launch::Done(code) => return code,
+    let (settings, notices) = match flags::settings_from_process() {
+        Ok(parsed) => parsed,
+        Err(code) => return code,
     };
-    if let Err(error) = logging::init(&config) {
+    if let Err(error) = logging::init(&settings.config) {
         tracing::warn!(error = error.to_string(), "failed to verify flags");
         return ExitCode::FAILURE;
     }
     notices.log();
-    let mut environment = Environment::default();
-    if let Some(bytes) = notices.value_cache_bytes() {
-        environment = environment.with_value_cache_bytes(bytes);
-    }
-    Server::run_in(*config, environment)
+    Server::run_with(settings)
 }
 
 #[cfg(feature = "program")]

@@ -33,7 +33,7 @@ use crate::cluster::peer::{self, PeerPort};
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::versions;
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;
@@ -126,7 +126,7 @@ impl Ports {
 /// # Errors
 /// Fails if the data directory cannot be used, or the member does not belong to its cluster.
 pub(super) async fn start(
-    config: Arc<Config>,
+    settings: &Settings,
     environment: Environment,
     dial: Arc<dyn Dial>,
     mut ports: Ports,
@@ -134,9 +134,11 @@ pub(super) async fn start(
     let (metrics, memory) = (std::mem::take(&mut ports.metrics), ports.memory.clone());
     let ((hand_over, handed_over), (started, handle)) = (oneshot::channel(), oneshot::channel());
     let opening = Box::pin(async {
-        let source_dialer =
-            SourceDialer::new(&config.standby, environment.network.clone().map(|network| network as _))?;
-        let (server, starting) = open(config, environment, dial, ports, &source_dialer).await?;
+        let source_dialer = SourceDialer::new(
+            &settings.config.standby,
+            environment.network.clone().map(|network| network as _),
+        )?;
+        let (server, starting) = open(settings, environment, dial, ports, &source_dialer).await?;
         tokio::spawn(server.supervise(starting, handed_over, source_dialer, started));
         Ok::<_, Error>(())
     });
@@ -149,12 +151,13 @@ pub(super) async fn start(
 
 /// Checks the files, finds the cluster, and opens the state and the log.
 async fn open(
-    config: Arc<Config>,
+    settings: &Settings,
     environment: Environment,
     dial: Arc<dyn Dial>,
     ports: Ports,
     source_dialer: &SourceDialer,
 ) -> Result<(RunningMember, Starting)> {
+    let config = Arc::new(settings.config.clone());
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let mut data_dir = open_dir(&config.data_dir)?;
@@ -180,12 +183,13 @@ async fn open(
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
-    let settings = Arc::clone(&config);
+    let (shared, cache_bytes) =
+        (Arc::clone(&config), settings.value_cache_bytes.or(environment.value_cache_bytes));
     let opened = host.blocking(move || {
-        let backend = given_state.map_or_else(|| open_state(&settings, &data_dir, state_size), Ok)?;
-        let cache_bytes = environment.value_cache_bytes.unwrap_or_else(|| memory_limit::of_process() / 4);
+        let backend = given_state.map_or_else(|| open_state(&shared, &data_dir, state_size), Ok)?;
+        let cache_bytes = cache_bytes.unwrap_or_else(|| memory_limit::of_process() / 4);
         let parts =
-            Parts::open(host, &settings, backend, identity, cache_bytes).map_err(check_files::explain)?;
+            Parts::open(host, &shared, backend, identity, cache_bytes).map_err(check_files::explain)?;
         Ok::<_, Error>((parts, data_dir))
     });
     let (parts, data_dir) = opened.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
@@ -728,7 +732,7 @@ mod tests {
         let security = Security::prepare(&config).unwrap();
         let mut ports = Ports::bind(&config, &security, Capacity::of_process().unwrap(), None).unwrap();
         ports.clients.push((Listener::without_address(&dir.path().join("socket")), Traffic::Both));
-        let failed = start(Arc::new(config.clone()), Environment::default(), security.dial, ports).await;
+        let failed = start(&config.clone().into(), Environment::default(), security.dial, ports).await;
         assert!(matches!(failed, Err(Error::Io { .. })), "{failed:?}");
         Server::start(config).await.unwrap().shutdown().await.unwrap();
     }

@@ -1,7 +1,6 @@
 //! A member for tests. It has a runtime of its own, because that of a test ends before a dropped member has stopped.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use host::JoinedThread;
 use tokio::sync::oneshot;
@@ -57,7 +56,7 @@ async fn start_on_free_ports(dir: &Path) -> Result<Server> {
     let security = Security::prepare(&config)?;
     let ports = Ports::bind(&config, &security, Capacity::of_process()?, None)?;
     ports.advertise(&mut config)?;
-    Box::pin(start::start(Arc::new(config), Environment::default(), security.dial, ports)).await
+    Box::pin(start::start(&config.into(), Environment::default(), security.dial, ports)).await
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use etcd_rs_server::{Config, Server};
+use etcd_rs_server::{Config, Server, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -58,5 +58,16 @@ async fn connections_that_never_read_do_not_block_health_probes() {
     let health =
         tokio::time::timeout(TEST_TIMEOUT, get(address, "/health")).await.expect("the probe is accepted");
     assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_embedded_member_uses_the_settings_beside_its_config() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut settings = Settings::from(config(dir.path()));
+    settings.value_cache_bytes = Some(65_536);
+    let server = Server::start_with(settings).await.unwrap();
+    let metrics = get(server.client_addresses()[0], "/metrics").await;
+    assert!(metrics.contains("\netcd_rs_value_cache_limit_bytes 65536\n"), "{metrics}");
     server.shutdown().await.unwrap();
 }

@@ -19,7 +19,7 @@ mod yaml;
 use super::Given;
 use super::table::{self, Flag, Kind};
 use super::value::number;
-use crate::config::Config;
+use crate::config::Settings;
 use yaml::{Map, Node, Value, parse};
 
 /// A section of the file, in which flags have other names.
@@ -104,7 +104,7 @@ const FLAGS_ONLY: &[&str] = &[
 /// The contents of a configuration file.
 #[derive(Debug)]
 pub(super) struct Contents {
-    pub(super) config: Config,
+    pub(super) settings: Settings,
     pub(super) given: Given,
     /// Unknown keys with their lines.
     pub(super) unknown: Vec<(String, u64)>,
@@ -144,21 +144,21 @@ fn contents(text: &str) -> Result<Contents, String> {
     let keys = parse(text)?;
     let mut found = Found::default();
     found.search(&keys, &mut Vec::new())?;
-    let (mut config, mut given) = (Config::default(), Given::default());
+    let (mut settings, mut given) = (Settings::default(), Given::default());
     // The table has old names first, so that current names override them.
     for flag in table::all() {
         for (_, path, node) in found.flags.iter().filter(|(found, ..)| found.name == flag.name) {
             let value = word(&node.value);
             let text =
                 as_typed(flag.kind, &node.value).map_err(|why| refused(path, node.line, value, why))?;
-            flag.set(&mut config, &text)
+            flag.set(&mut settings, &text)
                 .map_err(|why| refused(path, node.line, value.or(Some(&text)), &why))?;
             given.add(flag, &text);
         }
     }
     let mut lines: KeyLines = found.flags.iter().map(|(flag, _, node)| (flag.name, node.line)).collect();
     lines.sort_by_key(|(_, line)| *line);
-    Ok(Contents { config, given, unknown: found.unknown, lines })
+    Ok(Contents { settings, given, unknown: found.unknown, lines })
 }
 
 /// The keys of a file that have a value.

@@ -14,11 +14,11 @@ fn origins(value: &str) -> Result<Vec<String>, String> {
 }
 
 pub(super) const FLAGS: &[Flag] = flags! {
-    "max-request-bytes", Kind::Number("BYTES"), "1572864", [max_request_bytes: number],
+    "max-request-bytes", Kind::Size, "1572864", [max_request_bytes: number],
         "Maximum size of a client request.";
     "max-txn-ops", Kind::Number("OPERATIONS"), "128", [max_txn_ops: number],
         "Maximum number of comparisons, and of operations in each branch, of a transaction.";
-    "max-answer-bytes", Kind::Number("BYTES"), "268435456", [answer_bytes_max: number],
+    "max-answer-bytes", Kind::Size, "268435456", [answer_bytes_max: number],
         "Memory for all large responses in progress. Further ones wait (only in etcd-rs).";
     "max-concurrent-streams", Kind::Number("STREAMS"), "4294967295", [max_concurrent_streams: number],
         "Maximum number of concurrent gRPC streams of a connection.";

@@ -40,11 +40,11 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "compaction-sleep-interval", Kind::Duration, "0s",
         [compaction_sleep_interval: |v| unless_zero(duration(v), Duration::from_millis(10))],
         "Pause between two batches of a compaction (0: 10ms).";
-    "quota-backend-bytes", Kind::Number("BYTES"), "0", [quota_backend_bytes: quota],
+    "quota-backend-bytes", Kind::Size, "0", [quota_backend_bytes: quota],
         "Size of the data above which writes are refused with a NOSPACE alarm (0: 2 GiB; negative: no quota).";
     "quota-auto-disarm", Kind::Switch, "true", [quota_auto_disarm: boolean],
         "Disarm a NOSPACE alarm when a tenth of the quota is free again, unless a user raised it (only in etcd-rs).";
-    "disk-reserve-bytes", Kind::Number("BYTES"), "67108864", [disk_reserve_bytes: number],
+    "disk-reserve-bytes", Kind::Size, "67108864", [disk_reserve_bytes: number],
         "Disk space that is kept free for deletes, beside the space to flush and rewrite the data; with less, \
          a NOSPACE alarm is raised (0: no check; only in etcd-rs).";
     "corrupt-check-time", Kind::Duration, "0s", [corrupt_check_time: duration],

@@ -29,9 +29,9 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "snapshot-catchup-entries", Kind::Number("ENTRIES"), "5000",
         [snapshot_catchup_entries: |v| unless_zero(number(v), 5000)],
         "Number of log entries kept after truncation, so that a slow follower needs no snapshot. A log of 512 MiB keeps fewer.";
-    "backend-cache-bytes", Kind::Number("BYTES"), "33554432", [cache_bytes: number],
+    "backend-cache-bytes", Kind::Size, "33554432", [cache_bytes: number],
         "Memory for the block cache of the database (only in etcd-rs).";
-    "value-cache-bytes", Kind::Number("BYTES"), "", [|_, v| if v.is_empty() { Ok(()) } else { number::<usize>(v).map(drop) }],
+    "value-cache-bytes", Kind::Size, "", [settings.value_cache_bytes: |v| (!v.is_empty()).then(|| number(v)).transpose()],
         "Memory for current values; 0 keeps none. Default: a quarter of the cgroup's limit or of the machine's memory (only in etcd-rs).";
     "socket-reuse-port", Kind::Switch, "false", [socket_reuse_port: boolean],
         "Set SO_REUSEPORT on listeners, so that another process can listen on the same ports.";

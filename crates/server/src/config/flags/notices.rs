@@ -15,6 +15,8 @@ pub struct StartupNotices {
     notices: Vec<StartupNotice>,
     /// The settings that differ from their defaults, without secrets.
     pub(super) settings: startup::ChangedSettings,
+    /// The given flags for which a `Config` has no field.
+    pub(super) beside_config: Vec<&'static str>,
     pub(super) value_cache_bytes: Option<usize>,
 }
 
@@ -31,6 +33,8 @@ pub(super) enum StartupNotice {
     Unrecognized(String),
     /// A flag without effect was given.
     Unneeded { flag: String, why: &'static str },
+    /// A flag was given, but the program has asked only for a `Config`.
+    NotInConfig(&'static str),
     /// A flag was given by its old name.
     Renamed { flag: String, now: &'static str },
     /// The request limit, in bytes, is larger than recommended.
@@ -48,7 +52,7 @@ impl StartupNotices {
         self.notices.push(notice);
     }
 
-    /// The value of `--value-cache-bytes`, which is a setting of the [`Environment`](crate::Environment).
+    /// The value of `--value-cache-bytes`, for a program that does not use [`Settings`](crate::Settings).
     #[must_use]
     pub fn value_cache_bytes(&self) -> Option<usize> {
         self.value_cache_bytes
@@ -88,6 +92,11 @@ impl StartupNotice {
                 tracing::warn!(environment_variable = name, "unrecognized environment variable");
             }
             Self::Unneeded { flag, why } => tracing::warn!(flag, why, "flag has no effect"),
+            Self::NotInConfig(flag) => tracing::warn!(
+                flag,
+                "this program may ignore the flag, because `Config` has no field for it; it should call \
+                 `flags::settings_from_process`"
+            ),
             Self::Renamed { flag, now } => {
                 tracing::warn!(
                     "--{flag} is deprecated in v3.6 and will be decommissioned in v3.7. Use '{now}' instead."
@@ -128,7 +137,7 @@ mod tests {
         let environment: Vec<_> =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let arguments = arguments.iter().map(|argument| (*argument).to_owned());
-        let Ok(Parsed::Config(_, notices)) = parse(arguments, &environment) else {
+        let Ok(Parsed::Settings(_, notices)) = parse(arguments, &environment) else {
             panic!("the arguments are valid")
         };
         let file = Arc::new(tempfile::tempfile().unwrap());
@@ -173,7 +182,7 @@ mod tests {
             "--host-whitelist=a,b",
         ];
         let environment = [("ETCD_ELECTION_TIMEOUT".to_owned(), "2_000".to_owned())];
-        let Ok(Parsed::Config(_, notices)) = parse(arguments.into_iter().map(str::to_owned), &environment)
+        let Ok(Parsed::Settings(_, notices)) = parse(arguments.into_iter().map(str::to_owned), &environment)
         else {
             panic!("the arguments are valid")
         };

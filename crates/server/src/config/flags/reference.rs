@@ -19,7 +19,8 @@ from the table of flags.
 | file | `--config-file etcd.yml` or `ETCD_CONFIG_FILE` | all other flags and variables are ignored |
 
 White space and quotes around a value are ignored, so an environment file may have CRLF. A password loses only its
-line ending.
+line ending. A value of `BYTES` may have a unit: `512MiB` or `512Mi` count in powers of 1024, and `2GB` or `2G` in powers
+of 1000.
 
 In the file, flags of TLS and discovery are grouped as in etcd:
 

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::table::{Flag, Kind};
 use super::table::{HIDDEN, SECRETS};
-use super::value::{bare, boolean, list, number};
+use super::value::{bare, boolean, list, number, size};
 use super::{ETCD_VERSION, commit};
 
 /// The settings that differ from their defaults, by the names of their flags.
@@ -23,6 +23,7 @@ pub(super) fn logged_value(flag: &Flag, typed: &str) -> Value {
             number::<u64>(text).map(|millis| format!("{:?}", Duration::from_millis(millis)).into())
         }
         Kind::Number(_) => number::<i64>(text).map(Value::from),
+        Kind::Size => size(text).and_then(|bytes| number::<i64>(&bytes.to_string())).map(Value::from),
         Kind::Switch => boolean(text).map(Value::from),
         Kind::Urls | Kind::List => list(text).map(Value::from),
         _ => Ok(text.into()),

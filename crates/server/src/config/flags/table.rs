@@ -1,7 +1,7 @@
 //! The type of flags, and the table of all flags by section.
 
-use super::value::{bare, choice, path_in_use};
-use crate::config::Config;
+use super::value::{bare, choice, path_in_use, size};
+use crate::config::Settings;
 
 /// Flags whose values are never logged. The user and the URLs may include a password, and the token lets
 /// others join the cluster.
@@ -17,8 +17,8 @@ pub(super) const SECRETS: &[&str] = &[
 /// What the log shows in place of a secret value.
 pub(super) const HIDDEN: &str = "(not shown)";
 
-/// Applies the text of a flag to the configuration. The error says which values are allowed.
-pub(super) type Set = fn(&mut Config, &str) -> Result<(), String>;
+/// Applies the text of a flag to the settings. The error says which values are allowed.
+pub(super) type Set = fn(&mut Settings, &str) -> Result<(), String>;
 
 /// A flag. It is also an environment variable and a key of the configuration file.
 pub(super) struct Flag {
@@ -27,6 +27,8 @@ pub(super) struct Flag {
     /// The default as it would be given on the command line.
     pub(super) default: &'static str,
     pub(super) help: &'static str,
+    /// Whether the flag changes only the [`Config`](crate::Config).
+    pub(super) is_in_config: bool,
     change: Set,
 }
 
@@ -47,6 +49,8 @@ pub(super) enum Kind {
     Choice(&'static [&'static str]),
     /// A whole number, with the unit for the help.
     Number(&'static str),
+    /// A number of bytes, which may have a unit.
+    Size,
     /// A boolean. On the command line, the flag without a value means true.
     Switch,
     /// A duration with a unit. In the configuration file, a number without a unit is in nanoseconds.
@@ -60,30 +64,42 @@ pub(super) const fn flag(
     help: &'static str,
     change: Set,
 ) -> Flag {
-    Flag { name, kind, default, help, change }
+    Flag { name, kind, default, help, is_in_config: true, change }
 }
 
-/// Defines flags: name, type, default, setting, help. A setting is a field of the [`Config`] with the function
-/// that parses its value, or a function that changes the configuration.
+/// Defines flags: name, type, default, setting, help. A setting has one of three forms:
+///
+/// | form | meaning |
+/// |---|---|
+/// | `[settings.field: parse]` | a field of the [`Settings`], with the function that parses its value |
+/// | `[field: parse]` | the same for a field of their `config` |
+/// | `[change]` | a function that changes their `config` |
 macro_rules! flags {
     ($($name:literal, $kind:expr, $default:literal, [$($setting:tt)+], $help:literal;)*) => {
-        &[$(flag($name, $kind, $default, $help, flags!(@ $($setting)+))),*]
+        &[$(flags!(@ ($name, $kind, $default, $help) $($setting)+)),*]
     };
-    (@ $($field:ident).+: $parse:expr) => {
-        |config, value| put(&mut config.$($field).+, value, $parse)
+    (@ ($($row:expr),+) settings.$field:ident: $parse:expr) => {
+        flag($($row),+, |settings, value| put(&mut settings.$field, value, $parse)).beside_config()
     };
-    (@ $change:expr) => {
-        $change
+    (@ ($($row:expr),+) $($field:ident).+: $parse:expr) => {
+        flag($($row),+, |settings, value| put(&mut settings.config.$($field).+, value, $parse))
+    };
+    (@ ($($row:expr),+) $change:expr) => {
+        flag($($row),+, |settings, value| ($change)(&mut settings.config, value))
     };
 }
 pub(super) use flags;
 
 impl Flag {
-    /// Applies a value to the configuration.
+    pub(super) const fn beside_config(self) -> Self {
+        Self { is_in_config: false, ..self }
+    }
+
+    /// Applies a value to the settings.
     ///
     /// # Errors
     /// The value is invalid. The text says which values are allowed.
-    pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
+    pub(super) fn set(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
         let has_password =
             self.name.ends_with("-password") || (self.name.ends_with("-user") && value.contains(':'));
         let value = match self.kind {
@@ -95,9 +111,10 @@ impl Flag {
         match self.kind {
             // If the default is empty, an empty value selects it.
             Kind::Choice(names) if !(value.is_empty() && self.default.is_empty()) => {
-                (self.change)(config, choice(value, names)?)
+                (self.change)(settings, choice(value, names)?)
             }
-            _ => (self.change)(config, value),
+            Kind::Size if !value.is_empty() => (self.change)(settings, &size(value)?.to_string()),
+            _ => (self.change)(settings, value),
         }
     }
 }
@@ -112,6 +129,7 @@ impl Kind {
             Self::List => "TEXT,...",
             Self::Choice(_) => "CHOICE",
             Self::Number(of) | Self::Pairs(of) => of,
+            Self::Size => "BYTES",
             Self::Switch => "true|false",
             Self::Duration => "DURATION",
         }

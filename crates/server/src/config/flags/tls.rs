@@ -86,11 +86,12 @@ pub(super) const FLAGS: &[Flag] = flags! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use crate::config::{Config, Settings};
 
     fn set(config: &mut Config, name: &str, value: &str) -> Result<(), String> {
         let flag = FLAGS.iter().find(|flag| flag.name == name).unwrap();
-        flag.set(config, value)
+        let mut settings = Settings::from(config.clone());
+        flag.set(&mut settings, value).map(|()| *config = settings.config)
     }
 
     #[test]

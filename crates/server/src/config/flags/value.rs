@@ -102,6 +102,16 @@ pub(super) fn number<T: TryFrom<i128>>(value: &str) -> Result<T, String> {
         .map_err(|_| if number < 0 { "must not be negative" } else { "is too large" }.to_owned())
 }
 
+/// Parses a number of bytes, which may have a unit: `512MiB`, `512Mi` as in Kubernetes, or `1.5 GB`.
+pub(super) fn size(value: &str) -> Result<i128, String> {
+    match whole(value) {
+        Err(_) if value.ends_with(char::is_alphabetic) => parse_size::parse_size(value)
+            .map(i128::from)
+            .map_err(|_| "must be a whole number of bytes, or a size such as 512MiB or 2GB".to_owned()),
+        bytes => bytes,
+    }
+}
+
 fn whole(text: &str) -> Result<i128, String> {
     let none = || "must be a whole number".to_owned();
     let (sign, digits) = match text.strip_prefix('-') {

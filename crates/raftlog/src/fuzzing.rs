@@ -9,7 +9,7 @@ use prost::Message;
 
 pub use crate::log_store::recovery::fuzzing::{synced, wal};
 use crate::log_store::roster::RosterRecord;
-use crate::network::headers::{self, Location, Parties};
+use crate::network::headers::{self, Greeting, Location, Parties};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
 use crate::replica::change_handler::ChangeRequest;
 use crate::replica::state_file;
@@ -103,6 +103,11 @@ pub fn headers(bytes: &[u8]) {
     };
     let received: HeaderMap = bytes.split(|byte| *byte == b'\n').filter_map(header).collect();
     drop(headers::introduction(&received));
+    if let Some(greeting) = Greeting::read(&received) {
+        let mut again = tonic::metadata::MetadataMap::new();
+        greeting.write(&mut again);
+        assert_eq!(Greeting::read(&again.into_headers()), Some(greeting));
+    }
     let (Some(parties), location) = (Parties::read(&received), Location::read(&received)) else { return };
     let mut again = parties.headers();
     location.write(&mut again);

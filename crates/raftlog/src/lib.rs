@@ -76,7 +76,7 @@
 //!
 //! Put the URLs of all members into [`Config::bootstrap`], and serve each member's [`PeerService`] at its
 //! URL. The log uses HTTP/2 over the connections that [`Dial`] creates; [`Tls`] encrypts
-//! them. A member is refused unless the others reach it at its URLs, so a copy of its directory does no harm.
+//! them. A member is refused unless another one reaches it at its URLs, so a copy of its directory does no harm.
 //! Proposals and reads are accepted by any member and forwarded to the leader.
 //! [`Node::change_membership`] adds and removes members, one voter at a time. A member that is too far behind
 //! receives a [snapshot](Application::snapshot). The example `raft_cluster` runs three members.
@@ -126,6 +126,7 @@ mod raft;
 mod reads;
 mod replica;
 mod service;
+mod settings;
 mod state_machine;
 mod sync;
 mod types;
@@ -148,6 +149,7 @@ pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 pub use node::{Node, Status};
 pub use replica::{Machine, Replica, ReplicaBuilder, ReplicaError};
 pub use service::PeerService;
+pub use settings::Settings;
 pub use tls::Settings as TlsSettings;
 pub use types::membership::Membership;
 pub use types::proposal::{Awaited, Proposal, Submission};

@@ -55,6 +55,7 @@ pub(crate) mod confirmations;
 mod connector;
 mod counted;
 pub(crate) mod headers;
+pub(crate) mod held_entries;
 mod late_heartbeats;
 pub(crate) mod leader_clock;
 pub(crate) mod links;
@@ -62,6 +63,7 @@ pub(crate) mod reachability;
 pub(crate) mod repeat;
 mod requests;
 pub(crate) mod snapshot;
+pub(crate) mod tunnels;
 pub(crate) mod wire;
 
 /// The pause before an unreachable member is tried again.

@@ -33,6 +33,7 @@ use crate::network::wire::{self, CallMessage};
 use crate::raft::Raft;
 use crate::reads::read_index::ReadIndex;
 use crate::service::PeerService;
+use crate::settings::Settings;
 use crate::types::membership::Membership;
 use crate::types::proposal::{Proposal, Submission, UnconditionalSubmission};
 use crate::types::{self, runtime};
@@ -43,6 +44,7 @@ use crate::writes::proposal_queue::ProposalQueue;
 mod change_guard;
 mod force_new_cluster;
 mod founding;
+mod greetings;
 mod shrink;
 mod start;
 mod stopped;
@@ -129,11 +131,21 @@ impl Node {
     ///
     /// Panics outside a tokio runtime.
     pub async fn open(config: Config, application: impl Application) -> Result<Self> {
+        Self::open_with(config.into(), application).await
+    }
+
+    /// Like [`open`](Self::open), with all settings.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    pub async fn open_with(settings: Settings, application: impl Application) -> Result<Self> {
         let runtime = tokio::runtime::Handle::current();
         // The start reads the whole log. It also must not be cancelled, because only a started node stops its threads.
         let open = move || {
+            let config = &settings.config;
             let disk = Arc::new(RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?);
-            runtime.block_on(Self::open_on(Host::REAL, disk, config, application))
+            runtime.block_on(Self::open_on(Host::REAL, disk, settings, application))
         };
         Host::REAL.blocking(open).await.map_err(Error::of_task)?
     }
@@ -153,12 +165,25 @@ impl Node {
         Self::open_on(host, Arc::new(log), config, application).await
     }
 
+    /// Like [`open_in_memory`](Self::open_in_memory), with all settings.
+    #[doc(hidden)]
+    pub async fn open_in_memory_with(
+        host: Host,
+        log: MemoryLog,
+        settings: Settings,
+        application: impl Application,
+    ) -> Result<Self> {
+        Self::open_on(host, Arc::new(log), settings, application).await
+    }
+
     pub(crate) async fn open_on(
         host: Host,
         disk: Arc<dyn Disk>,
-        config: Config,
+        settings: impl Into<Settings>,
         application: impl Application,
     ) -> Result<Self> {
+        let settings: Settings = settings.into();
+        let config = &settings.config;
         let openraft = Arc::new(config.openraft()?);
         runtime::raise_min_timeout(config.confirm_timeout());
         let failure = Failure::new();
@@ -174,7 +199,7 @@ impl Node {
         )?;
         let mut parts = Parts::new(log.clone(), writer, failure.clone());
         let (stop, asked) = mpsc::channel(1);
-        match start::start(&mut parts, stop, openraft, config, application, sole_voter, queue).await {
+        match start::start(&mut parts, stop, openraft, settings, application, sole_voter, queue).await {
             Ok(inner) => {
                 tokio::spawn(supervisor::run(parts, asked));
                 Ok(Self { inner: Arc::new(inner) })

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Buf;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use http::request::Parts;
 use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
@@ -33,11 +34,12 @@ use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{self, Links, MISMATCH};
 use crate::network::reachability::Reachability;
 use crate::network::snapshot::Incoming;
+use crate::network::tunnels::HalfTunnel;
 use crate::network::wire::{
     self, AppendRequest, AppendResponse, Appended, CallMessage, IdentifyResponse, LostLeaderRequest,
     LostLeaderResponse, MESSAGE_BYTES, PingMessage, PingResponse, ProposeRequest, ProposeResponse,
     ReadIndexRequest, ReadIndexResponse, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece,
-    TransferRequest, TransferResponse, VoteMessage,
+    TransferRequest, TransferResponse, TunnelBytes, VoteMessage,
 };
 use crate::raft::Raft;
 use crate::reads::read_index::{self, ReadIndex};
@@ -115,11 +117,13 @@ impl PeerService {
         B::Data: Send,
     {
         let (head, body) = request.into_parts();
-        let parties = match self.admit(head.uri.path(), &head.headers).await {
+        let parties = match self.admit(&head).await {
             Ok(parties) => parties,
             Err(status) => return status.into_http(),
         };
-        let traffic = self.inner.links.traffic(parties.from);
+        // The calls in a tunnel count its bytes.
+        let is_tunnel = head.uri.path() == wire::TUNNEL;
+        let traffic = if is_tunnel { Arc::default() } else { self.inner.links.traffic(parties.from) };
         let received = Arc::clone(&traffic);
         let request = HttpRequest::from_parts(head, body).map(|body| {
             body.map_frame(move |frame| {
@@ -191,12 +195,17 @@ impl PeerService {
                 grpc::<CallMessage, CallMessage>().unary(handler, request).await
             }
             wire::PING => {
-                let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.ping())));
+                let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.ping(from))));
                 grpc::<PingMessage, PingResponse>().unary(handler, request).await
             }
             wire::IDENTIFY => {
                 let handler = handler!(inner, _call: PingMessage, std::future::ready(Ok(inner.identify())));
                 grpc::<PingMessage, IdentifyResponse>().unary(handler, request).await
+            }
+            wire::TUNNEL => {
+                let handler =
+                    handler!(inner, call: Streaming<TunnelBytes>, inner.tunnel(parties, call.into_inner()));
+                grpc::<TunnelBytes, TunnelBytes>().streaming(handler, request).await
             }
             wire::SNAPSHOT_OFFER => {
                 let handler = handler!(inner, call: SnapshotOffer, inner.offer(from, call.into_inner()));
@@ -213,7 +222,8 @@ impl PeerService {
 
     /// Refuses calls from another cluster, for another member, that the application does not admit, from a removed
     /// member, from a process that is not at the URLs of its member, or if either member has lost its log.
-    async fn admit(&self, path: &str, headers: &HeaderMap) -> Result<Parties, Status> {
+    async fn admit(&self, head: &Parts) -> Result<Parties, Status> {
+        let (path, headers) = (head.uri.path(), &head.headers);
         let refuse = |text: String| Err(Status::failed_precondition(text));
         let Some(parties) = Parties::read(headers) else {
             return refuse("the request lacks the headers of a member".to_owned());
@@ -262,6 +272,9 @@ impl PeerService {
         });
         if was_removed || self.inner.handler.is_removed(from) {
             return Err(links::removed());
+        }
+        if head.extensions.get::<listen::InTunnel>().is_none() {
+            self.inner.callers.called();
         }
         self.inner.callers.admit(parties, headers).await?;
         if let Some(roster) = roster
@@ -401,8 +414,19 @@ impl PeerHandler {
     }
 
     /// Does not call openraft, which would first wait until the entries that it has received are synced.
-    fn ping(&self) -> PingResponse {
-        PingResponse { vote: self.log.current_vote().as_ref().map(VoteRecord::new) }
+    fn ping(&self, from: u64) -> PingResponse {
+        let vote = self.log.current_vote().as_ref().map(VoteRecord::new);
+        PingResponse { vote, wants_tunnel: self.callers.wants_tunnel(from) }
+    }
+
+    async fn tunnel(
+        &self,
+        parties: Parties,
+        received: Streaming<TunnelBytes>,
+    ) -> Result<BoxStream<'static, Result<TunnelBytes, Status>>, Status> {
+        let (half, sent) = HalfTunnel::new();
+        self.callers.offer(parties, half.receive(received));
+        Ok(sent.map(Ok).boxed())
     }
 
     fn identify(&self) -> IdentifyResponse {

@@ -1,5 +1,6 @@
 //! The faults of a run. Several are active at a time. Each ends by itself, unless it is made [`lasting`].
 
+mod addresses;
 pub(crate) mod auto_join;
 mod copies;
 mod give_up;
@@ -75,6 +76,10 @@ faults! {
     RollBack,
     /// Copies of the disks of members run at other addresses, and must take no part in the cluster.
     CloneDisks,
+    /// A member runs at another address without `member update`. It must serve if the others skip the verification.
+    Move,
+    /// A member cannot open connections while members restart. All must serve nevertheless.
+    OneWay,
     /// All members are lost but one, which forces a new cluster.
     ForceNewCluster,
     /// All members are restored from a snapshot.
@@ -171,6 +176,7 @@ impl Injector {
             | Fault::Restore => self.change_members(fault, target).await,
             Fault::LoseObservers => self.lose_observers().await,
             Fault::CloneDisks => self.clone_disks(target).await,
+            Fault::Move | Fault::OneWay => self.break_address(fault, target).await,
             Fault::GiveUp => self.give_up().await,
             Fault::RollBack => self.roll_back().await,
             Fault::TimedFailover => self.time_failover().await,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use host::{Host, Simulation, Work};
 use raftlog::MemoryLog;
-use server::{ClusterState, Config, Environment, Error, Server};
+use server::{ClusterState, Config, Environment, Error, Server, Settings};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -258,9 +258,11 @@ impl Machine {
             .with_host(Host::simulated(self))
             .with_network(Arc::new(Adapter { world: self.world, machine: self.number }))
             .with_disks(Arc::new(disks.state), disks.log);
+        let mut settings = Settings::from(config);
+        settings.peer_skip_url_verification = self.world.scenario.skips_url_verification;
         let before = self.world.rules.get().applied();
         let mut server = tokio::select! {
-            started = Box::pin(Server::start_in(config, environment)) => started?,
+            started = Box::pin(Server::start_with_in(settings, environment)) => started?,
             _ = &mut stop => return Ok(()),
         };
         self.world.rules.get().serves(self, before);

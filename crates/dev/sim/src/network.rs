@@ -47,6 +47,8 @@ pub(crate) struct Link {
     pub(crate) held_until: u64,
     /// New connections are refused until then.
     pub(crate) refused_until: u64,
+    /// Whether new connections get no response, while open ones stay.
+    pub(crate) drops_connects: bool,
     /// Data takes up to `slow_latency` until then.
     pub(crate) slow_until: u64,
     pub(crate) slow_latency: u64,
@@ -193,7 +195,8 @@ impl Network {
         if self.link(route).refused_until > now {
             return Err(ErrorKind::ConnectionRefused.into());
         }
-        if self.link(route).held_until.max(self.link(back).held_until) > now || self.off.contains(&route.1) {
+        let is_held = self.link(route).held_until.max(self.link(back).held_until) > now;
+        if is_held || self.link(route).drops_connects || self.off.contains(&route.1) {
             return Ok(None);
         }
         let listener = self.listeners.get(&(route.1, port)).filter(|listener| !listener.is_closed());

@@ -135,19 +135,22 @@ impl Operator {
         })
     }
 
-    /// Waits until each member has served a write and a linearizable read. No fault may be active.
-    pub(crate) async fn settle(self) {
-        let serve = async |machine| {
-            let served = async || {
-                let mut caller = self.caller(machine);
-                caller.put("k0".into(), 0).await?;
-                caller.read(keys::all_keys()).await
-            };
-            while served().await.is_err() {
-                sleep(self.0.scenario.heartbeat).await;
-            }
+    /// Waits until a member has served a write and a linearizable read.
+    pub(crate) async fn await_service(self, machine: &'static Machine) {
+        let served = async || {
+            let mut caller = self.caller(machine);
+            caller.put("k0".into(), 0).await?;
+            caller.read(keys::all_keys()).await
         };
-        let serve = async |machine| self.in_time(&format!("a call of {machine}"), serve(machine)).await;
+        while served().await.is_err() {
+            sleep(self.0.scenario.heartbeat).await;
+        }
+    }
+
+    /// Waits until each member serves. No fault may be active.
+    pub(crate) async fn settle(self) {
+        let serve =
+            async |machine| self.in_time(&format!("a call of {machine}"), self.await_service(machine)).await;
         join_all(self.0.members().into_iter().map(serve)).await;
         note!("all members serve");
     }

@@ -59,6 +59,8 @@ pub(crate) struct Scenario {
     pub(crate) observers: usize,
     /// Whether the members have different values of `--leader-priority`.
     pub(crate) has_priorities: bool,
+    /// Whether all members have `--peer-skip-url-verification`.
+    pub(crate) skips_url_verification: bool,
     /// Whether authentication is enabled, and users and permissions change.
     pub(crate) has_users: bool,
     /// How the lasting faults begin, if the run has any.
@@ -117,6 +119,7 @@ impl Scenario {
             lists_all: random.bool(),
             observers: pick(random, &[0, 0, 0, 0, 1, OBSERVERS_MAX]),
             has_priorities: random.u8(..4) == 0,
+            skips_url_verification: random.u8(..4) == 0,
             has_users: false,
             scene: None,
             slow_sync: 0,
@@ -130,6 +133,7 @@ impl Scenario {
             scenario.faults.push(pick(random, &[Fault::LoseDisks, Fault::LoseMajority, Fault::AddMember]));
         }
         scenario.faults.extend((scenario.observers > 0).then_some(Fault::LoseObservers));
+        scenario.faults.extend(scenario.skips_url_verification.then_some(Fault::Move));
         scenario
     }
 

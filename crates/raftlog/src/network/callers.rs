@@ -11,19 +11,25 @@
 //! a ── refused ─────────────────► the copy
 //! ```
 //!
-//! Members send entries only to the URLs in the membership. So a copy gets no entries, and its votes and proposals
-//! count nowhere.
+//! So a copy gets no entries, and its votes and proposals count nowhere.
+//!
+//! If no process responds, the fault may lie with this member's firewall or name server. Members call only the URLs in the
+//! membership, so a process that any member has called is at those URLs. Its greeting says so, and it is admitted. With
+//! [`skip_url_verification`](crate::Settings::skip_url_verification) no member need have called it. Either way the earlier
+//! process must be silent, and the new one must have the entries that its member [has had](super::held_entries). This member
+//! calls it through [tunnels](super::tunnels), and keeps searching: a process at the URLs always wins.
 //!
 //! **Safety.** A refused call is a lost message, and a call that waits for the check is a late one. Raft allows both.
-//! A late response or a pause can only admit a process that was at those URLs.
+//! Without that setting, a late message or a pause can only admit a process that was at those URLs.
 //!
-//! **Progress.** Two members that can call each other admit each other. A process stays admitted until another one is
-//! found, so a link or a name server that fails later changes nothing. A check goes on if its caller gives up. And
-//! the called member may have missed a change of the membership: if it does not find the caller's member, it tries the
-//! URLs in the caller's newer membership.
+//! **Progress.** Two members work together if one can call the other, and each was called by some member. A process stays
+//! admitted until another one is, so a link or a name server that fails later changes nothing. Greetings are repeated, and a
+//! search goes on if its caller gives up. And the called member may have missed a change of the membership: if it does not
+//! find the caller's member, it tries the URLs in the caller's newer membership.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt as _;
@@ -31,8 +37,10 @@ use futures_util::future::{self, BoxFuture, Shared};
 use http::HeaderMap;
 use tonic::Status;
 
-use super::headers::{Location, Parties, UNNUMBERED};
+use super::headers::{Greeting, Location, Parties, UNNUMBERED};
+use super::held_entries::HeldEntries;
 use super::links::{Links, MISPLACED, Purpose};
+use super::tunnels::{Tunnel, Tunnels};
 use super::wire::{self, PingMessage};
 
 /// The process of a member and its URL, or the reason why none was found.
@@ -41,21 +49,34 @@ type Search = Shared<BoxFuture<'static, Found>>;
 
 /// The processes of the other members.
 pub(crate) struct Callers {
-    links: Arc<Links>,
+    pub(crate) links: Arc<Links>,
+    held: HeldEntries,
+    skips_verification: bool,
+    was_called: AtomicBool,
     processes: Mutex<Processes>,
 }
 
 #[derive(Default)]
 struct Processes {
-    /// The process that was last found for each member.
+    /// The process that was last admitted for each member.
     admitted: BTreeMap<u64, u64>,
+    /// The process of each member that last had to yield to one at its URLs. It was called, but is not there any more.
+    replaced: BTreeMap<u64, u64>,
+    /// The members that have not responded to the last greeting.
+    silent: BTreeSet<u64>,
     /// At most one search for each member is in flight, so their results arrive in order.
     searches: BTreeMap<u64, Search>,
 }
 
 impl Callers {
-    pub(crate) fn new(links: Arc<Links>) -> Arc<Self> {
-        Arc::new(Self { links, processes: Mutex::default() })
+    pub(crate) fn new(links: Arc<Links>, held: HeldEntries, skips_verification: bool) -> Arc<Self> {
+        Arc::new(Self {
+            links,
+            held,
+            skips_verification,
+            was_called: AtomicBool::new(false),
+            processes: Mutex::default(),
+        })
     }
 
     fn processes(&self) -> MutexGuard<'_, Processes> {
@@ -66,14 +87,44 @@ impl Callers {
         self.processes().admitted.get(&member).copied()
     }
 
-    /// Refuses a caller that is not the process at the URLs of its member.
+    fn tunnels(&self) -> &Tunnels {
+        &self.links.connector.tunnels
+    }
+
+    /// Notes that a call of another member has reached the port of this process.
+    pub(crate) fn called(&self) {
+        self.was_called.store(true, Ordering::Relaxed);
+    }
+
+    /// Refuses a caller that is not the process of its member.
     pub(crate) async fn admit(self: &Arc<Self>, parties: Parties, headers: &HeaderMap) -> Result<(), Status> {
-        let Parties { from, process, .. } = parties;
+        let (Parties { from, process, .. }, greeting) = (parties, Greeting::read(headers));
         // An older version cannot be checked. It is refused only once its member is known to be upgraded.
-        if self.admitted(from).unwrap_or(UNNUMBERED) == process {
-            return Ok(());
+        if self.admitted(from).unwrap_or(UNNUMBERED) != process {
+            let checked = self.check(parties, Location::read(headers), greeting).boxed().await;
+            return checked.map_err(|reason| Status::unavailable(format!("{MISPLACED}{reason}")));
         }
-        let (known, reported) = (self.links.location_of(from), Location::read(headers));
+        let Some(greeting) = greeting else { return Ok(()) };
+        self.held.note(from, greeting.applied);
+        let is_silent = self.processes().silent.contains(&from);
+        if is_silent
+            && !self.tunnels().are_used(from)
+            && let Err(reason) = self.search_known(from).await
+        {
+            self.begin_tunnels(parties, Some(process), &reason);
+        }
+        Ok(())
+    }
+
+    /// Admits a new process, or returns why not.
+    async fn check(
+        self: &Arc<Self>,
+        parties: Parties,
+        reported: Location,
+        greeting: Option<Greeting>,
+    ) -> Result<(), String> {
+        let Parties { from, process, .. } = parties;
+        let (known, earlier) = (self.links.location_of(from), self.admitted(from));
         if known.urls.is_empty() && reported.urls.is_empty() {
             // The membership gives this member no place, as after `Config::single`.
             return Ok(());
@@ -81,25 +132,90 @@ impl Callers {
         self.links.connector.follow_tls(&known.urls, &reported.urls);
         let is_newer = reported.membership > known.membership || known.urls.is_empty();
         let newer = reported.urls.into_iter().filter(|url| is_newer && !known.urls.contains(url)).collect();
+        let was_replaced = self.processes().replaced.get(&from) == Some(&process);
+        let greeting =
+            greeting.filter(|greeting| self.skips_verification || (greeting.was_called && !was_replaced));
+        // The ping and the search may both wait for a timeout, so they run together.
+        let ping = greeting.and(earlier).map(|_| tokio::spawn(Arc::clone(self).responds(from)));
         let reason = match self.search(from, known.urls, newer).await {
             Ok((found, _)) if found == process => return Ok(()),
-            Ok((_, url)) => format!("another process runs member {from:x} at {url}"),
+            Ok((_, url)) => return Err(format!("another process runs member {from:x} at {url}")),
+            // A greeting has admitted the caller meanwhile.
+            Err(_) if self.admitted(from) == Some(process) => return Ok(()),
             Err(reason) => reason,
         };
-        Err(Status::unavailable(format!("{MISPLACED}{reason}")))
+        let Some(Greeting { last, .. }) = greeting else { return Err(reason) };
+        if let Some(ping) = ping
+            && ping.await.unwrap_or(true)
+        {
+            return Err(format!("{reason}, and another process runs that member"));
+        }
+        let held = self.held.refresh(from);
+        if last < held {
+            return Err(format!(
+                "{reason}, and the caller has an old copy of the data: entry {last} instead of {held}"
+            ));
+        }
+        if self.begin_tunnels(parties, earlier, &reason) { Ok(()) } else { Err(reason) }
     }
 
-    /// Makes this member and each other one admit each other now, so that no election has to wait for that. A process
-    /// that the others refuse learns the reason from this call.
-    pub(crate) async fn greet(self: &Arc<Self>) {
-        let greet = |member| async move {
-            let ping =
-                self.links.unary::<_, PingMessage>(member, Purpose::Control, wire::PING, PingMessage {});
-            if ping.await.is_ok() && self.admitted(member).is_none() {
-                self.search(member, self.links.location_of(member).urls, Vec::new()).await.ok();
-            }
+    async fn responds(self: Arc<Self>, member: u64) -> bool {
+        let ping = self.links.unary::<_, PingMessage>(member, Purpose::Control, wire::PING, PingMessage {});
+        matches!(tokio::time::timeout(self.links.connector.timeout, ping).await, Ok(Ok(_)))
+    }
+
+    /// Admits a caller that cannot be called, unless another process than `earlier` was admitted meanwhile.
+    fn begin_tunnels(&self, parties: Parties, earlier: Option<u64>, reason: &str) -> bool {
+        let (Parties { from, process, .. }, mut processes) = (parties, self.processes());
+        if processes.admitted.get(&from).copied() != earlier {
+            return false;
+        }
+        processes.admitted.insert(from, process);
+        self.tunnels().begin(from);
+        self.links.disconnect(from);
+        drop(processes);
+        tracing::warn!(
+            peer_id = %format!("{from:x}"),
+            error = reason,
+            "peer cannot be called at its peer URLs, and takes part over the connections that it opens"
+        );
+        true
+    }
+
+    pub(crate) fn wants_tunnel(&self, member: u64) -> bool {
+        self.tunnels().lack_spare(member)
+    }
+
+    /// Keeps the tunnel of a caller that is still admitted.
+    pub(crate) fn offer(&self, parties: Parties, tunnel: Tunnel) {
+        let processes = self.processes();
+        if processes.admitted.get(&parties.from) == Some(&parties.process) {
+            self.tunnels().offer(parties.from, tunnel);
+        }
+    }
+
+    /// Makes this member and the other one admit each other now, so that no election has to wait for that. A process that is
+    /// refused learns the reason from this call. Returns whether the other member wants a tunnel.
+    pub(crate) async fn greet(self: &Arc<Self>, member: u64) -> bool {
+        self.held.refresh(member);
+        if self.tunnels().are_used(member) {
+            drop(self.search_known(member));
+        }
+        let ping = self.links.greet(member, self.held.greeting(self.was_called.load(Ordering::Relaxed)));
+        // The response may wait for a search at the known URLs and at newer ones.
+        let Ok(Ok(response)) = tokio::time::timeout(5 * self.links.connector.timeout, ping).await else {
+            self.processes().silent.insert(member);
+            return false;
         };
-        future::join_all(self.links.others().into_iter().map(greet)).await;
+        self.processes().silent.remove(&member);
+        if self.admitted(member).is_none() {
+            drop(self.search_known(member));
+        }
+        response.wants_tunnel
+    }
+
+    fn search_known(self: &Arc<Self>, member: u64) -> Search {
+        self.search(member, self.links.location_of(member).urls, Vec::new())
     }
 
     /// Starts to search a member at the `known` URLs and then at the `newer` ones, unless a search is in flight.
@@ -137,9 +253,17 @@ impl Callers {
         let mut processes = self.processes();
         processes.searches.remove(&member);
         let Ok((process, _)) = found else { return };
-        if processes.admitted.insert(member, *process).is_some_and(|earlier| earlier != *process) {
+        processes.silent.remove(&member);
+        let earlier = processes.admitted.insert(member, *process).filter(|earlier| earlier != process);
+        processes.replaced.extend(earlier.map(|earlier| (member, earlier)));
+        let had_tunnels = self.tunnels().end(member);
+        if had_tunnels || earlier.is_some() {
             // The earlier process may still run, at URLs that its member no longer has.
             self.links.disconnect(member);
+        }
+        drop(processes);
+        if had_tunnels {
+            tracing::info!(peer_id = %format!("{member:x}"), "peer can be called at its peer URLs again");
         }
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::counted::Counted;
+use super::tunnels::Tunnels;
 use crate::dial::{Dial, Io};
 use crate::metrics::Traffic;
 
@@ -67,6 +68,15 @@ impl Urls {
     }
 }
 
+/// How a channel may reach its member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Only at its URLs.
+    Direct,
+    /// Also through [tunnels](super::tunnels).
+    Any,
+}
+
 /// Creates the channels of one member.
 #[derive(Debug)]
 pub(crate) struct Connector {
@@ -74,11 +84,12 @@ pub(crate) struct Connector {
     /// The timeout for opening a connection, and the interval of keepalive pings.
     pub(super) timeout: Duration,
     tries_tls: AtomicBool,
+    pub(super) tunnels: Tunnels,
 }
 
 impl Connector {
     pub(crate) fn new(dial: Arc<dyn Dial>, timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { dial, timeout, tries_tls: AtomicBool::new(false) })
+        Arc::new(Self { dial, timeout, tries_tls: AtomicBool::new(false), tunnels: Tunnels::default() })
     }
 
     /// Returns a member's URLs in the membership, each with `https` if the member has `reported` it so.
@@ -94,7 +105,13 @@ impl Connector {
     }
 
     /// A channel that connects at its first use, and again after its connection has broken.
-    pub(super) fn channel(self: &Arc<Self>, member: u64, urls: Urls, traffic: Arc<Traffic>) -> Channel {
+    pub(super) fn channel(
+        self: &Arc<Self>,
+        member: u64,
+        urls: Urls,
+        route: Route,
+        traffic: Arc<Traffic>,
+    ) -> Channel {
         let named = urls.in_order().into_iter().next().map(|(_, url)| url).unwrap_or_default();
         let mut endpoint = Endpoint::from_static("http://member");
         if let Some(origin) = origin(&named) {
@@ -105,7 +122,10 @@ impl Connector {
             let (connector, traffic) = (Arc::clone(&connector), Arc::clone(&traffic));
             let (urls, named) = (urls.clone(), named.clone());
             async move {
-                let io = connector.connect(member, &urls, &named).await?;
+                let io = match connector.tunnel(member, &urls, route).await? {
+                    Some(io) => io,
+                    None => connector.connect(member, &urls, &named).await?,
+                };
                 Ok::<_, NoConnection>(TokioIo::new(Counted { io, traffic }))
             }
         });
@@ -116,6 +136,22 @@ impl Connector {
             .keep_alive_timeout(self.timeout)
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(connect)
+    }
+
+    /// Takes a tunnel if the member cannot be called. Its URLs are not tried then, because a proxy may accept there.
+    async fn tunnel(
+        &self,
+        member: u64,
+        urls: &Urls,
+        route: Route,
+    ) -> Result<Option<Box<dyn Io>>, NoConnection> {
+        if route == Route::Direct {
+            return Ok(None);
+        }
+        match attempt(self.timeout, || async { Ok(self.tunnels.take(member).await) }).await {
+            Ok(tunnel) => Ok(tunnel.map(|io| Box::new(io) as Box<dyn Io>)),
+            Err(reason) => Err(NoConnection { member, urls: urls.lock().urls.clone(), reason }),
+        }
     }
 
     /// Connects to the first URL that accepts.

@@ -18,6 +18,7 @@ const LOGS: &str = "raftlog-logs";
 /// The two parts of a [`Location`].
 const AT: &str = "raftlog-at";
 const MEMBERSHIP: &str = "raftlog-membership";
+const GREETING: &str = "raftlog-greeting";
 /// A longer [`AT`] is neither sent nor accepted.
 const AT_BYTES_MAX: usize = 1024;
 /// Further URLs in [`AT`] are ignored.
@@ -81,6 +82,29 @@ impl Location {
             Some(LogId { term: term.parse().ok()?, index: index.parse().ok()? })
         });
         Self { urls: caller_urls(headers).map(str::to_owned).collect(), membership }
+    }
+}
+
+/// What a process says about itself once per election timeout, for a member that cannot [call it back](super::callers).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Greeting {
+    /// Whether a call of another member has reached the port of this process.
+    pub(crate) was_called: bool,
+    /// The indexes of its last applied entry, and of its last entry.
+    pub(crate) applied: u64,
+    pub(crate) last: u64,
+}
+
+impl Greeting {
+    pub(crate) fn write(self, headers: &mut MetadataMap) {
+        let text = format!("{} {} {}", u8::from(self.was_called), self.applied, self.last);
+        headers.insert(GREETING, text.parse().expect("digits are a header's value"));
+    }
+
+    pub(crate) fn read(headers: &HeaderMap) -> Option<Self> {
+        let mut words = text(headers, GREETING)?.split(' ');
+        let mut number = || words.next()?.parse::<u64>().ok();
+        Some(Self { was_called: number()? == 1, applied: number()?, last: number()? })
     }
 }
 

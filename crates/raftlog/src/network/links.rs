@@ -28,8 +28,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::uri::PathAndQuery;
 use prost::Message;
+use tokio::io::DuplexStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::client::Grpc;
@@ -38,9 +40,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::connector::{Connector, NoConnection, Urls};
-use super::headers::{INTRODUCTION, Location, Parties, UNNUMBERED, write_logs};
-use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage};
+use super::connector::{Connector, NoConnection, Route, Urls};
+use super::headers::{Greeting, INTRODUCTION, Location, Parties, UNNUMBERED, write_logs};
+use super::tunnels::HalfTunnel;
+use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage, PingResponse, TunnelBytes};
 use crate::application::LogId;
 use crate::config::{Config, Member};
 use crate::dial::RequestHandler;
@@ -161,6 +164,7 @@ struct Known {
     headers: Option<MetadataMap>,
     /// The connections, indexed by [`Purpose`].
     channels: [PeerChannel; 3],
+    tunnel_urls: Urls,
     known: watch::Sender<()>,
     /// Whether the last message was delivered; `None` before the first.
     is_active: Option<bool>,
@@ -181,6 +185,7 @@ impl Known {
     fn learn(&mut self, member: &Member) {
         self.urls.clone_from(&member.peer_urls);
         self.channels.iter().for_each(|channel| channel.urls.set(&member.peer_urls));
+        self.tunnel_urls.set(&member.peer_urls);
         self.headers = None;
     }
 
@@ -213,6 +218,8 @@ pub(crate) struct Links {
     pub(crate) roster: Option<Arc<Roster>>,
     failure: Failure,
     advertised_urls: Vec<String>,
+    /// The members that are known until a membership lists this one. It is locked after `known`.
+    contacts: Mutex<BTreeMap<u64, Member>>,
     /// Where the newest membership has this member. It is locked after `known`.
     location: Mutex<Location>,
     known: Mutex<BTreeMap<u64, Known>>,
@@ -223,7 +230,12 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(config: &Config, random: u64, failure: Failure) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        contacts: BTreeMap<u64, Member>,
+        random: u64,
+        failure: Failure,
+    ) -> Self {
         let links = Self {
             cluster: config.cluster_id,
             member: config.id,
@@ -234,6 +246,7 @@ impl Links {
             roster: None,
             failure,
             advertised_urls: config.advertised_urls.clone(),
+            contacts: Mutex::new(contacts),
             location: Mutex::default(),
             known: Mutex::default(),
             snapshots_sent: Snapshots::default(),
@@ -255,9 +268,13 @@ impl Links {
     /// Takes the URLs of all members from the membership at `position`, and forgets members that it does not list.
     pub(crate) fn learn(&self, position: Option<LogId>, members: &BTreeMap<u64, Member>) {
         let mut known = self.known();
+        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        if members.contains_key(&self.member) {
+            contacts.clear();
+        }
         // Dropping an entry ends the streams that use it.
-        known.retain(|id, _| members.contains_key(id));
-        for (id, member) in members {
+        known.retain(|id, _| members.contains_key(id) || contacts.contains_key(id));
+        for (id, member) in members.iter().chain(&*contacts) {
             known.entry(*id).or_default().learn(member);
         }
         let mut location = self.location();
@@ -279,7 +296,7 @@ impl Links {
     }
 
     /// The ids of the other members.
-    pub(super) fn others(&self) -> Vec<u64> {
+    pub(crate) fn others(&self) -> Vec<u64> {
         self.known().keys().copied().filter(|id| *id != self.member).collect()
     }
 
@@ -307,7 +324,7 @@ impl Links {
         if urls.take_misnamed() {
             *channel = None;
         }
-        let new = || self.connector.channel(to, urls.clone(), Arc::clone(&entry.traffic));
+        let new = || self.connector.channel(to, urls.clone(), Route::Any, Arc::clone(&entry.traffic));
         let channel = channel.get_or_insert_with(new).clone();
         let headers = entry.headers.get_or_insert_with(|| self.headers(to)).clone();
         drop(known);
@@ -332,14 +349,41 @@ impl Links {
         MetadataMap::from_headers(headers)
     }
 
+    fn request<T>(&self, to: u64, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        *request.metadata_mut() = self.with_introduction(self.headers(to));
+        request
+    }
+
+    /// Opens a [tunnel](super::tunnels) on a connection of its own. Returns it when the other member begins to use it.
+    pub(crate) async fn offer_tunnel(&self, to: u64) -> Option<DuplexStream> {
+        let urls = self.known().get(&to)?.tunnel_urls.clone();
+        // The calls in the tunnel count its bytes.
+        let mut grpc = client(self.connector.channel(to, urls, Route::Direct, Arc::default()));
+        grpc.ready().await.ok()?;
+        let ((half, sent), path) = (HalfTunnel::new(), PathAndQuery::from_static(wire::TUNNEL));
+        let codec = ProstCodec::<TunnelBytes, TunnelBytes>::default();
+        let call = grpc.streaming(self.request(to, sent), path, codec).boxed();
+        let mut received = call.await.ok()?.into_inner();
+        let first = received.message().await.ok()??;
+        Some(half.receive(stream::iter([Ok(first)]).chain(received)).io)
+    }
+
+    /// Ends the calls that carry tunnels, so that the port can close.
+    pub(crate) fn close_tunnels(&self) {
+        for member in self.connector.tunnels.members() {
+            self.connector.tunnels.end(member);
+            self.disconnect(member);
+        }
+    }
+
     /// Returns the number of the process that runs a member at this URL. An open connection may lead to an earlier
     /// process, so the call has a new one.
     pub(super) async fn identify(&self, member: u64, url: &str) -> Result<u64, String> {
         let urls = Urls::default();
         urls.set(&[url.to_owned()]);
-        let channel = self.connector.channel(member, urls, self.traffic(member));
-        let mut request = Request::new(PingMessage {});
-        *request.metadata_mut() = self.with_introduction(self.headers(member));
+        let channel = self.connector.channel(member, urls, Route::Direct, self.traffic(member));
+        let request = self.request(member, PingMessage {});
         let response =
             tokio::time::timeout(2 * self.connector.timeout, call(channel, wire::IDENTIFY, request));
         match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
@@ -366,7 +410,28 @@ impl Links {
         Q: Message + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        let link = self.link(to, purpose)?;
+        self.unary_on(self.link(to, purpose)?, to, purpose, path, message).await
+    }
+
+    /// Sends a ping with a greeting.
+    pub(super) async fn greet(&self, to: u64, greeting: Greeting) -> Result<PingResponse, Status> {
+        let mut link = self.link(to, Purpose::Control)?;
+        greeting.write(&mut link.headers);
+        self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}).await
+    }
+
+    async fn unary_on<Q, A>(
+        &self,
+        link: Link,
+        to: u64,
+        purpose: Purpose,
+        path: &'static str,
+        message: Q,
+    ) -> Result<A, Status>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
         let request = link.request(message);
         let watch = Stopwatch::start();
         let answer = call(link.channel, path, request).await;
@@ -406,7 +471,8 @@ impl Links {
                 peer_id = %format!("{to:x}"),
                 error = status.message(),
                 "peer does not find this process at the peer URLs of its member: if the member has moved, check where it \
-                 listens (--listen-peer-urls), and run `member update` through a majority of the others; if this is a copy of \
+                 listens (--listen-peer-urls), and run `member update` through a majority of the others; without such a \
+                 majority, or behind NAT, start the others with --peer-skip-url-verification; if this is a copy of \
                  its data, restore the copy as a cluster of its own"
             ),
             Some(status) if is_mismatch(status) => tracing::warn!(
@@ -513,7 +579,7 @@ mod tests {
     fn links(dial: &Arc<ClosingDialer>) -> Links {
         let dial = Arc::clone(dial) as Arc<dyn Dial>;
         let config = Config { dial, election_timeout: TIMEOUT, ..Config::new(1, 7, "unused") };
-        let links = Links::new(&config, 1, Failure::new());
+        let links = Links::new(&config, BTreeMap::new(), 1, Failure::new());
         links.introduce(2, &Member { peer_urls: vec!["a".to_owned(), "b".to_owned()] });
         links
     }

@@ -23,6 +23,7 @@ pub(crate) const PROPOSE: &str = "/raftlog.Peer/Propose";
 pub(crate) const CALL: &str = "/raftlog.Peer/Call";
 pub(crate) const PING: &str = "/raftlog.Peer/Ping";
 pub(crate) const IDENTIFY: &str = "/raftlog.Peer/Identify";
+pub(crate) const TUNNEL: &str = "/raftlog.Peer/Tunnel";
 pub(crate) const SNAPSHOT_OFFER: &str = "/raftlog.Peer/SnapshotOffer";
 pub(crate) const SNAPSHOT_SEND: &str = "/raftlog.Peer/SnapshotSend";
 
@@ -196,6 +197,9 @@ pub(crate) struct PingResponse {
     /// The stored vote of the member. Older versions and stopped members send none.
     #[prost(message, optional, tag = "1")]
     pub(crate) vote: Option<VoteRecord>,
+    /// The called member cannot call the caller, and has no spare [tunnel](super::tunnels).
+    #[prost(bool, tag = "2")]
+    pub(crate) wants_tunnel: bool,
 }
 
 /// Says [which process](super::callers) runs a member. The request is a [`PingMessage`].
@@ -203,6 +207,13 @@ pub(crate) struct PingResponse {
 pub(crate) struct IdentifyResponse {
     #[prost(fixed64, tag = "1")]
     pub(crate) process: u64,
+}
+
+/// The next bytes of a [tunnel](super::tunnels), in either direction.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TunnelBytes {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) bytes: Bytes,
 }
 
 /// A file in a snapshot.

@@ -34,15 +34,17 @@ use crate::metrics::ApplyMetrics;
 use crate::network::Network;
 use crate::network::callers::Callers;
 use crate::network::confirmations::Confirmations;
+use crate::network::held_entries::HeldEntries;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::links::Links;
 use crate::network::reachability::Reachability;
 use crate::network::snapshot::Incoming;
 use crate::node::supervisor::Parts;
-use crate::node::{force_new_cluster, founding};
+use crate::node::{force_new_cluster, founding, greetings};
 use crate::raft::Raft;
 use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
+use crate::settings::Settings;
 use crate::state_machine::StateMachine;
 use crate::state_machine::worker::{ApplyWorker, FlushPolicy, MEMBERSHIP_FORGOTTEN};
 use crate::types::membership::Membership;
@@ -55,11 +57,12 @@ pub(super) async fn start(
     parts: &mut Parts,
     stop: mpsc::Sender<()>,
     openraft: Arc<openraft::Config>,
-    config: Config,
+    settings: Settings,
     application: impl Application,
     sole_voter: Arc<SoleVoter>,
     queue: Arc<ApplyQueue>,
 ) -> Result<Inner> {
+    let Settings { config, skip_url_verification, contacts } = settings;
     let log = parts.log.clone();
     let state = application.applied();
     log.state_flushed(state.last);
@@ -72,7 +75,7 @@ pub(super) async fn start(
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
-    let context = NodeContext::new(log.host(), &config, &parts.failure, roster.clone()).await?;
+    let context = NodeContext::new(log.host(), &config, contacts, &parts.failure, roster.clone()).await?;
     let (raft, snapshots_installed) = context.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
     parts.spawn("flushes", flush_when_due(raft.clone(), flush_due));
@@ -98,9 +101,6 @@ pub(super) async fn start(
     };
     parts.spawn("leadership", follower.run());
 
-    let callers = Arc::clone(&context.callers);
-    parts.spawn("greetings", greet(callers, membership.clone(), leadership.clone(), config.election_timeout));
-
     let transfer = context.transfer(&config, &raft, &log, &leadership, &membership);
     let failover = context.watch_leader(parts, &config, &transfer);
     let (links, confirmations) = (Arc::clone(&context.links), Arc::clone(&context.confirmations));
@@ -120,9 +120,16 @@ pub(super) async fn start(
     });
     let (proposal_queue, forwarding) = ProposalQueue::new(Arc::clone(&proposer));
     parts.spawn("proposals", forwarding);
+    let held = HeldEntries::new(raft.clone(), log.clone(), applied.clone());
+    let callers = Callers::new(Arc::clone(&context.links), held, skip_url_verification);
+    let peers = context.peer_service(&config, &callers, failover, &read_index, &proposer);
+    parts.spawn(
+        "greetings",
+        greetings::run(callers, peers.clone(), membership.clone(), config.election_timeout),
+    );
     Ok(Inner {
         id: config.id,
-        peers: context.peer_service(&config, &raft, failover, &read_index, &proposer),
+        peers,
         raft,
         log,
         failure: parts.failure.clone(),
@@ -198,7 +205,6 @@ fn start_application(
 struct NodeContext {
     host: Host,
     links: Arc<Links>,
-    callers: Arc<Callers>,
     handler: Arc<dyn RequestHandler>,
     contact: Arc<Contact>,
     confirmations: Arc<Confirmations>,
@@ -211,17 +217,17 @@ impl NodeContext {
     async fn new(
         host: Host,
         config: &Config,
+        contacts: BTreeMap<u64, Member>,
         failure: &Failure,
         roster: Option<Arc<Roster>>,
     ) -> Result<Self> {
         let dir = config.dir.clone();
         let snapshot_dir = host.blocking(move || clear_snapshots(&dir)).await.map_err(Error::of_task)??;
-        let mut links = Links::new(config, host.random(), failure.clone());
+        let mut links = Links::new(config, contacts, host.random(), failure.clone());
         links.roster = roster;
         let links = Arc::new(links);
         Ok(Self {
             host,
-            callers: Callers::new(Arc::clone(&links)),
             links,
             handler: config.handler(),
             contact: Arc::default(),
@@ -324,7 +330,7 @@ impl NodeContext {
     fn peer_service(
         &self,
         config: &Config,
-        raft: &Raft,
+        callers: &Arc<Callers>,
         failover: Arc<Failover>,
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
@@ -334,7 +340,7 @@ impl NodeContext {
             cluster: config.cluster_id,
             member: config.id,
             confirm_timeout: config.confirm_timeout(),
-            raft: raft.clone(),
+            raft: failover.raft.clone(),
             log: failover.log.clone(),
             contact: Arc::clone(&self.contact),
             clock: Arc::clone(&self.clock),
@@ -342,7 +348,7 @@ impl NodeContext {
             failover,
             handler: Arc::clone(&self.handler),
             links: Arc::clone(&self.links),
-            callers: Arc::clone(&self.callers),
+            callers: Arc::clone(callers),
             read_index: read_index.clone(),
             proposer: Arc::clone(proposer),
             incoming: Arc::new(tokio::sync::Mutex::new(incoming)),
@@ -405,24 +411,6 @@ async fn follow_memberships(raft: Raft, roster: Arc<Roster>) {
         }
         if metrics.changed().await.is_err() {
             return;
-        }
-    }
-}
-
-/// Greets the other members after each change of the membership, and once per election timeout while there is no
-/// leader. Ends with the node.
-async fn greet(
-    callers: Arc<Callers>,
-    mut membership: watch::Receiver<Membership>,
-    leadership: watch::Receiver<Leadership>,
-    election_timeout: Duration,
-) {
-    loop {
-        match tokio::time::timeout(election_timeout, membership.changed()).await {
-            Ok(Err(_)) => return,
-            Err(_) if leadership.borrow().leader.is_some() => {}
-            // The response may wait for a search at the known URLs and at newer ones.
-            _ => drop(tokio::time::timeout(5 * election_timeout, callers.greet()).await),
         }
     }
 }

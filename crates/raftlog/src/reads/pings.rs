@@ -61,7 +61,9 @@ impl Pings {
     async fn ask(&self, member: u64, vote: Vote) {
         let sent = self.confirmations.now();
         let ping = self.links.unary(member, Purpose::Control, wire::PING, PingMessage {});
-        let Ok(Ok(PingResponse { vote: stored })) = tokio::time::timeout(TIMEOUT, ping).await else { return };
+        let Ok(Ok(PingResponse { vote: stored, .. })) = tokio::time::timeout(TIMEOUT, ping).await else {
+            return;
+        };
         if stored.map(VoteRecord::into_vote) == Some(vote) {
             self.confirmations.record(member, Message::Ping, vote, sent);
         } else {

@@ -1,11 +1,14 @@
-//! A port for the calls of other members, for applications without an HTTP server of their own.
+//! Ports for the calls of other members: for applications without an HTTP server of their own, and for tunnels.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serve::{MemoryLimit, Port, TcpSource};
+use serve::{Accepted, Listen, MemoryLimit, Port, TcpSource, Wire};
 use tls::{Acceptor, Settings, Side};
+use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 
 use super::PeerService;
@@ -16,7 +19,37 @@ const CONNECTIONS_MAX: usize = 512;
 const IDLE: Duration = Duration::from_secs(5 * 60);
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
+/// Marks a request that has not reached this process at its URLs.
+#[derive(Clone, Copy)]
+pub(super) struct InTunnel;
+
+struct TunnelSource(Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
+
+impl Listen for TunnelSource {
+    type Other = DuplexStream;
+
+    fn wire(&self) -> &Wire {
+        &Wire::Plain
+    }
+
+    async fn accept(&self) -> io::Result<Accepted<DuplexStream>> {
+        self.0.lock().await.recv().await.map(Accepted::Other).ok_or_else(|| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
 impl PeerService {
+    /// Serves the calls in the [tunnels](crate::network::tunnels) that this member has opened, until the node stops.
+    pub(crate) async fn serve_tunnels(self, tunnels: mpsc::UnboundedReceiver<DuplexStream>) {
+        let stopped = self.inner.proposer.stopped.clone();
+        let respond = move |mut request: http::Request<_>| {
+            request.extensions_mut().insert(InTunnel);
+            let service = self.clone();
+            async move { service.serve(request).await }
+        };
+        let port = Port::peers(CONNECTIONS_MAX, IDLE, KEEPALIVE);
+        port.serve(TunnelSource(Mutex::new(tunnels)), MemoryLimit::default(), respond, stopped).await;
+    }
+
     /// Serves the other members in a task, which closes the port and ends when the node stops. With `tls`, the other
     /// members need [`Tls`](crate::Tls) as their [`Config::dial`](crate::Config::dial).
     ///

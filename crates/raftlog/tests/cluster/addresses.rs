@@ -9,7 +9,7 @@ use crate::network::Listener;
 use crate::{Cluster, Site, TIMEOUT, applied, soon};
 
 /// Copies the data of a member, and runs the copy at another URL. The copy advertises that URL, or that of its original.
-async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {
+pub(crate) async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {
     cluster.stop(id).await;
     let (dir, listener, original) = (TempDir::new().unwrap(), Listener::bind().await, cluster.at(id));
     let copied = Command::new("cp").arg("-a").arg(original.dir.path().join(".")).arg(dir.path()).status();
@@ -23,12 +23,12 @@ async fn copy(cluster: &mut Cluster, id: u64, tells_its_url: bool) -> Site {
     copy
 }
 
-fn node(site: &Site) -> &Node {
+pub(crate) fn node(site: &Site) -> &Node {
     &site.running.as_ref().unwrap().node
 }
 
 /// Returns the reason for which `to` refuses the calls of a process.
-async fn refusal(caller: &Node, to: u64) -> String {
+pub(crate) async fn refusal(caller: &Node, to: u64) -> String {
     let refused = async {
         loop {
             // A connection to an earlier process fails once.
@@ -45,7 +45,7 @@ async fn refusal(caller: &Node, to: u64) -> String {
 }
 
 /// Proposes until the entry is applied, and returns its index.
-async fn commit(node: &Node) -> u64 {
+pub(crate) async fn commit(node: &Node) -> u64 {
     let committed = async {
         loop {
             if let Ok(position) = node.propose("entry".into()).await {

@@ -14,6 +14,7 @@ mod peers;
 mod proposals;
 mod replicas;
 mod snapshots;
+mod tunnels;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use raftlog::{Config, Node, RequestHandler};
+use raftlog::{Config, Node, RequestHandler, Settings};
 use tempfile::TempDir;
 
 use crate::journal::Journal;
@@ -79,6 +80,7 @@ struct Cluster {
     listeners: Arc<Mutex<BTreeMap<String, u64>>>,
     bootstrap: BTreeMap<u64, raftlog::Member>,
     snapshot_entries: u64,
+    skip_url_verification: bool,
 }
 
 impl Cluster {
@@ -97,6 +99,7 @@ impl Cluster {
             listeners: Arc::default(),
             bootstrap: BTreeMap::new(),
             snapshot_entries,
+            skip_url_verification: false,
         };
         for id in 1..=members {
             let member = cluster.site(id).await;
@@ -129,6 +132,7 @@ impl Cluster {
     async fn open_with(&mut self, id: u64, edit: impl FnOnce(&mut Config)) {
         let dial = Dialer { from: id, cuts: self.cuts.clone(), listeners: Arc::clone(&self.listeners) };
         let (bootstrap, snapshot_entries) = (self.bootstrap.clone(), self.snapshot_entries);
+        let (contacts, skips) = (bootstrap.clone(), self.skip_url_verification);
         let site = self.at(id);
         let mut config = Config::new(id, 7, site.dir.path());
         config.heartbeat = HEARTBEAT;
@@ -141,7 +145,11 @@ impl Cluster {
             config.bootstrap = bootstrap;
         }
         edit(&mut config);
-        let node = Node::open(config, site.journal.clone()).await.unwrap();
+        let mut settings = Settings::from(config);
+        if skips {
+            (settings.skip_url_verification, settings.contacts) = (true, contacts);
+        }
+        let node = Node::open_with(settings, site.journal.clone()).await.unwrap();
         site.listener.serve(node.peer_service()).await;
         site.running = Some(Running { node, journal: site.journal.clone() });
     }

@@ -16,6 +16,8 @@ pub struct Settings {
     pub config: Config,
     /// The memory for current values. The default is a quarter of the cgroup's limit or of the machine's memory.
     pub value_cache_bytes: Option<usize>,
+    /// Admits a member that cannot be called at its peer URLs, as etcd does. A copy of its data may then take its place.
+    pub peer_skip_url_verification: bool,
 }
 
 impl From<Config> for Settings {

@@ -201,7 +201,7 @@ async fn open(
     announce(&config, &data_dir, &parts.member);
     let member = Arc::clone(&parts.member);
     let (mut server, starting) =
-        open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
+        open_log(settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
     Ok((server, starting))
 }
@@ -233,7 +233,7 @@ fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
 /// Opens the log and connects the components that use it. After `Node::open`, any error must shut the node
 /// down.
 async fn open_log(
-    config: Arc<Config>,
+    settings: &Settings,
     given_log: Option<MemoryLog>,
     dial: Arc<dyn Dial>,
     ports: Ports,
@@ -241,6 +241,7 @@ async fn open_log(
     origin: Origin,
     parts: Parts,
 ) -> Result<(RunningMember, Starting)> {
+    let config = Arc::new(settings.config.clone());
     let Parts { machine, member, compactor } = parts;
     let Ports { mut peers, clients, connections_max, memory, .. } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
@@ -254,9 +255,15 @@ async fn open_log(
     }
     log.dial = Arc::clone(&dial);
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
+    let mut log = raftlog::Settings::from(log);
+    log.skip_url_verification = settings.peer_skip_url_verification;
+    if origin.joined {
+        let contact = |peer_urls| raftlog::Member { peer_urls };
+        log.contacts = origin.members.iter().map(|one| (one.id, contact(one.peer_urls.clone()))).collect();
+    }
     let node = match given_log {
-        None => Node::open(log, applier).await?,
-        Some(given) => Box::pin(Node::open_in_memory(member.host, given, log, applier)).await?,
+        None => Node::open_with(log, applier).await?,
+        Some(given) => Box::pin(Node::open_in_memory_with(member.host, given, log, applier)).await?,
     };
     // Record the log's location before the log is used.
     let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());

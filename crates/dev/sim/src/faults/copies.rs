@@ -2,6 +2,7 @@
 
 use super::{Fault, Injector, disturb, duration};
 use crate::machine::Machine;
+use crate::operator::Operator;
 use crate::trace::{check, note};
 use crate::world::{World, sleep};
 
@@ -14,6 +15,10 @@ impl Injector {
         }
         self.calm_with_steady_leader().await;
         self.change.spawn(run_copies(self.world, target));
+        if self.world.scenario.skips_url_verification {
+            // A member that restarts forgets which entries the original has had, and would admit the copy.
+            self.finish_change().await;
+        }
         true
     }
 }
@@ -30,6 +35,11 @@ async fn run_copies(world: &'static World, target: &'static Machine) {
         copies.push((copy, last(copy)));
     }
     sleep(world.skewed(2 * world.scenario.election)).await;
+    if world.scenario.skips_url_verification {
+        // The copies fall behind, and each member hears so in a greeting.
+        Operator(world).settle().await;
+        sleep(2 * world.scenario.election).await;
+    }
     disturb(world, world.pick(&[Fault::Stop, Fault::Kill, Fault::PowerLoss]), target, duration(world)).await;
     for (copy, before) in copies {
         check!(!copy.is_serving(), "the copy {copy} serves");

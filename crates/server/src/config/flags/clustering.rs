@@ -24,6 +24,9 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Serve all calls as a learner; with --auto-join, join as a learner (only in etcd-rs).";
     "leader-priority", Kind::Number("NUMBER"), "0", [leader_priority: number],
         "A leader hands over to a voter with a higher number that has kept up for ten seconds (only in etcd-rs).";
+    "peer-skip-url-verification", Kind::Switch, "false", [settings.peer_skip_url_verification: boolean],
+        "Let a member that cannot be called at its peer URLs take part over the connections that it opens, \
+         as etcd does. A copy of its data may then take its place while it is down (only in etcd-rs).";
     "strict-reconfig-check", Kind::Switch, "true", [strict_reconfig_check: boolean],
         "Reject membership changes that would lose the quorum.";
     "pre-vote", Kind::Switch, "true", [pre_vote: boolean],

@@ -1,0 +1,69 @@
+//! Greets each other member once per election timeout, and opens the [tunnels](crate::network::tunnels) that it wants.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::DuplexStream;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::network::callers::Callers;
+use crate::service::PeerService;
+use crate::types::membership::Membership;
+
+/// Ends with openraft.
+pub(super) async fn run(
+    callers: Arc<Callers>,
+    peers: PeerService,
+    mut membership: watch::Receiver<Membership>,
+    interval: Duration,
+) {
+    let (opened, tunnels) = mpsc::unbounded_channel();
+    let greeting = async {
+        // Each member has its own task, so that a silent one delays no other. Dropping the set ends the task.
+        let mut tasks = BTreeMap::new();
+        while membership.changed().await.is_ok() {
+            let others = callers.links.others();
+            tasks.retain(|member, _| others.contains(member));
+            for member in others {
+                let task =
+                    || greet(Arc::clone(&callers), member, membership.clone(), opened.clone(), interval);
+                tasks.entry(member).or_insert_with(|| JoinSet::from_iter([task()]));
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = greeting => {}
+        () = peers.serve_tunnels(tunnels) => {}
+    }
+    callers.links.close_tunnels();
+}
+
+async fn greet(
+    callers: Arc<Callers>,
+    member: u64,
+    mut membership: watch::Receiver<Membership>,
+    opened: mpsc::UnboundedSender<DuplexStream>,
+    interval: Duration,
+) {
+    let mut offers = JoinSet::new();
+    loop {
+        let next = Instant::now() + interval;
+        if callers.greet(member).await {
+            let (links, opened) = (Arc::clone(&callers.links), opened.clone());
+            // The other member keeps one spare tunnel, so a newer task ends this one.
+            offers.spawn(async move {
+                while let Some(tunnel) = links.offer_tunnel(member).await
+                    && opened.send(tunnel).is_ok()
+                {}
+            });
+        }
+        while offers.try_join_next().is_some() {}
+        if let Ok(Err(_)) = tokio::time::timeout_at(next, membership.changed()).await {
+            return;
+        }
+    }
+}

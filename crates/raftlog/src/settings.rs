@@ -1,0 +1,25 @@
+//! All settings of a node. The released [`Config`] can get no further field, so new settings go here.
+
+use std::collections::BTreeMap;
+
+use crate::config::{Config, Member};
+
+/// The settings for [`Node::open_with`](crate::Node::open_with). Create them from a [`Config`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Most settings.
+    pub config: Config,
+    /// Admits a member that no other member can call, for example after a move or behind NAT. It then takes part over
+    /// the connections that it opens. A copy of its directory may take its place while it is down, which can lose entries.
+    pub skip_url_verification: bool,
+    /// The members that a joining member greets until its log has a membership that lists it. Only a member that cannot
+    /// be called needs them.
+    pub contacts: BTreeMap<u64, Member>,
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self { config, skip_url_verification: false, contacts: BTreeMap::new() }
+    }
+}

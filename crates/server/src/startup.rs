@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use client::ConnectOptions;
 use host::JoinedThread;
-use nix::sys::prctl::set_thp_disable;
 use raftlog::{Dial, Io};
 use tokio::sync::{mpsc, oneshot};
 
@@ -167,7 +166,8 @@ impl Server {
         serve::raise_file_limit();
         // With huge pages a member takes up to half as much memory again. Only answers of many megabytes would need
         // less CPU time.
-        set_thp_disable(true).ok();
+        #[cfg(target_os = "linux")]
+        nix::sys::prctl::set_thp_disable(true).ok();
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {

@@ -314,7 +314,7 @@ mod tests {
         let file = fs::read_dir(&snapshot).unwrap().next().unwrap().unwrap().path();
         let bytes = fs::read(&file).unwrap();
         fs::remove_file(&file).unwrap();
-        rustix::fs::mkfifoat(rustix::fs::CWD, file.as_path(), rustix::fs::Mode::RWXU).unwrap();
+        assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
 
         let installing = || member.counters.installing.load(Ordering::Relaxed);
         assert!(!installing());

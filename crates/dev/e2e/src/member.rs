@@ -101,6 +101,8 @@ enum RunMode {
 #[derive(Debug)]
 pub struct Member {
     target: Target,
+    /// The server of [`Target::Binary`], if it is not the one under test.
+    program: Option<PathBuf>,
     settings: Settings,
     directory: TempDir,
     place: Place,
@@ -186,10 +188,16 @@ impl Member {
         self.target = target;
     }
 
+    /// Replaces the server of [`Target::Binary`], for all later starts.
+    pub fn set_program(&mut self, program: &Path) {
+        self.program = Some(program.to_owned());
+    }
+
     /// Creates a member without starting it.
     pub(crate) fn placed(target: Target, settings: Settings, place: Place) -> Self {
         Self {
             target,
+            program: None,
             settings,
             directory: TempDir::with_prefix("etcd-e2e-").expect("a temporary directory can be made"),
             channel: connection(&place.client_url),
@@ -230,7 +238,9 @@ impl Member {
     pub async fn begin(&mut self) {
         self.running = match self.target {
             Target::InProcess => RunMode::Here(Box::new(Box::pin(self.start_here()).await)),
-            Target::Binary => RunMode::Process(self.spawn(&programs().server)),
+            Target::Binary => {
+                RunMode::Process(self.spawn(self.program.as_ref().unwrap_or(&programs().server)))
+            }
             Target::Real => RunMode::Process(self.spawn(&real_etcd().join("etcd"))),
         };
         // The old connection may still belong to the previous process.

@@ -1,6 +1,8 @@
 //! The memory that large responses use. This is a test program of its own, because it measures the memory of
 //! its process.
 
+#![cfg(target_os = "linux")]
+
 mod common;
 
 use std::time::Duration;

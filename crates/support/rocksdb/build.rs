@@ -4,6 +4,9 @@
 //! `librocksdb-sys` compiles nothing if `ROCKSDB_LIB_DIR` is set, as `.cargo/config.toml` does. In a workspace that
 //! does not set it, this compiles only the checksum function again: RocksDB chooses the instructions for it at
 //! compile time, and by default slow ones, which take ten times as long. Ours chooses them at run time.
+//!
+//! On macOS this also compiles RocksDB's file operations again. There `fsync` leaves the data in the cache of the disk,
+//! and `librocksdb-sys` does not tell RocksDB to use `F_FULLFSYNC`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -13,6 +16,9 @@ const AT_A_TIME: usize = 16;
 
 /// RocksDB's sources of the checksum function.
 const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm64.cc"];
+
+/// RocksDB's source of all calls that sync a file or a directory.
+const SYNCS: &str = "rocksdb/env/io_posix.cc";
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
@@ -24,18 +30,18 @@ fn main() -> io::Result<()> {
         && let Some(dir) = env::var_os("ROCKSDB_LIB_DIR")
     {
         if !has_library(Path::new(&dir)) {
-            compile_checksum(&sources);
+            compile_replacements(&sources);
             compile(&sources)?;
         }
     } else {
-        compile_checksum(&sources);
+        compile_replacements(&sources);
     }
     Ok(())
 }
 
-/// Compiles the checksum function. Only this code gets instructions that some processors lack, and it uses them only
-/// after it has asked the processor.
-fn compile_checksum(sources: &Path) {
+/// Compiles the checksum function, and on macOS the syncs. Only the checksum uses instructions that some processors
+/// lack, and only after it has asked the processor.
+fn compile_replacements(sources: &Path) {
     let mut library = compiler(sources);
     match &*variable("CARGO_CFG_TARGET_ARCH") {
         "x86_64" => {
@@ -47,12 +53,17 @@ fn compile_checksum(sources: &Path) {
         "aarch64" => library.flag("-march=armv8-a+crc+crypto").files(CHECKSUM.map(|file| sources.join(file))),
         _ => library.files(CHECKSUM.map(|file| sources.join(file))),
     };
+    library.files(is_macos().then(|| sources.join(SYNCS)));
     // The linker takes these functions before it searches the library of `librocksdb-sys` for them.
     library.link_lib_modifier("+whole-archive").compile("etcd_rs_crc32c");
 }
 
 fn variable(name: &str) -> String {
     env::var(name).unwrap_or_default()
+}
+
+fn is_macos() -> bool {
+    variable("CARGO_CFG_TARGET_OS") == "macos"
 }
 
 fn has_library(dir: &Path) -> bool {
@@ -72,6 +83,7 @@ fn compile(sources: &Path) -> io::Result<()> {
     // `librocksdb-sys` has its own file for the version.
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
     let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
+    let files = files.filter(|file| !(is_macos() && file == SYNCS));
     let files: Vec<_> = files.chain(["build_version.cc".to_owned()]).collect();
     let mut compiler = compiler(sources);
     for (number, group) in files.chunks(AT_A_TIME).enumerate() {
@@ -85,7 +97,7 @@ fn compile(sources: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The compiler with the settings that the build script of `librocksdb-sys` has on Linux.
+/// The compiler with the settings that the build script of `librocksdb-sys` has, and with durable syncs on macOS.
 fn compiler(sources: &Path) -> cc::Build {
     let mut compiler = cc::Build::new();
     compiler.cpp(true).std("c++20").warnings(false).flag("-include").flag("cstdint");
@@ -94,19 +106,20 @@ fn compiler(sources: &Path) -> cc::Build {
         .include(sources.join("rocksdb"))
         .include(sources)
         .include("lz4");
-    for name in [
-        "HAVE_ALIGNED_NEW",
-        "HAVE_UINT128_EXTENSION",
-        "LZ4",
-        "NDEBUG",
-        "OS_LINUX",
-        "ROCKSDB_AUXV_GETAUXVAL_PRESENT",
-        "ROCKSDB_FALLOCATE_PRESENT",
-        "ROCKSDB_LIB_IO_POSIX",
-        "ROCKSDB_PLATFORM_POSIX",
-        "ROCKSDB_RANGESYNC_PRESENT",
-        "ROCKSDB_SCHED_GETCPU_PRESENT",
-    ] {
+    let platform: &[&str] = if is_macos() {
+        &["HAVE_FULLFSYNC", "OS_MACOSX", "ROCKSDB_LIB_IO_POSIX", "ROCKSDB_PLATFORM_POSIX"]
+    } else {
+        &[
+            "OS_LINUX",
+            "ROCKSDB_AUXV_GETAUXVAL_PRESENT",
+            "ROCKSDB_FALLOCATE_PRESENT",
+            "ROCKSDB_LIB_IO_POSIX",
+            "ROCKSDB_PLATFORM_POSIX",
+            "ROCKSDB_RANGESYNC_PRESENT",
+            "ROCKSDB_SCHED_GETCPU_PRESENT",
+        ]
+    };
+    for name in ["HAVE_ALIGNED_NEW", "HAVE_UINT128_EXTENSION", "LZ4", "NDEBUG"].iter().chain(platform) {
         compiler.define(name, None);
     }
     compiler

@@ -46,6 +46,7 @@ fn extend_newest(dir: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

@@ -1,5 +1,5 @@
-//! The memory allocator of the programs. Linking this crate makes mimalloc the allocator of Rust and of C++, so
-//! no library may use it.
+//! The memory allocator of the programs. Linking this crate makes mimalloc the allocator of Rust, and on Linux of
+//! C++, so no library may use it.
 
 use std::ffi::c_long;
 use std::thread;

@@ -10,13 +10,9 @@ use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::system_conf::parse_resolv_conf;
-use hickory_resolver::{Hosts, TokioResolver};
+use hickory_resolver::{Hosts, TokioResolver, system_conf};
 
 use crate::error::{Error, Result};
-
-/// The DNS servers that Go uses if the configuration names none.
-const LOCAL_SERVERS: &str = "\nnameserver 127.0.0.1\nnameserver ::1\n";
 
 /// Looks names up in the hosts file and then in DNS.
 #[derive(Clone)]
@@ -78,10 +74,7 @@ impl Resolver {
     fn configured(resolv_conf: &[u8], hosts: &[u8]) -> Result<Self> {
         // Comments may be in other encodings than UTF-8.
         let (resolv_conf, hosts) = (String::from_utf8_lossy(resolv_conf), String::from_utf8_lossy(hosts));
-        let parsed = parse_resolv_conf(&*resolv_conf)
-            .or_else(|_| parse_resolv_conf(format!("{resolv_conf}{LOCAL_SERVERS}")));
-        let (config, options) =
-            parsed.map_err(|error| Error::Invalid(format!("read /etc/resolv.conf: {error}")))?;
+        let (config, options) = system_config(&resolv_conf)?;
         Self::build(config, options, &hosts)
     }
 
@@ -176,6 +169,25 @@ impl Resolver {
     }
 }
 
+/// Like Go, this uses the servers on loopback if the file names none.
+#[cfg(not(target_vendor = "apple"))]
+fn system_config(resolv_conf: &str) -> Result<(ResolverConfig, ResolverOpts)> {
+    const LOCAL_SERVERS: &str = "\nnameserver 127.0.0.1\nnameserver ::1\n";
+    system_conf::parse_resolv_conf(resolv_conf)
+        .or_else(|_| system_conf::parse_resolv_conf(format!("{resolv_conf}{LOCAL_SERVERS}")))
+        .map_err(|error| Error::Invalid(format!("read /etc/resolv.conf: {error}")))
+}
+
+/// macOS keeps its DNS servers in a database instead of the file. A laptop without a network has none, and must still
+/// find the names in the hosts file.
+#[cfg(target_vendor = "apple")]
+fn system_config(_resolv_conf: &str) -> Result<(ResolverConfig, ResolverOpts)> {
+    Ok(system_conf::read_system_conf().unwrap_or_else(|_| {
+        let local = NameServerConfig::udp_and_tcp([127, 0, 0, 1].into());
+        (ResolverConfig::from_parts(None, Vec::new(), vec![local]), ResolverOpts::default())
+    }))
+}
+
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Resolver").field("servers", &self.servers).finish_non_exhaustive()
@@ -228,6 +240,7 @@ mod tests {
     }
 
     /// A comment in Latin-1 made the whole hosts file unusable.
+    #[cfg(not(target_vendor = "apple"))]
     #[tokio::test]
     async fn files_may_contain_comments_that_are_not_utf8() {
         let (resolv_conf, hosts) =
@@ -237,6 +250,7 @@ mod tests {
         assert_eq!(resolver.addresses("node9").await.unwrap(), [IpAddr::from([10, 0, 0, 9])]);
     }
 
+    #[cfg(not(target_vendor = "apple"))]
     #[test]
     fn without_a_nameserver_the_one_on_this_host_is_asked() {
         for text in ["", "search example.org\noptions ndots:2\n"] {

@@ -53,7 +53,8 @@ mod tests {
     /// Regression: the interface in a URL was not decoded, so members with link-local addresses found no peer.
     #[tokio::test]
     async fn an_address_may_name_its_interface() {
-        for (zone, index) in [("%25lo", 1), ("%lo", 1), ("%257", 7), ("%7", 7), ("%25", 25)] {
+        let [encoded, plain] = if cfg!(target_os = "macos") { ["%25lo0", "%lo0"] } else { ["%25lo", "%lo"] };
+        for (zone, index) in [(encoded, 1), (plain, 1), ("%257", 7), ("%7", 7), ("%25", 25)] {
             let expected: SocketAddr = format!("[fe80::1%{index}]:9").parse().unwrap();
             assert_eq!(resolve(&format!("[fe80::1{zone}]:9")).await.unwrap(), [expected]);
         }

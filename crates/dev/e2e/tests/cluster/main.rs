@@ -17,6 +17,7 @@ mod recovery;
 mod reserve;
 mod sizes;
 mod standby;
+mod upgrade;
 
 use std::time::Duration;
 

@@ -4,6 +4,7 @@ mod certificates;
 mod console;
 mod go_rules;
 mod peers;
+mod recipe;
 mod server;
 
 use std::fs;

@@ -18,7 +18,7 @@ impl Certificates {
         certificates
     }
 
-    fn none() -> Self {
+    pub(super) fn none() -> Self {
         Self(TempDir::with_prefix("etcd-e2e-").unwrap())
     }
 
@@ -33,6 +33,13 @@ impl Certificates {
     pub(super) fn renew(&self) {
         let output = Command::new(contrib_file("make-certs")).arg(self.0.path()).output().unwrap();
         assert!(output.status.success(), "make-certs: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    /// Runs `make-certs --cluster` for these members and clients. The error is its message.
+    pub(super) fn add_holders(&self, holders: &str) -> Result<(), String> {
+        let mut command = Command::new(contrib_file("make-certs"));
+        let output = command.arg("--cluster").arg(self.0.path()).args(holders.split(' ')).output().unwrap();
+        output.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&output.stderr).into())
     }
 
     /// Creates a client certificate with this common name, and returns the client flags for it.

@@ -60,6 +60,15 @@ pub(crate) struct Flags {
     /// Run one trial of the load `faults`, which sets this flag.
     #[arg(long, value_enum, hide = true)]
     pub(crate) trial: Option<Fault>,
+    /// The program of an earlier release, with which the load `safeguards` compares, too.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) earlier: Option<PathBuf>,
+    /// Run only these cells in the load `safeguards`. Give whole names or some of their words, as in `disks.free-40`.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) cells: Vec<String>,
+    /// Run one trial of the load `safeguards`, which sets this flag.
+    #[arg(long, hide = true)]
+    pub(crate) cell_trial: Option<String>,
     /// How often short loads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
@@ -123,6 +132,8 @@ pub(crate) enum LoadName {
     Failover,
     /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.
     Faults,
+    /// A grid of tight disks, cut links, restarts and moves. Fails if a cell is worse than with etcd or --earlier.
+    Safeguards,
     /// Puts and reads with authentication enabled and disabled.
     Auth,
     /// A million keys: save a snapshot, restore it, start a member from it.

@@ -6,8 +6,8 @@
 //! CPU time (see `wire`), because it shares the machine with the servers. Compare ratios and the server's CPU
 //! time per request rather than rates. The table and the plot are written to `target/bench/`.
 //!
-//! It measures one member and three members on one machine, also with the delays of a cloud. It is not a test:
-//! no figure makes it fail.
+//! It measures one member and three members on one machine, also with the delays of a cloud. No figure makes
+//! it fail; only the load `safeguards` has a verdict.
 
 mod baton;
 mod closed_loop;
@@ -56,6 +56,9 @@ fn main() -> Result<()> {
     if let Some(fault) = flags.trial {
         return runtime.block_on(load::faults::trial(&flags, fault));
     }
+    if let Some(cell) = &flags.cell_trial {
+        return runtime.block_on(load::safeguards::trial(&flags, cell));
+    }
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         // Dropping the future kills the servers.
@@ -81,6 +84,14 @@ async fn bench(flags: &Flags) -> Result<()> {
         }
     }
     let products = products(flags)?;
+    let mut verdict = Ok(());
+    if flags.wants(LoadName::Safeguards) {
+        verdict = load::safeguards::all(flags, &products).await;
+        if flags.only.len() == 1 {
+            fs::remove_dir_all(&flags.data)?;
+            return verdict;
+        }
+    }
     let results = RefCell::new(Results { products: products.len(), ..Results::default() });
     let outcome = groups(flags, &products, &results).await;
     let results = results.into_inner();
@@ -93,7 +104,7 @@ async fn bench(flags: &Flags) -> Result<()> {
         // Keep the servers' logs after a failure.
         fs::remove_dir_all(&flags.data).with_context(|| format!("remove {}", flags.data.display()))?;
     }
-    outcome
+    outcome.and(verdict)
 }
 
 fn products(flags: &Flags) -> Result<Vec<Product>> {
@@ -197,7 +208,7 @@ async fn measure(
         Comparison => load::standby::comparison(bench).await,
         Standby => load::standby::all(bench).await,
         Soak => load::soak::all(bench).await,
-        LoadName::Embedded => bail!("this load needs no server"),
+        LoadName::Embedded | LoadName::Safeguards => bail!("this load is in no group"),
         Memory => load::memory::all(bench).await,
     }?;
     if flags.shut_down { bench.server.stop("TERM").await } else { Ok(()) }

@@ -4,9 +4,9 @@
 //! can drop packets without root, trials run side by side, and the members end with their trial.
 
 mod fault;
-mod members;
+pub(super) mod members;
 mod name_server;
-mod network;
+pub(super) mod network;
 mod writer;
 
 use std::path::Path;
@@ -68,27 +68,40 @@ fn figure(gaps: &[Duration]) -> Result<Figure> {
     Ok(Figure { max: gaps.iter().max().copied(), note, ..row.median(0).context("there was no round")? })
 }
 
-/// Runs [`trial`] in a new process. The logs of the members stay in the directory of the results.
+/// Runs [`trial`] in a new process.
 async fn start_trial(bench: &Bench<'_>, fault: Fault, round: usize) -> Result<Duration> {
     let value = fault.to_possible_value().context("the fault has no name")?;
     let directory = Path::new("faults").join(format!("{}-{}-{round}", value.get_name(), bench.server.name()));
-    let data = bench.flags.data.join(&directory);
+    let (trial, program) = (["--trial", value.get_name()], bench.server.program());
+    let output = run_in_namespaces(bench.flags, trial, program, &directory, TRIAL_TIMEOUT).await?;
+    Ok(Duration::from_micros(output.parse()?))
+}
+
+/// Starts this program with the flag of a trial, and returns its output. The logs of the members stay in `directory`,
+/// below the directory of the results.
+pub(super) async fn run_in_namespaces(
+    flags: &Flags,
+    trial: [&str; 2],
+    server: &Path,
+    directory: &Path,
+    timeout: Duration,
+) -> Result<String> {
+    let data = flags.data.join(directory);
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "--net", "--pid", "--kill-child"]).arg(env::current_exe()?);
-    command.args(["--trial", value.get_name(), "--server"]).arg(bench.server.program());
-    command.arg("--data").arg(&data).arg("--out").arg(bench.flags.out.join(&directory));
+    command.args(trial).arg("--server").arg(server);
+    command.arg("--data").arg(&data).arg("--out").arg(flags.out.join(directory));
     // The path of an ordinary user lacks `tc`.
     command.env("PATH", env::var("PATH")? + ":/usr/sbin:/sbin").env("RUST_BACKTRACE", "0");
-    let output = tokio::time::timeout(TRIAL_TIMEOUT, output_of(&mut command)).await;
+    let output = tokio::time::timeout(timeout, output_of(&mut command)).await;
     // The directory is missing if the trial could not start.
     drop(fs::remove_dir_all(data));
-    Ok(Duration::from_micros(output.context("the trial did not end")??.parse()?))
+    output.context("the trial did not end")?
 }
 
 /// Runs one trial, and prints the time without writes in microseconds.
 #[expect(clippy::print_stdout, reason = "the process that started the trial reads the figure")]
 pub(crate) async fn trial(flags: &Flags, fault: Fault) -> Result<()> {
-    ensure!(std::process::id() == 1, "a trial changes mounts and routes, so it needs namespaces of its own");
     let network = Network::create(&flags.data).await?;
     let members = Members::start(flags, fault.members(), fault.flags()).await?;
     println!("{}", Box::pin(fault.measure(members, &network)).await?.as_micros());
@@ -96,7 +109,7 @@ pub(crate) async fn trial(flags: &Flags, fault: Fault) -> Result<()> {
 }
 
 /// Runs a program. If it fails, the error has its complaint in one line.
-async fn output_of(command: &mut Command) -> Result<String> {
+pub(super) async fn output_of(command: &mut Command) -> Result<String> {
     let output = command.kill_on_drop(true).output().await;
     let output = output.with_context(|| format!("run {}", command.as_std().get_program().display()))?;
     let line = |bytes| String::from_utf8_lossy(bytes).split_whitespace().collect::<Vec<_>>().join(" ");

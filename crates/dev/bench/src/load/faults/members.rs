@@ -22,7 +22,7 @@ use crate::server::Target;
 use crate::wire::Connection;
 
 /// The port at which each member listens for the others.
-pub(super) const PEER_PORT: u16 = 2380;
+pub(crate) const PEER_PORT: u16 = 2380;
 /// etcd refuses changes of the members until they have been connected for 5 s.
 const SETTLE: Duration = Duration::from_secs(6);
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -55,23 +55,9 @@ impl<'a> Members<'a> {
 
     /// Starts a member with this `--initial-cluster-state`.
     pub(super) fn spawn(&mut self, member: u8, state: &str) -> Result<()> {
-        let (name, client) = (format!("m{member}"), format!("http://{}", client_address(member)));
-        let cluster: Vec<String> =
-            (0..self.count).map(|other| format!("m{other}={}", peer_url(other))).collect();
-        let log = File::create(self.flags.out.join(format!("{name}-{state}.log")))?;
-        let mut command = Command::new("nsenter");
-        command
-            .args([&namespace(member), "env", "-i"])
-            .arg(&self.flags.server)
-            .args(["--name", &name, "--data-dir"])
-            .arg(self.flags.data.join(&name))
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &format!("http://{}:{PEER_PORT}", address(member))])
-            .args(["--initial-advertise-peer-urls", &peer_url(member)])
-            .args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", state])
-            .args(self.further)
-            .stdout(log.try_clone()?)
-            .stderr(log);
+        let log = File::create(self.flags.out.join(format!("m{member}-{state}.log")))?;
+        let mut command = command(self.flags, member, &Vec::from_iter(0..self.count), state, &[]);
+        command.args(self.further).stdout(log.try_clone()?).stderr(log);
         let conditions = Conditions::default();
         self.running.insert(member, (with_slow_syncs(&conditions.sync, || command.spawn())?, conditions));
         Ok(())
@@ -125,26 +111,48 @@ impl Drop for Members<'_> {
     }
 }
 
+/// The command that starts a member. `hosts` has the host of each member, and `variables` is the whole environment.
+pub(crate) fn command(flags: &Flags, member: u8, hosts: &[u8], state: &str, variables: &[&str]) -> Command {
+    let host = hosts[usize::from(member)];
+    let (name, client) = (format!("m{member}"), format!("http://{}", client_address(host)));
+    let cluster: Vec<String> =
+        hosts.iter().enumerate().map(|(other, host)| format!("m{other}={}", peer_url(*host))).collect();
+    let mut command = Command::new("nsenter");
+    command
+        .args([&namespace(host), "env", "-i"])
+        .args(variables)
+        .arg(&flags.server)
+        .args(["--name", &name, "--data-dir"])
+        .arg(flags.data.join(&name))
+        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+        .args(["--listen-peer-urls", &format!("http://{}:{PEER_PORT}", address(host))])
+        .args(["--initial-advertise-peer-urls", &peer_url(host)])
+        .args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", state]);
+    command
+}
+
 /// The address at which a member serves clients.
-pub(super) fn client_address(member: u8) -> SocketAddr {
+pub(crate) fn client_address(member: u8) -> SocketAddr {
     (address(member), 2379).into()
 }
 
-fn peer_url(member: u8) -> String {
-    format!("http://{}:{PEER_PORT}", host_name(member))
+/// The peer URL of the member on a host.
+pub(crate) fn peer_url(host: u8) -> String {
+    format!("http://{}:{PEER_PORT}", host_name(host))
 }
 
 /// Makes one call on a new connection.
-pub(super) async fn call(member: u8, path: &'static str, request: &impl Message) -> Result<Vec<u8>> {
+pub(crate) async fn call(member: u8, path: &'static str, request: &impl Message) -> Result<Vec<u8>> {
     closed_loop::call(&mut Connection::open(client_address(member)).await?, path, &framed(request)).await
 }
 
-async fn status(member: u8) -> Result<pb::StatusResponse> {
+/// The status of a member.
+pub(crate) async fn status(member: u8) -> Result<pb::StatusResponse> {
     unframed(&call(member, STATUS, &pb::StatusRequest {}).await?)
 }
 
 /// The id of a member.
-pub(super) async fn id(member: u8) -> Result<u64> {
+pub(crate) async fn id(member: u8) -> Result<u64> {
     Ok(status(member).await?.header.context("a status without a header")?.member_id)
 }
 
@@ -160,20 +168,24 @@ pub(super) async fn fill(member: u8, keys: u64) -> Result<()> {
 
 /// Waits until a member passes the health check at this path.
 pub(super) async fn passes(member: u8, path: &str) -> Result<()> {
-    retry(&format!("wait for {path} of m{member}"), async || {
-        let (mut socket, mut response) = (TcpStream::connect(client_address(member)).await?, String::new());
-        socket
-            .write_all(format!("GET {path} HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n").as_bytes())
-            .await?;
-        socket.read_to_string(&mut response).await?;
-        ensure!(response.starts_with("HTTP/1.1 200"), "{}", response.lines().next().unwrap_or_default());
-        Ok(())
-    })
-    .await
+    let line = format!("GET {path}");
+    retry(&format!("wait for {path} of m{member}"), async || http(member, &line, "").await).await
+}
+
+/// Sends a request; `line` has its method and path. Unless the status is 200, the error has the response in one line.
+pub(crate) async fn http(member: u8, line: &str, body: &str) -> Result<()> {
+    let (mut socket, mut response) = (TcpStream::connect(client_address(member)).await?, String::new());
+    let headers = format!("Host: bench\r\nConnection: close\r\nContent-Length: {}", body.len());
+    socket.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+    socket.read_to_string(&mut response).await?;
+    let status = response.lines().next().unwrap_or("the member closed the connection");
+    let text = response.lines().skip_while(|line| !line.is_empty());
+    ensure!(status.starts_with("HTTP/1.1 200"), "{status}{}", text.collect::<Vec<_>>().join(" "));
+    Ok(())
 }
 
 /// Repeats a step until it succeeds, for at most [`STEP_TIMEOUT`].
-pub(super) async fn retry<T>(what: &str, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn retry<T>(what: &str, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         match timeout_at(deadline, step()).await.context(what.to_owned())? {

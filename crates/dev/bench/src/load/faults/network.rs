@@ -5,18 +5,18 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tokio::net::UdpSocket;
 use tokio::process::Command;
 
 use super::{name_server, output_of};
 
 /// The number of hosts.
-pub(super) const HOSTS: u8 = 4;
+pub(crate) const HOSTS: u8 = 4;
 const ROUTER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 /// The address of a host.
-pub(super) const fn address(host: u8) -> Ipv4Addr {
+pub(crate) const fn address(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, 10 + host)
 }
 
@@ -32,11 +32,15 @@ pub(super) fn namespace(host: u8) -> String {
 
 /// The router.
 #[derive(Debug)]
-pub(super) struct Network(());
+pub(crate) struct Network(());
 
 impl Network {
     /// Creates the hosts and starts the name server.
-    pub(super) async fn create(directory: &Path) -> Result<Self> {
+    pub(crate) async fn create(directory: &Path) -> Result<Self> {
+        ensure!(
+            std::process::id() == 1,
+            "a trial changes mounts and routes, so it needs namespaces of its own"
+        );
         let used = fs::canonicalize("/etc/resolv.conf").context("find /etc/resolv.conf")?;
         // `ip` keeps its namespaces here. This also hides the machine's caches of names.
         run("mount -t tmpfs tmpfs /run").await?;
@@ -66,12 +70,26 @@ impl Network {
     }
 
     /// Drops the packets that match a selector of `ip rule`. Their sender gets no error.
-    pub(super) async fn drop_packets(&self, selector: &str) -> Result<()> {
+    pub(crate) async fn drop_packets(&self, selector: &str) -> Result<()> {
         run(&format!("ip rule add {selector} blackhole")).await
     }
 
+    /// Ends [`drop_packets`](Self::drop_packets).
+    pub(crate) async fn pass_packets(&self, selector: &str) -> Result<()> {
+        run(&format!("ip rule delete {selector} blackhole")).await
+    }
+
+    /// Returns a selector for the connections that a host opens from now on. A rule cannot see the state of a connection,
+    /// so the host gets a new range of source ports.
+    pub(crate) async fn new_connections(&self, host: u8) -> Result<String> {
+        let (first, last) = (10_000, 29_999);
+        let script = format!("echo {first} {last} >/proc/sys/net/ipv4/ip_local_port_range");
+        output_of(Command::new("nsenter").args([&namespace(host), "sh", "-c", &script])).await?;
+        Ok(format!("from {} sport {first}-{last}", address(host)))
+    }
+
     /// Drops all packets between a host and the other hosts.
-    pub(super) async fn silence(&self, host: u8) -> Result<()> {
+    pub(crate) async fn silence(&self, host: u8) -> Result<()> {
         self.drop_packets(&format!("from {}", address(host))).await?;
         self.drop_packets(&format!("to {}", address(host))).await
     }

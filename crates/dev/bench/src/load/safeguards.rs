@@ -1,0 +1,193 @@
+//! A grid of awkward situations, which finds safeguards that cause an outage.
+//!
+//! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. No cell
+//! has an expected outcome: this build must only do as well as etcd and an earlier release.
+//!
+//! Each part of the grid is one file, which [`cells`] lists.
+
+mod disks;
+mod links;
+mod outcome;
+mod probe;
+mod trial;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context, Result, ensure};
+use futures_util::future::{LocalBoxFuture, join_all};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::sleep;
+
+use self::outcome::CellOutcome;
+use self::trial::Trial;
+use super::faults::run_in_namespaces;
+use crate::flags::Flags;
+use crate::report::write_to;
+use crate::server::Product;
+
+/// A trial waits most of the time.
+const TRIALS_PER_CORE: usize = 9;
+/// The disks of the members are in memory.
+const TRIALS_MAX: usize = 24;
+/// The least time between the starts of two trials, so that their elections do not compete for the cores.
+const STAGGER: Duration = Duration::from_millis(500);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(400);
+
+/// One situation.
+trait GridCell {
+    /// The part and the place in it, separated by dots.
+    fn name(&self) -> String;
+
+    /// Starts a cluster, causes the situation, and ends its cause. Observes the same steps with every product.
+    fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>>;
+}
+
+fn cells() -> impl Iterator<Item = Box<dyn GridCell>> {
+    [links::cells(), disks::cells()].into_iter().flatten()
+}
+
+/// Whether the name has each of the dotted words of the pattern.
+fn matches(name: &str, pattern: &str) -> bool {
+    pattern.split('.').all(|wanted| name.split('.').any(|word| word == wanted))
+}
+
+/// Runs the selected cells, and prints and writes their table. Fails if the first product is worse than another.
+#[expect(clippy::print_stdout, reason = "the table is the output of the program")]
+pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
+    let mut names: Vec<String> = cells().map(|cell| cell.name()).collect();
+    for pattern in &flags.cells {
+        let is_known = names.iter().any(|name| matches(name, pattern));
+        ensure!(is_known, "no cell matches {pattern}; the cells are:\n{}", names.join("\n"));
+    }
+    names.retain(|name| flags.cells.is_empty() || flags.cells.iter().any(|pattern| matches(name, pattern)));
+    let mut products = products.to_vec();
+    products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
+    let places = Semaphore::new((thread::available_parallelism()?.get() * TRIALS_PER_CORE).min(TRIALS_MAX));
+    let grid = Grid { flags, products, places, start: Mutex::new(()) };
+    let rows = join_all(names.iter().map(|name| grid.judge(name))).await;
+
+    let (table, path) = (grid.table(&rows), flags.out.join("safeguards.md"));
+    println!("{table}");
+    fs::write(&path, table).with_context(|| format!("write {}", path.display()))?;
+    let failed = rows.iter().filter(|row| row.has_failed).count();
+    ensure!(
+        failed == 0,
+        "{failed} of {} cells are worse or not measured; see {}",
+        rows.len(),
+        path.display()
+    );
+    Ok(())
+}
+
+/// Runs one trial, and prints its outcome.
+#[expect(clippy::print_stdout, reason = "the process that started the trial reads the outcome")]
+pub(crate) async fn trial(flags: &Flags, name: &str) -> Result<()> {
+    let cell = cells().find(|cell| cell.name() == name).context("there is no such cell")?;
+    let mut trial = Trial::new(flags).await?;
+    cell.run(&mut trial).await?;
+    println!("{}", trial.finish().await?.encode());
+    Ok(())
+}
+
+/// The line of a cell in the table.
+struct GridRow {
+    line: String,
+    has_failed: bool,
+}
+
+struct Grid<'a> {
+    flags: &'a Flags,
+    products: Vec<Product>,
+    places: Semaphore,
+    start: Mutex<()>,
+}
+
+impl Grid<'_> {
+    /// A cell fails only if it fails twice, because elections and a busy machine add chance to each product's outcome.
+    #[expect(clippy::print_stderr, reason = "progress messages go to the terminal")]
+    async fn judge(&self, name: &str) -> GridRow {
+        // There may be no logs of an earlier run.
+        drop(fs::remove_dir_all(self.flags.out.join(directory(name))));
+        let mut outcomes = self.run(name, 1).await;
+        let (mut verdict, mut has_failed) = ("ok".to_owned(), false);
+        if let Some(first) = self.complaint(&outcomes) {
+            eprintln!("{name} will run again: {first}");
+            outcomes = self.run(name, 2).await;
+            (verdict, has_failed) = match self.complaint(&outcomes) {
+                Some(second) => (format!("**FAILED**: {second}"), true),
+                None => (format!("ok in run 2; run 1: {first}"), false),
+            };
+        }
+        let columns: Vec<String> = outcomes
+            .iter()
+            .map(|outcome| outcome.as_ref().map_or_else(|_| "?".to_owned(), CellOutcome::summary))
+            .collect();
+        let line = format!("| {name} | {} | {verdict} |", columns.join(" | "));
+        eprintln!("{line}");
+        GridRow { line, has_failed }
+    }
+
+    async fn run(&self, name: &str, run: u8) -> Vec<Result<CellOutcome>> {
+        join_all(self.products.iter().map(async |product| {
+            let _place = self.places.acquire().await?;
+            let turn = self.start.lock().await;
+            sleep(STAGGER).await;
+            drop(turn);
+            let (directory, trial) =
+                (directory(name).join(format!("{}-{run}", product.name)), ["--cell-trial", name]);
+            let output = run_in_namespaces(self.flags, trial, &product.program, &directory, TRIAL_TIMEOUT);
+            CellOutcome::decode(&output.await?)
+        }))
+        .await
+    }
+
+    fn complaint(&self, outcomes: &[Result<CellOutcome>]) -> Option<String> {
+        let complaint = |(Product { name, .. }, outcome): (&Product, &Result<CellOutcome>)| match outcome {
+            Err(error) => Some(format!("{name} not measured ({error:#})")),
+            Ok(other) => {
+                Some(format!("worse than {name} ({})", outcomes[0].as_ref().ok()?.worse_than(other)?))
+            }
+        };
+        let complaints: Vec<String> = self.products.iter().zip(outcomes).filter_map(complaint).collect();
+        (!complaints.is_empty()).then(|| complaints.join(", "))
+    }
+
+    fn table(&self, rows: &[GridRow]) -> String {
+        let names: Vec<&str> = self.products.iter().map(|product| product.name.as_str()).collect();
+        let mut text =
+            format!("| cell | {} | verdict |\n|{}\n", names.join(" | "), "---|".repeat(names.len() + 2));
+        for row in rows {
+            write_to(&mut text, format_args!("{}\n", row.line));
+        }
+        text.push('\n');
+        for Product { name, program, .. } in &self.products {
+            write_to(&mut text, format_args!("- {name} is `{}`.\n", program.display()));
+        }
+        let logs = self.flags.out.join(directory("CELL"));
+        write_to(
+            &mut text,
+            format_args!("- The logs are in `{}`. Read `steps.log` first.\n", logs.display()),
+        );
+        text
+    }
+}
+
+fn directory(cell: &str) -> PathBuf {
+    Path::new("safeguards").join(cell)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_cell_selects_only_that_cell() {
+        let names: Vec<String> = cells().map(|cell| cell.name()).collect();
+        for pattern in &names {
+            assert_eq!(names.iter().filter(|name| matches(name, pattern)).count(), 1, "{pattern}");
+        }
+        assert!(matches("disks.sole.free-16.data-0", "disks.data-0"));
+    }
+}

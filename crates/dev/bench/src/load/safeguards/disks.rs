@@ -1,0 +1,173 @@
+//! The part `disks`: members × free disk space × data. Sizes are in MiB.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use api::etcdserverpb as pb;
+use futures_util::future::LocalBoxFuture;
+use tokio::time::sleep;
+
+use super::GridCell;
+use super::trial::{ROOMY, Trial};
+use crate::closed_loop::{self, Numbered, Shape, Until};
+use crate::load::faults::members::{call, client_address, retry, status};
+use crate::messages::{self, COMPACT, PUT, frame};
+use crate::server::Target;
+
+/// Less than the data, a little more, and several times as much.
+const FREE: [u64; 3] = [16, 40, 120];
+const DATA: [u64; 2] = [0, 32];
+const LAYOUTS: [(&str, Layout); 5] = [
+    ("returns", Layout::Returns),
+    ("learner", Layout::Learner),
+    ("one-tight", Layout::OneTight),
+    ("three", Layout::Three),
+    ("sole", Layout::Sole),
+];
+const VALUE_BYTES: usize = 32 << 10;
+const VALUES_PER_MIB: u64 = (1 << 20) / VALUE_BYTES as u64;
+/// The time for a member to notice its free space.
+const NOTICE: Duration = Duration::from_millis(1500);
+
+/// The members, and which of their disks are tight.
+#[derive(Debug, Clone, Copy)]
+enum Layout {
+    /// A sole member, which restarts.
+    Sole,
+    /// Three members with tight disks. A follower restarts.
+    Three,
+    /// One follower has a tight disk, and the other restarts.
+    OneTight,
+    /// A follower misses the data and returns with a tight disk. Then the other follower restarts.
+    Returns,
+    /// A learner joins a sole member and is promoted. Both have tight disks.
+    Learner,
+}
+
+pub(super) fn cells() -> Vec<Box<dyn GridCell>> {
+    let mut cells: Vec<Box<dyn GridCell>> = vec![Box::new(RewriteCell { size: 512, data: 60 })];
+    for layout in LAYOUTS {
+        for free in FREE {
+            for data in DATA {
+                cells.push(Box::new(DiskCell { layout, free, data }));
+            }
+        }
+    }
+    cells
+}
+
+struct DiskCell {
+    layout: (&'static str, Layout),
+    free: u64,
+    data: u64,
+}
+
+impl GridCell for DiskCell {
+    fn name(&self) -> String {
+        format!("disks.{}.free-{}.data-{}", self.layout.0, self.free, self.data)
+    }
+
+    fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let layout = self.layout.1;
+            trial.found(if matches!(layout, Layout::Sole | Layout::Learner) { 1 } else { 3 }).await?;
+            let [leader, follower, third] = trial.roles().await?;
+            if matches!(layout, Layout::Returns) {
+                trial.stop(follower).await?;
+            }
+            for mib in 0..self.data {
+                retry("write the data", async || write_mib(leader, mib).await).await?;
+            }
+            let tight = match layout {
+                Layout::Sole => vec![leader],
+                Layout::Three => vec![leader, follower, third],
+                Layout::OneTight | Layout::Returns => vec![follower],
+                Layout::Learner => vec![leader, trial.add_learner().await?],
+            };
+            self.tighten(trial, &tight).await?;
+            if let (Layout::Returns | Layout::Learner, Some(absent)) = (layout, tight.last()) {
+                trial.start(*absent)?;
+                sleep(NOTICE).await;
+            }
+            trial.observe("tight").await?;
+            if matches!(layout, Layout::Learner) {
+                trial.promote(tight[1]).await?;
+                trial.observe("promoted").await?;
+            } else {
+                trial.restart(third, "member").await?;
+            }
+            for member in &tight {
+                trial.resize(*member, ROOMY).await?;
+            }
+            trial.revive()?;
+            for member in tight {
+                trial.promote(member).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl DiskCell {
+    /// Shrinks the disks twice, because another program would also take the space that a member gives back.
+    async fn tighten(&self, trial: &Trial<'_>, members: &[u8]) -> Result<()> {
+        for _ in 0..2 {
+            sleep(NOTICE).await;
+            for &member in members {
+                let disk = rustix::fs::statvfs(trial.disk(member))?;
+                trial
+                    .resize(member, (disk.f_blocks - disk.f_bfree) * disk.f_frsize + (self.free << 20))
+                    .await?;
+            }
+        }
+        sleep(NOTICE).await;
+        Ok(())
+    }
+}
+
+/// A sole member on a small disk, whose data is rewritten and compacted five times. No put may fail.
+struct RewriteCell {
+    size: u64,
+    data: u64,
+}
+
+impl GridCell for RewriteCell {
+    fn name(&self) -> String {
+        format!("disks.rewrites.size-{}.data-{}", self.size, self.data)
+    }
+
+    fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            trial.found(1).await?;
+            trial.resize(0, self.size << 20).await?;
+            let mut has_succeeded = true;
+            for pass in 0..=5 {
+                has_succeeded = has_succeeded && self.rewrite().await.is_ok();
+                trial.record(&format!("pass-{pass}"), has_succeeded)?;
+            }
+            trial.observe("rewritten").await?;
+            trial.resize(0, ROOMY).await
+        })
+    }
+}
+
+impl RewriteCell {
+    async fn rewrite(&self) -> Result<()> {
+        for mib in 0..self.data {
+            write_mib(0, mib).await?;
+        }
+        let revision = status(0).await?.header.context("a status without a header")?.revision;
+        call(0, COMPACT, &pb::CompactionRequest { revision, physical: true }).await.map(drop)
+    }
+}
+
+/// Puts the MiB with this number. Its values do not compress.
+async fn write_mib(host: u8, mib: u64) -> Result<()> {
+    let load = Numbered::new(0, |number, out: &mut Vec<u8>| {
+        let number = mib * VALUES_PER_MIB + number;
+        frame(&messages::put(messages::hot_key(number), messages::value_of(number, VALUE_BYTES)), out);
+    });
+    let shape = Shape { path: PUT, in_flight: 16, until: Until::Requests(VALUES_PER_MIB) };
+    let target = Target { address: client_address(host), token: None };
+    closed_loop::run_over(&[target], 1, shape, &load.into()).await.map(drop)
+}

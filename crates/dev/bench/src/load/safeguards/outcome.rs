@@ -1,0 +1,109 @@
+//! What a trial has observed, and when that is worse than another trial.
+
+use anyhow::{Context, Result, bail};
+
+/// The state of a cluster after one step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Observation {
+    /// The name of the step, without spaces or colons.
+    pub(super) step: String,
+    /// The number of members that should run.
+    pub(super) started: usize,
+    /// The number of members that take writes.
+    pub(super) writing: usize,
+    /// Whether `/health` passes at exactly those members.
+    pub(super) is_health_true: bool,
+}
+
+/// The outcome of a cell for one product.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct CellOutcome {
+    pub(super) steps: Vec<Observation>,
+    /// The state after the cause has ended.
+    pub(super) end: Observation,
+}
+
+impl CellOutcome {
+    fn observations(&self) -> impl Iterator<Item = &Observation> {
+        self.steps.iter().chain([&self.end])
+    }
+
+    fn false_health(&self) -> Option<&Observation> {
+        self.observations().find(|seen| !seen.is_health_true)
+    }
+
+    /// Names the first respect in which this outcome is worse. A better step does not make up for a worse one.
+    pub(super) fn worse_than(&self, other: &Self) -> Option<String> {
+        let mut pairs = self.observations().zip(other.observations());
+        if let Some((ours, theirs)) = pairs.find(|(ours, theirs)| ours.writing < theirs.writing) {
+            return Some(format!("{}: {} write, not {}", ours.step, ours.writing, theirs.writing));
+        }
+        let seen = self.false_health().filter(|_| other.false_health().is_none())?;
+        Some(format!("{}: health is false", seen.step))
+    }
+
+    /// The text in the table.
+    pub(super) fn summary(&self) -> String {
+        let writes = if self.steps.iter().any(|seen| seen.writing == 0) {
+            "WRITES STOP"
+        } else if self.steps.iter().any(|seen| seen.writing < seen.started) {
+            "some write"
+        } else {
+            "all write"
+        };
+        let recovery = if self.end.writing == self.end.started { "recovers" } else { "NO RECOVERY" };
+        let health = if self.false_health().is_none() { "true health" } else { "FALSE HEALTH" };
+        format!("{writes}, {recovery}, {health}")
+    }
+
+    /// The line that the process of a trial prints.
+    pub(super) fn encode(&self) -> String {
+        let word = |Observation { step, started, writing, is_health_true }: &Observation| {
+            format!("{step}:{started}:{writing}:{is_health_true}")
+        };
+        self.observations().map(word).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Reverses [`encode`](Self::encode).
+    pub(super) fn decode(line: &str) -> Result<Self> {
+        let observation = |word: &str| {
+            let [step, started, writing, health] = word.split(':').collect::<Vec<_>>()[..] else {
+                bail!("the trial printed {line}");
+            };
+            let (started, writing) = (started.parse()?, writing.parse()?);
+            Ok(Observation { step: step.to_owned(), started, writing, is_health_true: health.parse()? })
+        };
+        let mut steps = line.split_whitespace().map(observation).collect::<Result<Vec<_>>>()?;
+        Ok(Self { end: steps.pop().context("the trial printed nothing")?, steps })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_writers_at_any_step_and_false_health_are_worse() {
+        let other = CellOutcome::decode("cut:3:2:true down:2:0:true end:3:3:true").unwrap();
+        for (line, expected) in [
+            ("cut:3:2:true down:2:0:true end:3:3:true", None),
+            ("cut:3:3:true down:2:2:true end:3:3:true", None),
+            ("cut:3:0:true down:2:2:true end:3:3:true", Some("cut: 0 write, not 2")),
+            ("cut:3:3:true down:2:2:true end:3:2:true", Some("end: 2 write, not 3")),
+            ("cut:3:2:true down:2:0:false end:3:3:true", Some("down: health is false")),
+        ] {
+            let outcome = CellOutcome::decode(line).unwrap();
+            assert_eq!(outcome.encode(), line);
+            assert_eq!(outcome.worse_than(&other).as_deref(), expected);
+            assert_eq!(outcome.worse_than(&outcome), None);
+        }
+    }
+
+    #[test]
+    fn the_summary_has_the_worst_step() {
+        let summary = |line| CellOutcome::decode(line).unwrap().summary();
+        assert_eq!(summary("a:3:3:true end:3:2:true"), "all write, NO RECOVERY, true health");
+        assert_eq!(summary("a:3:2:false b:2:2:true end:3:3:true"), "some write, recovers, FALSE HEALTH");
+        assert_eq!(summary("a:3:2:true b:2:0:true end:3:3:true"), "WRITES STOP, recovers, true health");
+    }
+}

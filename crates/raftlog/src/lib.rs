@@ -138,7 +138,7 @@ pub use config::{Config, Member};
 #[deprecated(note = "renamed to `RequestHandler`")]
 pub use dial::RequestHandler as Answer;
 pub use dial::{Dial, Io, RequestHandler, Tcp, Tls};
-pub use disk_space::{clear_snapshots, received_snapshot_bytes};
+pub use disk_space::{clear_snapshots, free_disk_bytes, received_snapshot_bytes};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use host::Host;
 pub use leader::leadership::Leadership;

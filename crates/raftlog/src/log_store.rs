@@ -241,6 +241,11 @@ impl LogStore {
         }))
     }
 
+    /// The size of the files that purging can free.
+    pub(crate) fn file_bytes(&self) -> Result<usize> {
+        Ok(self.shared.disk.tables()?.iter().map(|(_, size)| size).sum())
+    }
+
     /// Deletes all files of purged entries, and returns when their space is free.
     pub(crate) async fn free_purged(&self) -> Result<()> {
         let disk = Arc::clone(&self.shared.disk);

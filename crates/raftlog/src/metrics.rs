@@ -234,11 +234,18 @@ pub(crate) struct LogMetrics {
     syncs: Durations,
     bytes: AtomicU64,
     changes: AtomicU64,
+    /// The index of the last snapshot that was offered, and the disk space that was missing for it.
+    offer: Mutex<(u64, u64)>,
 }
 
 impl Default for LogMetrics {
     fn default() -> Self {
-        Self { syncs: Durations::new(BOUNDS), bytes: AtomicU64::new(0), changes: AtomicU64::new(0) }
+        Self {
+            syncs: Durations::new(BOUNDS),
+            bytes: AtomicU64::new(0),
+            changes: AtomicU64::new(0),
+            offer: Mutex::default(),
+        }
     }
 }
 
@@ -247,6 +254,16 @@ impl LogMetrics {
         self.syncs.add(elapsed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.changes.fetch_add(changes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn offered(&self, index: u64, missing_bytes: u64) {
+        *self.offer.lock().unwrap_or_else(PoisonError::into_inner) = (index, missing_bytes);
+    }
+
+    /// The space that is missing for a snapshot, unless another leader's entries have replaced the snapshot.
+    pub(crate) fn snapshot_missing_bytes(&self, applied: u64) -> u64 {
+        let (index, missing_bytes) = *self.offer.lock().unwrap_or_else(PoisonError::into_inner);
+        if applied < index { missing_bytes } else { 0 }
     }
 
     pub(crate) fn fsync(&self) -> Histogram {

@@ -364,7 +364,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let dir = snapshot::Outgoing { host: self.log.host(), dir };
         let (state, handler) = (&snapshot.snapshot, &*self.handler);
         let sent = snapshot::send(&self.links, handler, &self.lag, self.target, vote, state, dir);
-        let sent = self.links.snapshots_sent.count(self.target, sent);
+        let sent = snapshot::with_backoff(Box::pin(self.links.snapshots_sent.count(self.target, sent)));
         tokio::select! {
             sent = sent => match sent {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),

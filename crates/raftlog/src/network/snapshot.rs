@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,7 +30,9 @@ use super::links::{self, Links, Purpose};
 use super::wire::{self, FileRecord, PingMessage, SnapshotDone, SnapshotHave, SnapshotOffer, SnapshotPiece};
 use crate::application::LogId;
 use crate::dial::RequestHandler;
+use crate::disk_space::free_disk_bytes;
 use crate::log_store::lag::Lag;
+use crate::metrics::LogMetrics;
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{self, Vote};
@@ -85,14 +88,7 @@ pub(crate) async fn send(
         files: files.clone(),
         application: handler.offer(),
     };
-    let have: SnapshotHave = match links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, offer).await {
-        Err(status) if status.code() == Code::ResourceExhausted => {
-            drop((transfer, outgoing));
-            tokio::time::sleep(NO_ROOM_BACKOFF).await;
-            return Err(status);
-        }
-        have => have?,
-    };
+    let have: SnapshotHave = links.unary(to, Purpose::Bulk, wire::SNAPSHOT_OFFER, offer).await?;
     let (reader, read) = mpsc::channel(PIECES_WAITING);
     let reading = async move { read_files(host, &from, &files, &have.bytes, &reader).await };
     let reading = async {
@@ -115,6 +111,17 @@ pub(crate) async fn send(
     let ((), (), done) = tokio::try_join!(reading, pass_on(read, sender), sending)?;
     transfer.arrived();
     Ok(done.into_inner().vote.ok_or_else(|| wire::malformed("vote"))?.into_vote())
+}
+
+/// Pauses after a transfer that the receiver had no room for. The leader keeps neither files nor entries for it meanwhile.
+pub(crate) async fn with_backoff(
+    transfer: impl Future<Output = Result<Vote, Status>>,
+) -> Result<Vote, Status> {
+    let sent = transfer.await;
+    if sent.as_ref().is_err_and(|status| status.code() == Code::ResourceExhausted) {
+        tokio::time::sleep(NO_ROOM_BACKOFF).await;
+    }
+    sent
 }
 
 /// Passes on the chunks as long as the receiver reads them. After the last one it may take any time to
@@ -235,11 +242,12 @@ pub(crate) struct Incoming {
     pub(crate) host: Host,
     dir: PathBuf,
     offer: Option<(u64, SnapshotOffer)>,
+    metrics: Arc<LogMetrics>,
 }
 
 impl Incoming {
-    pub(crate) fn new(host: Host, dir: PathBuf) -> Self {
-        Self { host, dir, offer: None }
+    pub(crate) fn new(host: Host, dir: PathBuf, metrics: Arc<LogMetrics>) -> Self {
+        Self { host, dir, offer: None, metrics }
     }
 
     /// The directory of the files.
@@ -297,14 +305,14 @@ impl Incoming {
         let have = SnapshotHave { bytes: offer.files.iter().map(length).collect() };
         let missing = offer.files.iter().zip(&have.bytes).map(|(file, have)| file.size.saturating_sub(*have));
         let needed = missing.fold(MARGIN_BYTES, u64::saturating_add);
-        // A file system that does not tell counts as empty.
-        let free = rustix::fs::statvfs(&self.dir)
-            .map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        if needed > free {
+        let lacking = free_disk_bytes(&self.dir).map_or(0, |free| needed.saturating_sub(free));
+        let last = offer.meta().ok().and_then(|meta| meta.last_log_id);
+        self.metrics.offered(last.map_or(0, |last| types::from_raft(&last).index), lacking);
+        if lacking > 0 {
             self.discard();
             return Err(Status::resource_exhausted(format!(
                 "the member needs {} MiB more free disk space to receive the snapshot; enlarge its disk",
-                (needed - free).div_ceil(1 << 20)
+                lacking.div_ceil(1 << 20)
             )));
         }
         self.offer = Some((from, offer));
@@ -462,7 +470,7 @@ mod tests {
     #[tokio::test]
     async fn received_files_are_identical() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let (files, pieces) = pieces_of(from.path(), vec![]);
         let have = incoming.accept(1, offer(files)).unwrap();
         assert_eq!(have.bytes, [0, 0, 0]);
@@ -473,7 +481,7 @@ mod tests {
     #[tokio::test]
     async fn an_interrupted_transfer_is_resumed() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         pieces.truncate(2);
@@ -489,7 +497,7 @@ mod tests {
     #[tokio::test]
     async fn after_a_wrong_checksum_the_next_transfer_starts_over() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         let mut data = pieces[1].data.to_vec();
@@ -503,7 +511,7 @@ mod tests {
     #[tokio::test]
     async fn a_transfer_from_another_sender_starts_over() {
         let (from, to) = (outgoing(), tempfile::tempdir().unwrap());
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let (files, mut pieces) = pieces_of(from.path(), vec![]);
         incoming.accept(1, offer(files.clone())).unwrap();
         pieces.truncate(1);
@@ -531,7 +539,7 @@ mod tests {
     #[test]
     fn a_file_outside_the_directory_is_refused() {
         let to = tempfile::tempdir().unwrap();
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         for name in ["../x", "/etc/x", "..", "", "a/../../b", "a//b", "a/"] {
             let file = FileRecord { name: name.to_owned(), size: 1 };
             assert!(incoming.accept(1, offer(vec![file])).is_err(), "{name:?}");
@@ -541,7 +549,7 @@ mod tests {
     #[test]
     fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
         let to = tempfile::tempdir().unwrap();
-        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"));
+        let mut incoming = Incoming::new(Host::REAL, to.path().join("incoming"), Arc::default());
         let files = ["a", "b"].map(|name| FileRecord { name: name.to_owned(), size: 1 << 63 });
         assert_eq!(incoming.accept(1, offer(files.into())).unwrap_err().code(), Code::ResourceExhausted);
         assert!(!incoming.dir().exists());

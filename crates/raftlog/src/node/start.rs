@@ -335,7 +335,7 @@ impl NodeContext {
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
     ) -> PeerService {
-        let incoming = Incoming::new(self.host, self.snapshot_dir.join(INCOMING));
+        let incoming = Incoming::new(self.host, self.snapshot_dir.join(INCOMING), failover.log.metrics());
         PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,

@@ -143,7 +143,8 @@ pub struct Config {
     pub quota_backend_bytes: Option<u64>,
     /// Whether a NOSPACE alarm is disarmed automatically when there is room in the quota again.
     pub quota_auto_disarm: bool,
-    /// The free disk space, in bytes, below which only deletes and compactions are accepted; 0 for none.
+    /// The free disk space, in bytes, below which only deletes and compactions are accepted; 0 for none. A small
+    /// store keeps less, unless the value is above the default.
     pub disk_reserve_bytes: u64,
     /// The interval at which the leader checks whether a downgrade is complete; 0 for never.
     pub downgrade_check_time: Duration,

@@ -1,6 +1,7 @@
 //! Background work: auto-compaction, flushes, lease expiry, and monitoring of the quota and the disk space.
 
 pub(crate) mod auto_compaction;
+pub(crate) mod disk_reports;
 pub(crate) mod flush;
 pub(crate) mod leases;
 pub(crate) mod rewrite;

@@ -534,6 +534,18 @@ pub struct MemberStatus {
     #[prost(uint32, tag = "7")]
     pub leader_priority: u32,
 }
+/// Follows a PeerResponse with a MemberStatus in the same bytes, so PeerResponse must not use these numbers. Older versions
+/// neither send nor read it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// The disk space that would end the member's warning; 0 if there is no warning.
+    #[prost(uint64, tag = "100")]
+    pub missing_bytes: u64,
+    /// The disk space that the member lacks for a snapshot that it has refused.
+    #[prost(uint64, tag = "101")]
+    pub snapshot_missing_bytes: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppliedHash {
     #[prost(uint64, tag = "1")]

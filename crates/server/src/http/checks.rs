@@ -63,7 +63,9 @@ impl Check {
 
     async fn failure(&self, server: &GrpcServer) -> Option<String> {
         let member = &server.member;
+        let obstacle = member.disk.last().obstacle();
         match self.kind {
+            CheckKind::LinearizableRead if obstacle.is_some() => obstacle,
             _ if self.probe == "readyz" && !member.signals.is_ready() => {
                 Some(super::health::STARTING.to_owned())
             }

@@ -51,6 +51,9 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     if server.node.leadership().borrow().leader.is_none() {
         return "RAFT NO LEADER".to_owned();
     }
+    if let Some(obstacle) = server.member.disk.last().obstacle() {
+        return obstacle;
+    }
     if !server.member.signals.is_ready() {
         return STARTING.to_owned();
     }

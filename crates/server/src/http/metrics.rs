@@ -190,6 +190,23 @@ fn store(page: &mut Page, server: &GrpcServer, watches: watch::Stats) {
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Live bytes.", live);
     let size = server.member.backend.get().size().map_or(0, |size| size.total_bytes);
     page.gauge("etcd_rs_state_bytes", "Size of the state's files and write buffers.", size);
+    let disk = server.member.disk.last();
+    page.gauge("etcd_rs_disk_free_bytes", "Disk space that the member can use.", disk.free());
+    page.gauge(
+        "etcd_rs_disk_missing_bytes",
+        "Disk space that would end the warning of low space.",
+        disk.decision.missing,
+    );
+    page.gauge(
+        "etcd_rs_disk_full",
+        "Whether the disk has no room for puts.",
+        u64::from(server.member.disk.is_scarce()),
+    );
+    page.gauge(
+        "etcd_rs_snapshot_missing_bytes",
+        "Disk space that the member waits for to receive a snapshot.",
+        disk.facts.snapshot_missing,
+    );
     let cache = reader.cache_stats();
     page.gauge("etcd_rs_value_cache_bytes", "Memory used by cached values.", cache.bytes);
     page.gauge("etcd_rs_value_cache_limit_bytes", "Budget for cached values.", cache.bytes_max);

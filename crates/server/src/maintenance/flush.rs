@@ -30,7 +30,7 @@ pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>
         rewriter.step(member)?;
         let backend = member.backend.get();
         let size = backend.size()?;
-        if is_due(size, before) && !member.disk.is_scarce() {
+        if is_due(size, before) && member.disk.decide_for(size, member.reader.live_bytes()).can_flush {
             backend.flush()?;
         }
         before = size.unflushed_bytes;

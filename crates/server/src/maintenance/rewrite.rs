@@ -18,8 +18,7 @@ use crate::state::MemberState;
 pub(crate) fn tables(member: &MemberState, _rewriting: OwnedMutexGuard<()>) -> backend::Result<bool> {
     let backend = member.backend.get();
     let (size, live) = (backend.size()?, member.reader.live_bytes());
-    // Small records take more space in a file than they count.
-    if !member.disk.can_rewrite(size, live + live / 2) {
+    if !member.disk.decide_for(size, live).can_rewrite {
         return Ok(false);
     }
     let before = size.total_bytes;
@@ -46,9 +45,10 @@ impl Rewriter {
     pub(super) fn step(&mut self, member: &MemberState) -> backend::Result<()> {
         let backend = member.backend.get();
         let (size, live) = (backend.size()?, member.reader.live_bytes());
-        backend.pause_compactions(member.disk.pauses_compactions(size))?;
+        let decision = member.disk.decide_for(size, live);
+        backend.pause_compactions(decision.pauses_compactions)?;
         let compacted = Some(member.compactions.last_finished());
-        if member.disk.is_short()
+        if decision.rewrites
             && compacted != self.rewritten
             && backend.uncompressed_bytes()? > live + live / 100
             && let Ok(rewriting) = Arc::clone(&member.disk.rewriting).try_lock_owned()

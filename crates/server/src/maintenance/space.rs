@@ -1,16 +1,11 @@
 //! Monitors the quota and the disk space: warns before they are exhausted, raises the NOSPACE alarm, and
 //! disarms it when there is space again.
 //!
-//! In etcd, NOSPACE stays until a client disarms it. Here the member that raised it because of its quota or
-//! disk also disarms it. It does so once a tenth of the quota is free, so that the next put does not raise it
-//! again, and either the disk space is no longer [scarce](crate::state::disk) or the cluster has a quorum
-//! without this member again. An alarm raised by a client is only disarmed by a client. The leader disarms
-//! the alarms of removed members.
-//!
-//! A member with a full disk stops, and the others continue without it. So the alarm is only raised for a
-//! full disk if they would have no quorum. Before that, the member gives up the entries that its log keeps for
-//! other members. A learner raises no alarm, because the cluster does not depend on it.
+//! In etcd, NOSPACE stays until a client disarms it. Here that holds only for an alarm that a client has raised. This
+//! module collects the facts for the [policy](crate::state::disk::policy), and carries out its decisions. It runs
+//! before the member is ready, because catching up needs disk space, too.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +13,14 @@ use ::state::Command;
 use api::etcdserverpb::AlarmType;
 use api::internal::QuotaAlarm;
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use raftlog::Node;
+use tokio::time::Instant;
 
-use crate::cluster::peer_client::PeerClient;
+use super::disk_reports;
 use crate::state::MemberState;
-use crate::state::disk::Room;
+use crate::state::disk::DiskCheck;
+use crate::state::disk::policy::{Facts, Level, Peer};
 
 /// How often the quota and the disk are checked.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +33,8 @@ const WANTED_INTERVAL: Duration = Duration::from_millis(2);
 /// Log a warning when this percentage of the quota is used, and again only after usage was below the second
 /// one.
 const WARN_PERCENT: (u64, u64) = (80, 70);
+/// How often the warning about the disk is repeated.
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The limit of the log's files. The kept entries alone could take gigabytes, which each start reads.
 const LOG_KIB_MAX: usize = 512 << 10;
@@ -55,27 +55,37 @@ pub(crate) async fn limit_log(host: host::Host, node: Node) {
 
 /// Monitors the quota and the disk space of this member.
 pub(crate) struct Space {
-    pub(crate) member: Arc<MemberState>,
-    pub(crate) node: Node,
-    pub(crate) peer_client: PeerClient,
+    member: Arc<MemberState>,
+    node: Node,
+    /// The levels of the other members that apply entries, as last reported.
+    levels: BTreeMap<u64, Level>,
+    absent_since: Option<Instant>,
+    warned: Option<Instant>,
 }
 
 impl Space {
+    pub(crate) fn new(member: Arc<MemberState>, node: Node) -> Self {
+        Self { member, node, levels: BTreeMap::new(), absent_since: None, warned: None }
+    }
+
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
-    pub(crate) async fn watch(self, disarms: bool) {
+    pub(crate) async fn watch(mut self, disarms: bool) {
         let (mut warning, mut applied) = (Warning::default(), self.node.applied());
-        let mut due = self.member.clock.now() + INTERVAL;
+        let mut due = Instant::now() + INTERVAL;
         loop {
-            let room = self.check_disk().await;
-            if self.member.clock.now() >= due {
+            let is_due = Instant::now() >= due;
+            let check = self.check_disk(is_due).await;
+            if is_due {
                 self.check_quota(&mut warning);
-                if disarms {
-                    self.disarm().await;
+                if let Some(check) = check.as_ref().filter(|_| disarms) {
+                    self.disarm(&check.decision.disarms).await;
                 }
-                due = self.member.clock.now() + INTERVAL;
+                due = Instant::now() + INTERVAL;
             }
-            let is_scarce = self.member.disk.is_scarce();
-            let is_near = room.is_some_and(|room| room.spare < Some(NEAR_BYTES)) && !is_scarce;
+            let is_refusing =
+                self.member.disk.is_scarce() && self.member.alarms.is_raised(AlarmType::Nospace);
+            let is_near = check.is_some_and(|check| check.free().min(check.decision.spare) < NEAR_BYTES)
+                && !is_refusing;
             // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
             let has_written = async {
                 tokio::time::sleep(NEAR_INTERVAL).await;
@@ -83,9 +93,9 @@ impl Space {
             };
             tokio::select! {
                 () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
-                Ok(()) = has_written, if is_scarce && self.member.alarms.is_raised(AlarmType::Nospace) => {}
+                Ok(()) = has_written, if is_refusing => {}
                 () = self.member.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
-                () = self.member.signals.quota_exceeded.notified() => {
+                () = self.member.signals.quota_exceeded.notified(), if self.member.signals.is_ready() => {
                     // There may be space again, for example after replaying old entries.
                     if self.member.quota.exceeded() {
                         raise_no_space(&self.member).await;
@@ -96,56 +106,101 @@ impl Space {
     }
 
     /// Measures the disk, raises the alarm if necessary, and admits the requests that fit.
-    async fn check_disk(&self) -> Option<Room> {
-        let disk = &self.member.disk;
-        let mut room = self.measure().await?;
-        if room.shrinks_log {
-            if let Err(error) = self.node.shrink_log().await {
+    async fn check_disk(&mut self, is_due: bool) -> Option<DiskCheck> {
+        self.absent_since = self.node.misses_member().then(|| self.absent_since.unwrap_or_else(Instant::now));
+        let mut check = self.measure().await?;
+        if let Some(log_max) = check.decision.log_max {
+            if let Err(error) = self.node.shrink_log_to(usize::try_from(log_max).unwrap_or(usize::MAX)).await
+            {
                 tracing::warn!(%error, "cannot free the disk space of the log");
             }
-            room = self.measure().await?;
+            check = self.measure().await?;
         }
-        disk.record(room);
-        if disk.is_scarce() && !self.member.alarms.is_raised(AlarmType::Nospace) {
-            if !self.is_indispensable().await {
-                disk.admit_all();
-                return Some(room);
-            }
+        let DiskCheck { facts, decision, .. } = &check;
+        let is_worse = decision.level > self.member.disk.last().decision.level.max(Level::Short);
+        // Of two members that fill up together, at least one sees the other's level, because each records before it asks.
+        self.member.disk.record(&check);
+        if is_worse || decision.raises || is_due && (decision.level > Level::Ample || facts.has_alarm) {
+            self.levels = self.ask(&facts.peers).await;
+            // A new measurement would count the log's growth, without a chance to shrink it.
+            check = check.with_peers(self.peers());
+            self.member.disk.record(&check);
+        } else if is_due {
+            self.levels.clear();
+        }
+        self.warn(&check);
+        if check.decision.raises {
             tracing::warn!("less than a majority of the members has enough disk space; raising alarm");
             let request = QuotaAlarm { member_id: self.member.member_id.get(), raised: true };
             // If this fails, the next check tries again.
             drop(self.member.proposals.propose(Command::quota_alarm(&request)).await);
         }
-        disk.admit(room);
-        Some(room)
+        self.member.disk.admit(&check);
+        Some(check)
     }
 
     /// The result is `None` if the backend fails or the runtime shuts down.
-    async fn measure(&self) -> Option<Room> {
-        let member = Arc::clone(&self.member);
-        let has_peers = member.members.list().len() > 1;
-        let measured =
-            member.host.blocking(move || member.disk.measure(&*member.backend.get(), has_peers)).await;
-        measured
+    async fn measure(&self) -> Option<DiskCheck> {
+        let (member, id) = (Arc::clone(&self.member), self.member.member_id.get());
+        let facts = Facts {
+            live: member.reader.live_bytes(),
+            log: self.node.log_bytes(),
+            is_rewriting: member.disk.rewriting.try_lock().is_err(),
+            snapshot_missing: self.node.snapshot_missing_bytes(),
+            id,
+            is_ready: member.signals.is_ready(),
+            is_voter: self.node.voters().contains(&id),
+            is_leader: self.node.leadership().borrow().is_leader,
+            peers: self.peers(),
+            absence: self.absent_since.map(|since| since.elapsed()),
+            // An alarm that is raised between these two reads must not end before the peers were asked.
+            raisers: member.alarms.over_quota(),
+            has_alarm: member.alarms.is_raised(AlarmType::Nospace),
+            is_near_quota: !member.quota.has_ample_room(),
+            ..Facts::default()
+        };
+        let checked = member.host.blocking(move || member.disk.check(&*member.backend.get(), facts)).await;
+        checked
             .ok()?
             .inspect_err(|error| tracing::warn!(%error, "cannot determine the size of the state"))
             .ok()
     }
 
-    /// Whether the members with enough disk space are no majority without this one. A member that does not
-    /// respond does not count.
-    async fn is_indispensable(&self) -> bool {
-        let (own, voting) = (self.member.member_id.get(), self.node.voters());
-        if !voting.contains(&own) {
-            return false;
-        }
-        let mut voters = self.member.members.list();
-        voters.retain(|voter| voting.contains(&voter.id));
-        let asked = voters.iter().filter(|voter| voter.id != own).map(|voter| async {
-            self.peer_client.status(voter).await.is_some_and(|status| !status.disk_scarce)
+    fn peers(&self) -> Vec<Peer> {
+        let (own, voters) = (self.member.member_id.get(), self.node.voters());
+        let ids = self.member.members.list().into_iter().map(|member| member.id).filter(|id| *id != own);
+        ids.map(|id| Peer { id, is_voter: voters.contains(&id), level: self.levels.get(&id).copied() })
+            .collect()
+    }
+
+    /// The levels of the voters that respond and need no snapshot.
+    async fn ask(&self, peers: &[Peer]) -> BTreeMap<u64, Level> {
+        let own = self.node.status();
+        let purged = own.purged.filter(|_| own.is_leader).map_or(0, |last| last.index);
+        let asked = peers.iter().filter(|peer| peer.is_voter).map(|peer| async move {
+            let (status, disk) = disk_reports::ask(&self.node, peer.id).await?;
+            // A released member does not say that it has refused a snapshot. Its last hash tells what it has applied.
+            let is_stuck = status.disk_scarce && status.hashes.last().map_or(0, |last| last.index) < purged;
+            let level = match disk.missing_bytes {
+                _ if disk.snapshot_missing_bytes > 0 || is_stuck && disk.missing_bytes == 0 => return None,
+                _ if status.disk_scarce => Level::Scarce,
+                0 => Level::Ample,
+                _ => Level::Short,
+            };
+            Some((peer.id, level))
         });
-        let roomy = futures_util::future::join_all(asked).await.into_iter().filter(|roomy| *roomy).count();
-        roomy < voters.len() / 2 + 1
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    fn warn(&mut self, check: &DiskCheck) {
+        if check.decision.missing > 0 && self.warned.is_none_or(|warned| warned.elapsed() >= WARN_INTERVAL) {
+            self.warned = Some(Instant::now());
+            tracing::warn!(
+                free_bytes = check.free(),
+                missing_bytes = check.decision.missing,
+                "disk space is low: a snapshot or a rewrite of the data may not fit; enlarge the disk or free space on it"
+            );
+        }
     }
 
     fn check_quota(&self, warning: &mut Warning) {
@@ -160,13 +215,8 @@ impl Space {
         }
     }
 
-    async fn disarm(&self) {
-        let leads = self.node.leadership().borrow().is_leader;
-        for id in ended(&self.member, leads) {
-            let is_own = id == self.member.member_id.get();
-            if is_own && self.member.disk.is_scarce() && self.is_indispensable().await {
-                continue;
-            }
+    async fn disarm(&self, members: &[u64]) {
+        for &id in members {
             let request = QuotaAlarm { member_id: id, raised: false };
             // If this fails, the next check tries again.
             if self.member.proposals.propose(Command::quota_alarm(&request)).await.is_ok() {
@@ -186,20 +236,6 @@ pub(crate) async fn raise_no_space(member: &MemberState) {
     let request = QuotaAlarm { member_id: member.member_id.get(), raised: true };
     // If this fails, the next write over the quota tries again.
     drop(member.proposals.propose(Command::quota_alarm(&request)).await);
-}
-
-/// The members whose alarms this member should disarm: itself, if its quota has enough space again, and
-/// removed members if it is the leader.
-fn ended(member: &MemberState, leads: bool) -> Vec<u64> {
-    let mut members = member.alarms.over_quota();
-    members.retain(|id| {
-        if *id == member.member_id.get() {
-            member.quota.has_ample_room()
-        } else {
-            leads && member.members.get(*id).is_none()
-        }
-    });
-    members
 }
 
 /// Logs one warning each time the quota fills up.

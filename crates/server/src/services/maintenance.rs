@@ -35,6 +35,13 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
         errors.push(status::NO_LEADER.text().to_owned());
     }
     errors.extend(server.standby.alarms().iter().map(shown));
+    // Tools take any error for an unhealthy member, so the disk is named only beside an alarm.
+    if member.alarms.is_raised(AlarmType::Nospace) {
+        let check = member.disk.last();
+        errors.extend(
+            check.full_members().map(|id| format!("etcd-rs: the disk of member {id:x} is nearly full")),
+        );
+    }
     encode::response(
         &server.member,
         &StatusResponse {

@@ -1,4 +1,4 @@
-//! Tells the console which members vote, respond and keep up.
+//! Tells the console which members vote, respond, keep up and have disk space.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::GrpcServer;
-use super::activity::member_status;
 use super::caller::Caller;
 use super::methods::Needs;
 use super::peer_handler::member_status as own_status;
 use crate::grpc::Failure;
+use crate::maintenance::disk_reports;
 
 /// How long another member may take to apply what this member has applied. Under load, each member lags a little.
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -35,14 +35,24 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
 async fn survey(server: &GrpcServer, id: u64, index: u64) -> Option<Value> {
     let (is_this, deadline) = (id == server.member.member_id.get(), Instant::now() + CATCH_UP);
     loop {
-        let status = if is_this { own_status(&server.member) } else { member_status(server, id).await? };
+        let (status, disk) = if is_this {
+            (own_status(&server.member), disk_reports::own(&server.member))
+        } else {
+            disk_reports::ask(&server.node, id).await?
+        };
         // The last hash belongs to the last applied entry.
         let is_behind = status.hashes.last().map_or(0, |last| last.index) < index;
         if !is_behind || Instant::now() >= deadline {
             let (version, git_sha) = (status.etcd_rs_version, status.git_sha);
-            return Some(
-                json!({ "ID": id.to_string(), "version": version, "git_sha": git_sha, "behind": is_behind }),
-            );
+            return Some(json!({
+                "ID": id.to_string(),
+                "version": version,
+                "git_sha": git_sha,
+                "behind": is_behind,
+                "disk_full": status.disk_scarce,
+                "disk_missing_bytes": disk.missing_bytes,
+                "snapshot_missing_bytes": disk.snapshot_missing_bytes,
+            }));
         }
         sleep(POLL).await;
     }

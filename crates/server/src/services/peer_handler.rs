@@ -15,7 +15,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
-use crate::maintenance::leases;
+use crate::maintenance::{disk_reports, leases};
 use crate::state::MemberState;
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
@@ -71,7 +71,10 @@ impl raftlog::RequestHandler for PeerHandler {
             let request = request.request.ok_or("unknown request: this member may be older")?;
             let response = answer(&member, &membership, request).await;
             let response = response.unwrap_or_else(|failure| Response::Refusal(failure.into()));
-            Ok(PeerResponse { response: Some(response) }.encode_to_vec().into())
+            let disk = matches!(response, Response::MemberStatus(_)).then(|| disk_reports::own(&member));
+            let mut bytes = PeerResponse { response: Some(response) }.encode_to_vec();
+            bytes.extend(disk.unwrap_or_default().encode_to_vec());
+            Ok(bytes.into())
         }
         .boxed()
     }

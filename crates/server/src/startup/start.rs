@@ -494,8 +494,10 @@ impl Joined {
         // The leader's reconciler promotes new members to voters in the log. It must run before clients are
         // served.
         server.tasks.spawn("reconciler", Arc::clone(membership).reconcile());
-        // The log also grows while the member catches up.
+        // The log and the state also grow while the member catches up.
         server.tasks.spawn("log size", limit_log(member.host, node.clone()));
+        let space = Space::new(Arc::clone(member), node.clone());
+        server.tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         let ready = async {
             publish::publish(config, member, node, founders).await?;
             if config.initial_corrupt_check && initialized {
@@ -556,9 +558,6 @@ impl Joined {
                 downgrade::watch(Arc::clone(member), node.clone(), peer_client.clone(), interval),
             );
         }
-        let space =
-            Space { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
-        tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         // `new` takes the first step, so that a leader can renew leases when the first client connects.
         let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);
         tasks.spawn("lease clock", Arc::clone(&expirer).follow());

@@ -6,7 +6,7 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
 
-use crate::e2e::{Cluster, Member, Shape, delete, eventually, get, incompressible, put};
+use crate::e2e::{Cluster, Http, Member, Shape, delete, eventually, free_port, get, incompressible, put};
 use crate::faults;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -39,7 +39,7 @@ faults! {
     /// after that one had returned.
     async fn the_alarm_is_disarmed_when_the_others_form_a_quorum(cluster, three()) {
         write(&cluster[0]).await;
-        cluster.small_disk().fill_but(SCARCE);
+        cluster.small_disk().fill_but(LEFT);
         cluster[1].stop("TERM").await;
         eventually("the alarm", async || is_raised(&cluster[2]).await.then_some(())).await;
         let index = async || cluster[2].maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().raft_index;
@@ -50,6 +50,47 @@ faults! {
         assert!(index().await < before + 20, "refused puts do not reach the log of the full member");
         cluster.launch(1).await;
         eventually("a put", async || cluster[2].kv().put(put("k", "v")).await.ok()).await;
+    }
+
+    /// Regression: only the member that had raised an alarm ended it, and nothing named the disk as the cause.
+    async fn the_alarm_names_the_disk_and_ends_without_its_member(cluster, three()) {
+        let cause = format!("the disk of member {:x} is nearly full", cluster.id(0).await);
+        cluster.small_disk().fill_but(LEFT);
+        cluster[1].stop("TERM").await;
+        eventually("the cause", async || errors(&cluster[2]).await.contains(&cause).then_some(())).await;
+        assert_eq!(metric(&cluster[0], "etcd_rs_disk_full").await, 1);
+        cluster[0].kill();
+        cluster.launch(1).await;
+        eventually("a put", async || cluster[2].kv().put(put("k", "v")).await.ok()).await;
+    }
+
+    /// Regression: a member raised the alarm if it had no room for a second state.
+    async fn less_free_space_than_data_is_only_a_warning(cluster, three()) {
+        load(&cluster[0], 50).await;
+        assert_eq!(metric(&cluster[0], "etcd_rs_disk_missing_bytes").await, 0);
+        cluster[0].maintenance().defragment(pb::DefragmentRequest {}).await.expect("there is room");
+        cluster[1].stop("TERM").await;
+        cluster.small_disk().fill_but(TIGHT);
+        warns(&cluster[0]).await;
+        cluster.leader().await;
+        write(&cluster[0]).await;
+        assert_eq!(errors(&cluster[0]).await, "");
+        cluster.small_disk().make_room();
+        let missing = async || metric(&cluster[0], "etcd_rs_disk_missing_bytes").await;
+        eventually("no warning", async || (missing().await == 0).then_some(())).await;
+    }
+
+    /// Regression: a leader that was short of space purged the entries of a member that was restarting.
+    async fn a_leader_with_little_space_keeps_the_log_for_a_short_absence(cluster, three()) {
+        let request = pb::MoveLeaderRequest { target_id: cluster.id(0).await };
+        cluster[cluster.leader().await].maintenance().move_leader(request).await.expect("it can lead");
+        cluster[1].stop("TERM").await;
+        load(&cluster[0], 20).await;
+        cluster.small_disk().fill_but(2 * TIGHT);
+        warns(&cluster[0]).await;
+        cluster.launch(1).await;
+        assert!(cluster[1].get("large19").await.is_some());
+        assert!(!has_logged(&cluster[1], "received a snapshot"));
     }
 }
 
@@ -110,9 +151,18 @@ faults! {
         for key in 0..100 {
             eventually("a put", async || cluster[1].kv().put(put(&format!("k{key}"), &value)).await.ok()).await;
         }
+        let probes = format!("127.0.0.1:{}", free_port());
+        cluster[0].add_flags([format!("--listen-metrics-urls=http://{probes}")]);
         cluster.begin(0).await;
-        let log = || fs::read_to_string(cluster[0].log()).unwrap();
-        eventually("a refusal", async || log().contains("MiB more free disk space").then_some(())).await;
+        eventually("a refusal", async || has_logged(&cluster[0], "MiB more free disk space").then_some(())).await;
+        for path in ["/health", "/readyz"] {
+            let reason = async || Http::send_to(&probes, "GET", path, &[], "").await.body().await;
+            eventually(path, async || reason().await.contains("more bytes of disk space").then_some(())).await;
+        }
+        cluster[2].stop("TERM").await;
+        cluster.launch(2).await;
+        eventually("a put", async || cluster[1].kv().put(put("k", "v")).await.ok()).await;
+        assert!(!has_logged(&cluster[0], "raising alarm"));
         cluster.small_disk().make_room();
         cluster[0].serves().await;
         let found = eventually("a read", async || cluster[0].kv().range(get("k99")).await.ok()).await;
@@ -172,6 +222,7 @@ faults! {
         let raised = other.maintenance().alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms;
         let alarm = pb::AlarmType::Nospace.into();
         assert_eq!(raised, [pb::AlarmMember { member_id: small, alarm }]);
+        assert!(!errors(other).await.contains("disk"));
     }
 }
 
@@ -179,10 +230,10 @@ fn small_quota() -> Shape {
     Shape { small_quota: Some((0, 1_000_000)), ..Shape::calm() }
 }
 
-/// The free space of a nearly full disk: less than the member reserves for deletes.
-const SCARCE: u64 = 48 << 20;
-/// The free space that deletes and compactions need at least.
-const LEFT: u64 = 16 << 20;
+/// Free space that is worth a warning, but no refusal.
+const TIGHT: u64 = 40 << 20;
+/// The free space of a nearly full disk: only the reserve of a small store.
+const LEFT: u64 = 10 << 20;
 
 fn alone() -> Shape {
     Shape { members: 1, small_disk: Some((0, 320 << 20)), ..Shape::default() }
@@ -196,8 +247,39 @@ async fn write(member: &Member) {
 
 /// Reads the status, because an alarm request would write to the log.
 async fn is_raised(member: &Member) -> bool {
-    let status = member.maintenance().status(pb::StatusRequest {}).await.expect("it goes on").into_inner();
-    status.errors.iter().any(|error| error.contains("NOSPACE"))
+    errors(member).await.contains("NOSPACE")
+}
+
+async fn errors(member: &Member) -> String {
+    member
+        .maintenance()
+        .status(pb::StatusRequest {})
+        .await
+        .expect("it goes on")
+        .into_inner()
+        .errors
+        .join(", ")
+}
+
+async fn load(member: &Member, mebibytes: usize) {
+    let value = incompressible(1 << 20);
+    for number in 0..mebibytes {
+        member.kv().put(put(&format!("large{number}"), &value)).await.expect("there is room");
+    }
+}
+
+async fn metric(member: &Member, name: &str) -> u64 {
+    let page = Http::send(member, "GET", "/metrics", &[], "").await.body().await;
+    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect("the metric exists")
+}
+
+fn has_logged(member: &Member, text: &str) -> bool {
+    fs::read_to_string(member.log()).expect("the member has a log").contains(text)
+}
+
+async fn warns(member: &Member) {
+    eventually("a warning", async || has_logged(member, "disk space is low").then_some(())).await;
+    assert!(metric(member, "etcd_rs_disk_missing_bytes").await > 0);
 }
 
 /// Frees the space on a full disk, until the member accepts puts.

@@ -45,8 +45,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "quota-auto-disarm", Kind::Switch, "true", [quota_auto_disarm: boolean],
         "Disarm a NOSPACE alarm when a tenth of the quota is free again, unless a user raised it (only in etcd-rs).";
     "disk-reserve-bytes", Kind::Size, "67108864", [disk_reserve_bytes: number],
-        "Disk space that is kept free for deletes, beside the space to flush and rewrite the data; with less, \
-         a NOSPACE alarm is raised (0: no check; only in etcd-rs).";
+        "Most disk space that is kept free for deletes; a small store keeps less, unless the value is above the \
+         default. If no majority has its reserve, a NOSPACE alarm is raised (0: no alarm; only in etcd-rs).";
     "corrupt-check-time", Kind::Duration, "0s", [corrupt_check_time: duration],
         "Interval at which the leader compares the data of all members (0: never).";
     "compact-hash-check-time", Kind::Duration, "1m0s", [compact_hash_check_time: positive],

@@ -71,6 +71,24 @@ tests:
     - {labels: '{alertname="EtcdAlarmRaised"}', value: 1}
     - {labels: '{alertname="EtcdGrpcErrors"}', value: 1}
 
+- name: disks that lack space alert, but not for a moment
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_disk_missing_bytes{job="etcd", instance="low"}', values: 1048576x30}
+  - {series: 'etcd_rs_disk_full{job="etcd", instance="low"}', values: 0x30}
+  - {series: 'etcd_rs_snapshot_missing_bytes{job="etcd", instance="low"}', values: 0x30}
+  - {series: 'etcd_rs_disk_missing_bytes{job="etcd", instance="moment"}', values: 0x17 1048576x4 0x7}
+  - {series: 'etcd_rs_disk_full{job="etcd", instance="full"}', values: 1x30}
+  - {series: 'etcd_rs_disk_full{job="etcd", instance="waiting"}', values: 0x30}
+  - {series: 'etcd_rs_snapshot_missing_bytes{job="etcd", instance="waiting"}', values: 1048576x30}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="EtcdDiskSpaceLow", instance="low"}', value: 1}
+    - {labels: '{alertname="EtcdDiskFull", instance="full"}', value: 1}
+    - {labels: '{alertname="EtcdDiskFull", instance="waiting"}', value: 1}
+
 - name: failing and slow calls alert for a member, but not for another program
   interval: 1m
   input_series:

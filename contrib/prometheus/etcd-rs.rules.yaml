@@ -139,6 +139,20 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to commit changes to the state."
+  - alert: EtcdDiskSpaceLow
+    expr: etcd_rs_disk_missing_bytes > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "The disk of {{ $labels.instance }} should have {{ $value | humanize1024 }}B more free space."
+      description: A snapshot or a rewrite of the data may not fit. Enlarge the disk or free space on it; see docs/space.md.
+  - alert: EtcdDiskFull
+    expr: etcd_rs_disk_full > 0 or etcd_rs_snapshot_missing_bytes > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "The disk of {{ $labels.instance }} has no room for puts, or for the snapshot that the member needs."
+      description: Enlarge the disk or free space on it; see docs/space.md.
   - alert: EtcdQuotaNearlyUsed
     expr: instance:etcd_mvcc_db_total_size_in_bytes:quota_ratio > 0.8
     for: 10m

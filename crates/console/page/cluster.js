@@ -5,9 +5,10 @@ import { readStandby } from "./standby.js";
 
 /**
  * `build` is the version of etcd-rs, or empty if the member does not tell it. A new member that is not a learner
- * `awaitsVote` until raft counts it.
+ * `awaitsVote` until raft counts it. `diskMissing` and `snapshotMissing` are bytes of disk space.
  * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean,
- *     isBehind: boolean, awaitsVote: boolean, isThis: boolean}} Member
+ *     isBehind: boolean, awaitsVote: boolean, isThis: boolean, isDiskFull: boolean, diskMissing: number,
+ *     snapshotMissing: number}} Member
  */
 /** @typedef {{memberID: string, alarm: string}} Alarm */
 /** @typedef {Awaited<ReturnType<typeof readCluster>>} Cluster */
@@ -36,6 +37,9 @@ export async function readCluster(signal) {
             isBehind: response?.behind ?? false,
             awaitsVote: !member.isLearner && !voters.includes(member.ID),
             isThis,
+            isDiskFull: response?.disk_full ?? false,
+            diskMissing: response?.disk_missing_bytes ?? 0,
+            snapshotMissing: response?.snapshot_missing_bytes ?? 0,
         };
     });
     return {

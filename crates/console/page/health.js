@@ -1,6 +1,6 @@
 // What is wrong with the cluster, and how many more failures it survives.
 
-import { plural } from "./units.js";
+import { plural, size } from "./units.js";
 
 /** @typedef {import("./cluster.js").Cluster} Cluster */
 
@@ -18,7 +18,7 @@ export function health({ members, voters, alarms, reason, hasLeader, isLearner }
     const quorum = Math.floor(voters.length / 2) + 1;
     const reached = members.filter(({ id, responds }) => responds && voters.includes(id));
     const responding = reached.length;
-    const troubles = members.map(trouble).join("");
+    const troubles = members.map((member) => trouble(member) + diskTrouble(member)).join("");
     const count = `This member reaches ${responding} of ${plural(voters.length, "voting member")}; a quorum needs ${quorum}.`;
     /** @param {string} word @param {string} text */
     const down = (word, text) => ({ level: /** @type {const} */ ("bad"), word, spare: null, text });
@@ -63,4 +63,19 @@ function trouble({ name, id, role, responds, awaitsVote, isBehind }) {
         return `${who} has no vote yet; it gets one when it has caught up. `;
     }
     return isBehind ? `${who} is more than 3 s behind. ` : "";
+}
+
+/**
+ * Like `trouble`, for the disk of the member.
+ * @param {import("./cluster.js").Member} member
+ */
+function diskTrouble({ name, id, isDiskFull, diskMissing, snapshotMissing }) {
+    const disk = `The disk of ${name || id}`;
+    if (snapshotMissing > 0) {
+        return `${disk} lacks ${size(snapshotMissing)} for a snapshot, so the member cannot catch up. `;
+    }
+    if (isDiskFull) {
+        return `${disk} is nearly full; enlarge it or free space on it. `;
+    }
+    return diskMissing > 0 ? `${disk} is low on space; it should have ${size(diskMissing)} more. ` : "";
 }

@@ -66,6 +66,17 @@ fn failed_members_and_a_lost_quorum_are_explained() {
     });
 }
 
+#[test]
+fn a_full_disk_is_named_beside_its_alarm() {
+    run_alone(async {
+        let member = start(&["--console", "--disk-reserve-bytes=1000000000000000000"]).await;
+        let page = Browser::open_at(member.client_url(), "").await;
+        page.sees("NOSPACE").await;
+        page.sees("is nearly full; enlarge it").await;
+        page.has_no_errors().await;
+    });
+}
+
 /// The operator sees which prefix has the history and which client writes it, limits it, and compacts.
 #[test]
 fn history_is_found_limited_and_compacted() {

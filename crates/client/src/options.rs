@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio::net::TcpStream;
 
 pub use tls::TlsOptions;
 
@@ -42,7 +43,11 @@ pub struct ConnectOptions {
     pub(crate) token: Option<String>,
     pub(crate) tls: Option<TlsOptions>,
     pub(crate) opener: Option<Opener>,
+    pub(crate) connect_tcp: ConnectTcp,
 }
+
+/// Connects to `HOST:PORT`.
+type ConnectTcp = fn(&str) -> Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send + '_>>;
 
 /// The endpoint that stands for a server in this process.
 const IN_PROCESS: &str = "in-process";
@@ -114,6 +119,7 @@ impl ConnectOptions {
             token: None,
             tls: None,
             opener: None,
+            connect_tcp: |address| Box::pin(tcp::connect(address)),
         }
     }
 
@@ -132,6 +138,13 @@ impl ConnectOptions {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         self.opener = Some(Opener::new(None, open));
+        self
+    }
+
+    /// Lets `connect` open the TCP connections, on which the client then uses TLS as usual.
+    #[doc(hidden)]
+    pub fn connect_tcp_with(mut self, connect: ConnectTcp) -> Self {
+        self.connect_tcp = connect;
         self
     }
 

@@ -229,6 +229,7 @@ impl Globals {
     fn options(&self, endpoints: Vec<String>, tls: Option<TlsOptions>) -> Outcome<ConnectOptions> {
         let mut options = ConnectOptions::new(endpoints)
             .connect_timeout(self.duration("dial-timeout"))
+            .connect_tcp_with(|address| Box::pin(crate::https_proxy::connect(address)))
             .ready_timeout(None)
             .keepalive_time(Some(self.duration("keepalive-time")).filter(|time| !time.is_zero()))
             .keepalive_timeout(self.duration("keepalive-timeout"));

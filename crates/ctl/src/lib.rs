@@ -18,6 +18,7 @@ mod flags;
 pub mod fuzzing;
 mod global;
 mod go;
+mod https_proxy;
 mod kubernetes;
 mod output;
 mod printer;

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use tls::{Connector, Settings};
 use tokio::time::timeout;
 
-use crate::go;
 use crate::output::err_line;
 use crate::printer::json_string;
+use crate::{go, https_proxy};
 
 /// How long an endpoint may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
         Some(("https", address)) => (true, address),
         Some(_) => return None,
     };
-    let stream = match timeout(CONNECT_TIMEOUT, tcp::connect(address)).await {
+    let stream = match timeout(CONNECT_TIMEOUT, https_proxy::connect(address)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Some(format!("dial tcp {address}: {}", go::os_error(&error))),
         Err(_) => return Some(format!("dial tcp {address}: i/o timeout")),

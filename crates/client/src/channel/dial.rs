@@ -151,13 +151,13 @@ impl Dialer {
         };
         let mut transport = transport(&uri, options)
             .map_err(|reason| Error::BadEndpoint { endpoint: endpoint.to_owned(), reason })?;
-        let limit = options.connect_timeout;
+        let (limit, connect) = (options.connect_timeout, options.connect_tcp);
         let Some(connector) = connector else {
             if let Place::Tcp(address) = &target.place {
                 let address = with_port(address, 80);
                 let dial = move |_| {
                     let address = address.clone();
-                    async move { within(limit, tcp::connect(&address)).await.map(TokioIo::new) }
+                    async move { within(limit, connect(&address)).await.map(TokioIo::new) }
                 };
                 return Ok(transport.connect_with_connector_lazy(service_fn(dial)));
             }
@@ -174,8 +174,7 @@ impl Dialer {
                     let (connector, host, address) = (connector.clone(), host.clone(), address.clone());
                     let last = last.clone();
                     async move {
-                        let stream =
-                            async { handshake(&connector, &host, tcp::connect(&address).await?).await };
+                        let stream = async { handshake(&connector, &host, connect(&address).await?).await };
                         accepted(within(limit, stream).await, last)
                     }
                 };

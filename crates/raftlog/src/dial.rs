@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use crate::error::Error;
 
@@ -25,7 +24,7 @@ pub trait Dial: fmt::Debug + Send + Sync + 'static {
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }
 
-/// Plain TCP connections, for URLs of the form `http://host:port`.
+/// Plain TCP connections, for URLs of the form `http://host:port`. While DNS fails, a host keeps its last addresses.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tcp;
 
@@ -36,9 +35,7 @@ impl Dial for Tcp {
                 let text = format!("{url} is not an http:// URL, and only plain TCP is supported");
                 io::Error::new(io::ErrorKind::Unsupported, text)
             })?;
-            let socket = TcpStream::connect(address).await?;
-            socket.set_nodelay(true)?;
-            Ok(Box::new(socket) as Box<dyn Io>)
+            Ok(Box::new(tcp::connect_to_peer(address).await?) as Box<dyn Io>)
         }
         .boxed()
     }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ fn failure(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Er
 impl JournaledBackend {
     /// Checks the files before it changes one, and then moves the commits of the journal into the state.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
-        create_dirs(dir).map_err(failure("create", dir))?;
+        durable::create_dirs(dir, 0o700).map_err(failure("create", dir))?;
         let (lock, path, state_dir) = (lock(dir)?, dir.join(JOURNAL), dir.join(STATE));
         if !path.exists() && !state_dir.exists() {
             create_journal(&path).map_err(failure("create", &path))?;
@@ -77,12 +77,6 @@ impl JournaledBackend {
 fn with_position(mut tx: WriteTx, mark: Mark, number: u64) -> WriteTx {
     tx.put(Table::Meta, POSITION, [mark, number.to_be_bytes()].as_flattened());
     tx
-}
-
-fn create_dirs(dir: &Path) -> io::Result<()> {
-    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    missing.into_iter().try_for_each(durable::sync_name)
 }
 
 fn lock(dir: &Path) -> Result<File> {

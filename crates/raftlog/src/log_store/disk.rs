@@ -5,7 +5,7 @@
 //! move to the last level without being rewritten, and can be deleted as a whole once their entries are
 //! purged.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
@@ -187,9 +187,7 @@ impl RocksDisk {
     /// Opens the log in `dir/log`, after checking for damage.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let path = dir.join("log");
-        let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-        fs::create_dir_all(&path).map_err(failed("creating the directory", dir))?;
-        missing.into_iter().try_for_each(durable::sync_name).map_err(failed("syncing the names", dir))?;
+        durable::create_dirs(&path, 0o777).map_err(failed("creating the directory", dir))?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
         let mut file = file.map_err(failed("creating the lock file", dir))?;
         let has_format = lock(dir, &mut file)?;

@@ -4,9 +4,9 @@
 //! "machine2" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
 //! ```
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use crc32c::Crc32cWriter;
@@ -22,9 +22,7 @@ pub(super) fn lock(dir: &Path) -> Result<File, Error> {
     let path = || dir.to_owned();
     let failed =
         |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
-    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
-    missing.into_iter().try_for_each(durable::sync_name).map_err(failed)?;
+    durable::create_dirs(dir, 0o700).map_err(failed)?;
     let file = File::open(dir).map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
@@ -99,7 +97,7 @@ mod tests {
     fn every_damaged_or_cut_file_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), &Applied::default(), |to| to.write_all(b"state")).unwrap();
-        let file = fs::read(dir.path().join(NAME)).unwrap();
+        let file = std::fs::read(dir.path().join(NAME)).unwrap();
         let decode = |bytes: &[u8]| decode(io::Cursor::new(bytes), |from| io::read_to_string(from));
         assert_eq!(decode(&file).unwrap(), (Applied::default(), "state".to_owned()));
         for at in 0..file.len() {

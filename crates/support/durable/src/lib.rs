@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 /// Replaces a small file, by way of a file with the extension `tmp`. `mode` has the permissions, before the umask.
@@ -29,6 +29,17 @@ pub fn publish(written: &File, temporary: &Path, path: &Path) -> io::Result<()> 
     sync_name(path)
 }
 
+/// Creates a directory and its missing parents, and syncs their names. `mode` has the permissions, before the umask.
+///
+/// # Errors
+/// A directory cannot be created, or its parent cannot be read or synced.
+#[doc(hidden)]
+pub fn create_dirs(dir: &Path, mode: u32) -> io::Result<()> {
+    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+    fs::DirBuilder::new().recursive(true).mode(mode).create(dir)?;
+    missing.into_iter().try_for_each(sync_name)
+}
+
 /// Syncs the directory that contains `path`. Until then a crash may lose a new name, and all synced data under it.
 ///
 /// # Errors
@@ -40,7 +51,19 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
+
+    #[test]
+    fn only_new_directories_get_the_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        create_dirs(&dir.path().join("a/b"), 0o700).unwrap();
+        create_dirs(&dir.path().join("a/b"), 0o777).unwrap();
+        for name in ["a", "a/b"] {
+            assert_eq!(fs::metadata(dir.path().join(name)).unwrap().mode() & 0o777, 0o700);
+        }
+    }
 
     #[test]
     fn a_write_replaces_the_remains_of_a_crash_and_a_failed_one_changes_nothing() {

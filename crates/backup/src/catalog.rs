@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::listed::Listed;
 use crate::name::{ChainId, Kind, Name, Object};
-use crate::store::Listed;
 use crate::{Error, Result, times};
 
 /// The number of segments for each entry of [`Chain::reach`].
@@ -299,7 +299,7 @@ impl Catalog {
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn new(listing: Vec<(String, u64)>) -> Self {
         let mut builder = CatalogBuilder::default();
-        let listed = |(name, bytes)| Listed::new(name, bytes, 0, crate::store::Stamp::default());
+        let listed = |(name, bytes)| Listed::new(name, bytes, 0, crate::listed::Stamp::default());
         listing.into_iter().filter_map(listed).for_each(|listed| builder.add(listed));
         builder.finish()
     }

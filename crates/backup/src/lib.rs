@@ -30,6 +30,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod keys;
+mod listed;
 mod name;
 mod replica;
 mod restore;

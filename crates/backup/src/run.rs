@@ -26,18 +26,19 @@ use std::time::Duration;
 use api::status;
 use changes::{Discontinuity, Record, Snapshot, Update, UsersVersion};
 use client::Client;
+use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at};
 
-use self::audit::Audit;
-use self::jobs::{Done, Jobs};
+use self::audit::{Audit, Tail};
+use self::jobs::Jobs;
 use self::link::{Link, Origin, Predecessor};
 use self::monitor::Side;
 pub use self::monitor::{Level, Monitor};
 use self::open_chain::{Countdown, OpenChain};
 use self::policy::{Policy, check_encryption};
 use self::spool::Spool;
-use crate::name::{ChainId, Kind, Name};
+use crate::name::{ChainId, Kind, Name, Object};
 use crate::{Backup, Error, Point, Result, joined, times};
 
 /// How often the source's `HashKV` is recorded, and old objects are deleted.
@@ -99,6 +100,17 @@ enum SnapshotState {
     Receiving(Instant),
     /// It belongs to this chain, and the next one may be requested at this time.
     Saving(ChainId, Instant),
+}
+
+/// The result of a job.
+#[derive(Debug)]
+enum Done {
+    Opened(Result<Box<Link>>),
+    Segment(Name),
+    Snapshot(Object, UsersVersion),
+    /// The jobs have the keys that the key file has now.
+    Audited(ChainId, Box<Jobs>, Result<Audit>),
+    Tidied(Result<()>),
 }
 
 /// What a stop still waits for.
@@ -222,7 +234,7 @@ impl Run {
             return Err(Error::Store(format!("the last changes were not saved to {location}")));
         }
         if let Some(tail) = self.chain.as_ref().and_then(|chain| chain.tail)
-            && let Ok(done) = timeout_at(deadline, self.jobs.clone().audit(tail)).await
+            && let Ok(done) = timeout_at(deadline, self.audit_job(tail)).await
         {
             self.finish(done).await?;
         }
@@ -263,6 +275,14 @@ impl Run {
         self.spool.is_empty() && !matches!(self.snapshot, SnapshotState::Saving(..))
     }
 
+    fn audit_job(&self, tail: Tail) -> impl Future<Output = Done> + use<> {
+        let mut jobs = Box::new(self.jobs.clone());
+        async move {
+            let audit = jobs.audit(tail).await;
+            Done::Audited(tail.end.chain, jobs, audit)
+        }
+    }
+
     fn start_jobs(&mut self) -> Result<()> {
         let now = Instant::now();
         self.monitor.update(|status| status.spooled_bytes = self.spool.bytes());
@@ -270,7 +290,8 @@ impl Run {
             && let Some((name, object)) = self.spool.first().map_err(self.jobs.backup.temp_error())?
         {
             self.is_saving = true;
-            self.running.spawn(self.jobs.clone().save_segment(name, object));
+            self.running
+                .spawn(self.jobs.clone().save_segment(name, object).map(move |()| Done::Segment(name)));
         }
         if let (Some(link), Some(chain), SnapshotState::Idle(earliest)) =
             (&self.link, &self.chain, self.snapshot)
@@ -292,12 +313,12 @@ impl Run {
                 Some(chain) => Origin::Chain(chain.position.clone(), tail.filter(|_| self.opened > 0)),
                 None => Origin::After(self.predecessor),
             };
-            self.running.spawn(self.jobs.clone().open(self.opened, origin));
+            self.running.spawn(self.jobs.clone().open(self.opened, origin).map(Done::Opened));
             self.opened += 1;
         }
         if let Some(tail) = tail.filter(|_| self.next_audit <= now && !self.is_auditing) {
             self.is_auditing = true;
-            self.running.spawn(self.jobs.clone().audit(tail));
+            self.running.spawn(self.audit_job(tail));
         }
         if let Some(link) = self.link.as_ref().filter(|_| tail.is_some() && self.next_hash <= now) {
             link.request_hash();
@@ -314,7 +335,8 @@ impl Run {
         let may_be_full = || self.monitor.update(|status| std::mem::take(&mut status.has_refused_write));
         if !self.is_tidying && (is_due || self.next_rescue <= now && may_be_full()) {
             (self.next_tidy, self.is_tidying) = (now + HOUR, true);
-            self.running.spawn(self.jobs.clone().tidy(self.options.snapshot_interval, is_audited));
+            let tidy = self.jobs.clone().tidy(self.options.snapshot_interval, is_audited);
+            self.running.spawn(tidy.map(Done::Tidied));
         }
     }
 
@@ -394,7 +416,8 @@ impl Run {
                     kind: Kind::Snapshot,
                 };
                 self.snapshot = SnapshotState::Saving(chain.id, earliest);
-                self.running.spawn(self.jobs.clone().save_snapshot(name, file, users));
+                let save = self.jobs.clone().save_snapshot(name, file);
+                self.running.spawn(save.map(move |object| Done::Snapshot(object, users)));
                 chain.snapshot_received();
                 // A later `run` continues the chain only if the segments reach the snapshot.
                 self.seal(OpenChain::has_records).await

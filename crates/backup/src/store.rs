@@ -18,8 +18,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, PutResult};
 
-pub(crate) use self::listing::{Listed, Stamp};
 use self::place::Place;
+use crate::listed::Stamp;
 use crate::name::{Name, Object};
 use crate::seal::{self, Opener, Sealer};
 use crate::segment::Segment;

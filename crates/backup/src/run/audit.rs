@@ -4,30 +4,19 @@
 //! read, and those that have changed since.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use changes::Position;
 use futures_util::{StreamExt as _, stream};
 
-use super::jobs::{Done, Jobs};
+use super::jobs::Jobs;
 use crate::catalog::{CatalogBuilder, Route};
-use crate::name::{Kind, Name, Object};
-use crate::store::{Listed, Stamp};
+use crate::listed::{Listed, Stamp};
+use crate::name::{Name, Object};
 use crate::{Backup, Error, Point, Result, Target, blocking};
 
 /// The number of objects that are read at a time.
 const READS_IN_FLIGHT: usize = 6;
-
-/// The objects that the keys are known to open.
-#[derive(Debug, Default)]
-pub(super) struct Readable(Mutex<BTreeMap<Name, Stamp>>);
-
-impl Readable {
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Stamp>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// The end of a chain, which the store must have.
 #[derive(Clone, Copy, Debug)]
@@ -85,21 +74,18 @@ pub(super) struct Audit {
 }
 
 impl Jobs {
-    pub(super) async fn audit(mut self, tail: Tail) -> Done {
-        let audit = async {
-            let keys = Arc::clone(&self.backup.keys);
-            if let Some(keys) = blocking(move || keys.changed()).await? {
-                self.monitor.info("the key file has changed");
-                (self.backup.keys, self.readable) = (Arc::new(keys), Arc::default());
-            }
-            match self.read_tail(tail).await {
-                // The retention may have deleted the objects after a newer snapshot.
-                Err(Error::Broken { .. }) => self.read_tail(tail).await,
-                audit => audit,
-            }
-        };
-        let audit = audit.await;
-        Done::Audited(tail.end.chain, Box::new(self), audit)
+    /// Takes the keys that the key file has now, and checks the tail with them.
+    pub(super) async fn audit(&mut self, tail: Tail) -> Result<Audit> {
+        let keys = Arc::clone(&self.backup.keys);
+        if let Some(keys) = blocking(move || keys.changed()).await? {
+            self.monitor.info("the key file has changed");
+            (self.backup.keys, self.readable) = (Arc::new(keys), Arc::default());
+        }
+        match self.read_tail(tail).await {
+            // The retention may have deleted the objects after a newer snapshot.
+            Err(Error::Broken { .. }) => self.read_tail(tail).await,
+            audit => audit,
+        }
     }
 
     async fn read_tail(&self, tail: Tail) -> Result<Audit> {
@@ -120,17 +106,5 @@ impl Jobs {
         }
         self.readable.lock().retain(|name, _| is_behind(name, &base));
         Ok(audit)
-    }
-
-    /// Checks an object, and returns the position at its end.
-    pub(super) async fn read(&self, object: Object) -> Result<Position> {
-        let Name { chain, last, until, kind, .. } = object.name;
-        if kind == Kind::Snapshot {
-            self.backup.download(&object, io::sink(), |_| {}).await?;
-            return Ok(Position::new(chain.cluster, last, until));
-        }
-        let segment = self.backup.segment(&object).await?;
-        self.policy.consider(&segment, &self.monitor);
-        blocking(|| segment.end()).await
     }
 }

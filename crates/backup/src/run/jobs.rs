@@ -1,22 +1,21 @@
 //! The work of `run` that waits for the source or the store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use changes::UsersVersion;
+use changes::Position;
 use client::Client;
 
-use super::audit::{Audit, Readable};
-use super::link::Link;
 use super::monitor::{Monitor, Side};
 use super::policy::{Policy, check_encryption};
 use crate::catalog::Chain;
-use crate::name::{ChainId, Kind, Name, Object};
+use crate::listed::{Listed, Stamp};
+use crate::name::{Kind, Name, Object};
 use crate::retention::Expiry;
-use crate::store::Listed;
 use crate::{Backup, Result, blocking, times};
 
 /// The number of expired segments that one listing collects.
@@ -24,15 +23,14 @@ const EXPIRED_MAX: usize = 1 << 17;
 /// The pause after a failure of the store starts at a tick, and doubles up to this many ticks.
 const PAUSE_TICKS_MAX: u32 = 8;
 
-/// The result of a job.
-#[derive(Debug)]
-pub(super) enum Done {
-    Opened(Result<Box<Link>>),
-    Segment(Name),
-    Snapshot(Object, UsersVersion),
-    /// The jobs have the keys that the key file has now.
-    Audited(ChainId, Box<Jobs>, Result<Audit>),
-    Tidied(Result<()>),
+/// The objects that the keys are known to open.
+#[derive(Debug, Default)]
+pub(super) struct Readable(Mutex<BTreeMap<Name, Stamp>>);
+
+impl Readable {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Stamp>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// What the jobs need.
@@ -47,17 +45,28 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    pub(super) async fn save_segment(self, name: Name, object: Bytes) -> Done {
+    pub(super) async fn save_segment(self, name: Name, object: Bytes) {
         let stamp = self.persist(|| self.backup.store.put(&name, object.clone())).await;
         self.readable.lock().insert(name, stamp);
-        Done::Segment(name)
     }
 
-    pub(super) async fn save_snapshot(self, name: Name, file: File, users: UsersVersion) -> Done {
+    pub(super) async fn save_snapshot(self, name: Name, file: File) -> Object {
         let file = Arc::new(file);
         let (bytes, stamp) = self.persist(|| self.backup.upload(&name, &file)).await;
         self.readable.lock().insert(name, stamp);
-        Done::Snapshot(Object { name, bytes }, users)
+        Object { name, bytes }
+    }
+
+    /// Checks an object, and returns the position at its end.
+    pub(super) async fn read(&self, object: Object) -> Result<Position> {
+        let Name { chain, last, until, kind, .. } = object.name;
+        if kind == Kind::Snapshot {
+            self.backup.download(&object, io::sink(), |_| {}).await?;
+            return Ok(Position::new(chain.cluster, last, until));
+        }
+        let segment = self.backup.segment(&object).await?;
+        self.policy.consider(&segment, &self.monitor);
+        blocking(|| segment.end()).await
     }
 
     /// Repeats a write until the store takes it.
@@ -84,32 +93,27 @@ impl Jobs {
 
     /// Deletes what the retention no longer needs. A state that can be restored must stay, so without an audit of
     /// the open chain, the last snapshot of the lineage is read first.
-    pub(super) async fn tidy(self, snapshot_interval: Duration, is_audited: bool) -> Done {
-        let tidy = async {
-            let store = self.backup.store.clone();
-            let outline = store.outline().await?;
-            check_encryption(&self.backup, &outline).await?;
-            blocking(move || store.delete_abandoned()).await;
-            self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
-            let Some(retention) = self.policy.retention() else { return Ok(()) };
-            let gap_max = times::millis(snapshot_interval).saturating_mul(2);
-            for (chain, expiry) in outline.expired(outline.cutoff(times::now(), retention.millis, gap_max)) {
-                let lineage = outline.chains.iter().filter(|it| it.id.has_lineage_of(chain.id));
-                let last = lineage
-                    .filter_map(|it| it.snapshots.last())
-                    .max_by_key(|it| (it.name.last, it.name.until));
-                if let Some(last) = last.filter(|_| !is_audited)
-                    && let Err(error) = self.read(*last).await
-                {
-                    self.monitor
-                        .warn(&format!("the old objects of chain {} stay, because {error}", chain.id));
-                    continue;
-                }
-                self.delete(chain, expiry).await?;
+    pub(super) async fn tidy(self, snapshot_interval: Duration, is_audited: bool) -> Result<()> {
+        let store = self.backup.store.clone();
+        let outline = store.outline().await?;
+        check_encryption(&self.backup, &outline).await?;
+        blocking(move || store.delete_abandoned()).await;
+        self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
+        let Some(retention) = self.policy.retention() else { return Ok(()) };
+        let gap_max = times::millis(snapshot_interval).saturating_mul(2);
+        for (chain, expiry) in outline.expired(outline.cutoff(times::now(), retention.millis, gap_max)) {
+            let lineage = outline.chains.iter().filter(|it| it.id.has_lineage_of(chain.id));
+            let last =
+                lineage.filter_map(|it| it.snapshots.last()).max_by_key(|it| (it.name.last, it.name.until));
+            if let Some(last) = last.filter(|_| !is_audited)
+                && let Err(error) = self.read(*last).await
+            {
+                self.monitor.warn(&format!("the old objects of chain {} stay, because {error}", chain.id));
+                continue;
             }
-            Ok(())
-        };
-        Done::Tidied(tidy.await)
+            self.delete(chain, expiry).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, chain: &Chain, expiry: Expiry) -> Result<()> {

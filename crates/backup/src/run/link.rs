@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::audit::Tail;
-use super::jobs::{Done, Jobs};
+use super::jobs::Jobs;
 use super::open_chain::last_position;
 use crate::name::ChainId;
 use crate::{Error, Result};
@@ -73,14 +73,12 @@ impl Link {
 
 impl Jobs {
     /// Opens the link with this number, at the next endpoint.
-    pub(super) async fn open(self, number: usize, origin: Origin) -> Done {
+    pub(super) async fn open(self, number: usize, origin: Origin) -> Result<Box<Link>> {
         if number > 0 {
             tokio::time::sleep(self.tick).await;
         }
         let endpoints = self.client.endpoints();
-        Done::Opened(
-            Box::pin(self.link(endpoints[number % endpoints.len()].clone(), origin)).await.map(Box::new),
-        )
+        Box::pin(self.link(endpoints[number % endpoints.len()].clone(), origin)).await.map(Box::new)
     }
 
     async fn link(&self, endpoint: String, origin: Origin) -> Result<Link> {

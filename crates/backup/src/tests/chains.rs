@@ -1,7 +1,7 @@
 //! Several chains, several writers and wrong clocks; and what else a store may contain.
 
 use super::*;
-use crate::store::{Listed, Stamp};
+use crate::listed::{Listed, Stamp};
 
 fn in_lineage(lineage: u16, fork: i64) -> History {
     History::new(ChainId::in_lineage(7, lineage), fork)

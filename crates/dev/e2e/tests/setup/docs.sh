@@ -8,9 +8,6 @@ for address in 10.0.0.{1..4} 10.0.1.{1..3} 10.0.2.{1..4}; do ip address add "$ad
 mkdir var logs
 mount --bind var /var/lib
 
-# `scripts/run-tests` sets this for the test itself. For a compiler it changes most crates.
-unset RUSTC_BOOTSTRAP
-
 # Long enough for an election on a busy machine.
 export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=1m ETCDCTL_COMMAND_TIMEOUT=1m
 

@@ -2,6 +2,10 @@
 //!
 //! With `RECORD_RELEASE=1` the tests write the lists of flags and metrics instead.
 
+mod data;
+#[expect(dead_code, reason = "the example `library_data` uses the writers")]
+mod libraries;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;

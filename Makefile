@@ -10,9 +10,10 @@ OPPONENT = $(or $(ETCD_REAL),3.7.4)
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
+.PHONY: test-upgrade check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 20
 
 prepare: ## Install what the build needs besides Rust, where it is missing.
 	@scripts/prepare
@@ -21,7 +22,7 @@ prepare: ## Install what the build needs besides Rust, where it is missing.
 # for make.
 build: prepare ## Build the server and the tools, optimised, into target/release.
 	@if [ ! -e target/release/etcd-rs-ctl ]; then \
-		echo "Building etcd-rs. The first time, this takes about 15 minutes on two cores."; \
+		echo "Building etcd-rs. The first time, this takes 15 to 45 minutes on two cores."; \
 	elif ! make -q -f target/release/etcd-rs-ctl.d >/dev/null 2>&1; then \
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
@@ -56,6 +57,10 @@ test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make
 	@$(RUN_TESTS) $(if $(AFTER_TEST),,quick) \
 		full="$$(ETCD_REAL=$(OPPONENT) scripts/real-etcd)" old="$$(ETCD_REAL= scripts/real-etcd)" -- $(ONLY)
 
+test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=COMMIT, or FROM=PROGRAM for an older etcd-rs.
+	@old=$$(CARGO="$(CARGO)" scripts/build-commit "$(FROM)") && \
+		UPGRADE_FROM="$$old" $(CARGO) test --locked --workspace --test cluster upgrade::
+
 lint: ## Check formatting, lints, the console's types, generated code and house rules.
 	@scripts/prepare lint
 	$(CARGO) fmt --all --check
@@ -66,6 +71,28 @@ lint: ## Check formatting, lints, the console's types, generated code and house 
 	cd crates/console && npm ci --no-audit --no-fund && npm run check
 	$(CARGO) xtask codegen --check
 	$(CARGO) xtask tidy
+
+DENY = deny=$$(scripts/tool cargo-deny) && "$$deny" --locked --log-level error check --show-stats
+
+check-dependencies: ## Check the licences and sources of the dependencies against deny.toml.
+	@$(DENY) bans licenses sources
+
+check-advisories: ## Check the dependencies for known vulnerabilities.
+	@$(DENY) advisories
+
+check-macos: prepare ## Check the types of the libraries and programs for macOS, on Linux.
+	CARGO="$(CARGO)" scripts/check-macos
+
+check-oldest-rust: prepare ## Check the libraries and programs with the oldest supported Rust.
+	scripts/check-oldest-rust
+
+# The tests have linked the programs in the folder `shipped`.
+record-release: ## Record the API, flags, metrics and data directories of this commit in released/.
+	@git diff --quiet HEAD || { echo "Commit your changes first." >&2; exit 1; }
+	RECORD_RELEASE=1 $(MAKE) test ONLY=released::
+	$(DEBUG)/etcd-rs-xtask record-api .
+	scripts/record-data $(DEBUG)/shipped/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
+		$(DEBUG)/examples/library_data
 
 doc: prepare ## Build the documentation, warnings denied, into target/doc.
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --no-deps
@@ -95,8 +122,9 @@ fuzz: prepare ## Fuzz the decoders: SECONDS=60 each, or TARGETS="a b" alone.
 	scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
 install: build ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bin (PREFIX=/usr/local).
-	install -D -m 755 target/release/etcd-rs-ctl "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
-	strip --strip-debug "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
+	mkdir -p "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin"
+	install -m 755 target/release/etcd-rs-ctl "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
+	strip -S "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-ctl"
 	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-utl"
 

@@ -73,6 +73,7 @@ pub(crate) struct Flags {
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases and objects.
+    /// `safeguards` runs the other programs only in the cells in which etcd-rs has a flaw.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Stop the servers with SIGTERM instead of SIGKILL, so that an instrumented one writes its profile.

@@ -18,7 +18,7 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{LocalBoxFuture, join_all};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::outcome::CellOutcome;
 use self::trial::Trial;
@@ -33,6 +33,10 @@ const TRIALS_PER_CORE: usize = 9;
 const TRIALS_MAX: usize = 24;
 /// The least time between the starts of two trials, so that their elections do not compete for the cores.
 const STAGGER: Duration = Duration::from_millis(500);
+/// The longest such time, on a busy machine.
+const STAGGER_MAX: Duration = Duration::from_secs(4);
+/// The machine is busy if each core has more runnable threads.
+const RUNNABLE_PER_CORE: usize = 5;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// One situation.
@@ -45,7 +49,7 @@ trait GridCell {
 }
 
 fn cells() -> impl Iterator<Item = Box<dyn GridCell>> {
-    [links::cells(), disks::cells()].into_iter().flatten()
+    [disks::cells(), links::cells()].into_iter().flatten()
 }
 
 /// Whether the name has each of the dotted words of the pattern.
@@ -64,8 +68,9 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     names.retain(|name| flags.cells.is_empty() || flags.cells.iter().any(|pattern| matches(name, pattern)));
     let mut products = products.to_vec();
     products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
-    let places = Semaphore::new((thread::available_parallelism()?.get() * TRIALS_PER_CORE).min(TRIALS_MAX));
-    let grid = Grid { flags, products, places, start: Mutex::new(()) };
+    let cores = thread::available_parallelism()?.get();
+    let places = Semaphore::new((cores * TRIALS_PER_CORE).min(TRIALS_MAX));
+    let grid = Grid { flags, products, cores, places, start: Mutex::new(()) };
     let rows = join_all(names.iter().map(|name| grid.judge(name))).await;
 
     let (table, path) = (grid.table(&rows), flags.out.join("safeguards.md"));
@@ -100,6 +105,7 @@ struct GridRow {
 struct Grid<'a> {
     flags: &'a Flags,
     products: Vec<Product>,
+    cores: usize,
     places: Semaphore,
     start: Mutex<()>,
 }
@@ -111,36 +117,55 @@ impl Grid<'_> {
         // There may be no logs of an earlier run.
         drop(fs::remove_dir_all(self.flags.out.join(directory(name))));
         let mut outcomes = self.run(name, 1).await;
-        let (mut verdict, mut has_failed) = ("ok".to_owned(), false);
-        if let Some(first) = self.complaint(&outcomes) {
+        let (mut complaint, mut verdict) = (self.complaint(&outcomes), "ok".to_owned());
+        if let Some(first) = complaint.take_if(|_| self.flags.rounds > 1) {
             eprintln!("{name} will run again: {first}");
             outcomes = self.run(name, 2).await;
-            (verdict, has_failed) = match self.complaint(&outcomes) {
-                Some(second) => (format!("**FAILED**: {second}"), true),
-                None => (format!("ok in run 2; run 1: {first}"), false),
-            };
+            (complaint, verdict) = (self.complaint(&outcomes), format!("ok in run 2; run 1: {first}"));
         }
-        let columns: Vec<String> = outcomes
+        let has_failed = complaint.is_some();
+        let verdict = complaint.map_or(verdict, |complaint| format!("**FAILED**: {complaint}"));
+        let mut columns: Vec<String> = outcomes
             .iter()
             .map(|outcome| outcome.as_ref().map_or_else(|_| "?".to_owned(), CellOutcome::summary))
             .collect();
+        columns.resize(self.products.len(), "not run".to_owned());
         let line = format!("| {name} | {} | {verdict} |", columns.join(" | "));
         eprintln!("{line}");
         GridRow { line, has_failed }
     }
 
     async fn run(&self, name: &str, run: u8) -> Vec<Result<CellOutcome>> {
-        join_all(self.products.iter().map(async |product| {
-            let _place = self.places.acquire().await?;
-            let turn = self.start.lock().await;
+        let mut trials = self.products.iter().map(|product| self.start_trial(name, product, run));
+        let mut outcomes = Vec::new();
+        if self.flags.quick {
+            outcomes = join_all(trials.next()).await;
+            if outcomes[0].as_ref().is_ok_and(CellOutcome::is_flawless) {
+                return outcomes;
+            }
+        }
+        outcomes.extend(join_all(trials).await);
+        outcomes
+    }
+
+    async fn start_trial(&self, name: &str, product: &Product, run: u8) -> Result<CellOutcome> {
+        let _place = self.places.acquire().await?;
+        let turn = self.start.lock().await;
+        let deadline = Instant::now() + STAGGER_MAX;
+        sleep(STAGGER).await;
+        while runnable_threads()? > self.cores * RUNNABLE_PER_CORE && Instant::now() < deadline {
             sleep(STAGGER).await;
-            drop(turn);
-            let (directory, trial) =
-                (directory(name).join(format!("{}-{run}", product.name)), ["--cell-trial", name]);
-            let output = run_in_namespaces(self.flags, trial, &product.program, &directory, TRIAL_TIMEOUT);
-            CellOutcome::decode(&output.await?)
-        }))
-        .await
+        }
+        drop(turn);
+        let directory = directory(name).join(format!("{}-{run}", product.name));
+        let output = run_in_namespaces(
+            self.flags,
+            ["--cell-trial", name],
+            &product.program,
+            &directory,
+            TRIAL_TIMEOUT,
+        );
+        CellOutcome::decode(&output.await?)
     }
 
     fn complaint(&self, outcomes: &[Result<CellOutcome>]) -> Option<String> {
@@ -172,6 +197,11 @@ impl Grid<'_> {
         );
         text
     }
+}
+
+fn runnable_threads() -> Result<usize> {
+    let text = fs::read_to_string("/proc/loadavg")?;
+    Ok(text.split([' ', '/']).nth(3).context("/proc/loadavg is too short")?.parse()?)
 }
 
 fn directory(cell: &str) -> PathBuf {

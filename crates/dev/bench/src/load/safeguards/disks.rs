@@ -14,9 +14,9 @@ use crate::load::faults::members::{call, client_address, retry, status};
 use crate::messages::{self, COMPACT, PUT, frame};
 use crate::server::Target;
 
-/// Less than the data, a little more, and several times as much.
-const FREE: [u64; 3] = [16, 40, 120];
-const DATA: [u64; 2] = [0, 32];
+/// Less than the data, twice as much, and five times as much.
+const FREE: [u64; 3] = [16, 40, 100];
+const DATA: [u64; 2] = [0, 20];
 const LAYOUTS: [(&str, Layout); 5] = [
     ("returns", Layout::Returns),
     ("learner", Layout::Learner),

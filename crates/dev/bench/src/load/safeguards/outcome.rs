@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 pub(super) struct Observation {
     /// The name of the step, without spaces or colons.
     pub(super) step: String,
-    /// The number of members that should run.
+    /// The number of members that should take writes.
     pub(super) started: usize,
     /// The number of members that take writes.
     pub(super) writing: usize,
@@ -30,6 +30,11 @@ impl CellOutcome {
 
     fn false_health(&self) -> Option<&Observation> {
         self.observations().find(|seen| !seen.is_health_true)
+    }
+
+    /// Whether no outcome can be better.
+    pub(super) fn is_flawless(&self) -> bool {
+        self.observations().all(|seen| seen.writing == seen.started && seen.is_health_true)
     }
 
     /// Names the first respect in which this outcome is worse. A better step does not make up for a worse one.

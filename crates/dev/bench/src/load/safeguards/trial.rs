@@ -40,6 +40,8 @@ struct TrialMember {
     host: u8,
     has_joined: bool,
     is_learner: bool,
+    /// A learner is observed from the first attempt to promote it.
+    is_observed: bool,
     /// `None` if the cell has stopped the member. A process that has exited by itself stays here.
     process: Option<Child>,
 }
@@ -80,7 +82,7 @@ impl<'a> Trial<'a> {
     /// Starts a cluster, and waits until all members take writes.
     pub(super) async fn found(&mut self, count: u8) -> Result<()> {
         for _ in 0..count {
-            self.push(TrialMember::default()).await?;
+            self.push(TrialMember { is_observed: true, ..TrialMember::default() }).await?;
         }
         (0..count).try_for_each(|member| self.start(member))?;
         let deadline = Instant::now() + LONG_PATIENCE;
@@ -199,6 +201,7 @@ impl<'a> Trial<'a> {
 
     /// Tries to make a member a voter, unless it is one or has exited.
     pub(super) async fn promote(&mut self, member: u8) -> Result<()> {
+        self.member(member).is_observed = true;
         if self.member(member).is_learner && self.member(member).runs() {
             let request = pb::MemberPromoteRequest { id: self.member(member).id };
             let response = self.operate(&[0], "/etcdserverpb.Cluster/MemberPromote", &request).await?;
@@ -260,7 +263,11 @@ impl<'a> Trial<'a> {
 
     async fn observation(&mut self, step: &str, patience: Duration) -> Result<Observation> {
         let deadline = Instant::now() + patience;
-        let started = self.members.iter_mut().enumerate().filter(|(_, member)| member.process.is_some());
+        let started = self
+            .members
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, member)| member.is_observed && member.process.is_some());
         let probes = join_all(started.map(async |(number, member)| {
             let writes = member.writes(deadline).await;
             // A healthy learner takes no writes.

@@ -2,7 +2,7 @@
 //!
 //! A leader may send entries and heartbeats and get responses although no member can connect to it, for
 //! example if a firewall blocks its peer port. It would stay the leader, and all proposals and linearizable
-//! reads on other members would fail:
+//! reads on other members would fail until they use [tunnels](crate::network::tunnels), which are slower:
 //!
 //! ```text
 //! leader    ── heartbeat ──►  follower      the response uses the same connection

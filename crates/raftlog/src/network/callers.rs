@@ -27,14 +27,15 @@
 //! search goes on if its caller gives up. And the called member may have missed a change of the membership: if it does not
 //! find the caller's member, it tries the URLs in the caller's newer membership.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture, Shared};
 use http::HeaderMap;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::headers::{Greeting, Location, Parties, UNNUMBERED};
@@ -62,8 +63,8 @@ struct Processes {
     admitted: BTreeMap<u64, u64>,
     /// The process of each member that last had to yield to one at its URLs. It was called, but is not there any more.
     replaced: BTreeMap<u64, u64>,
-    /// The members that have not responded to the last greeting.
-    silent: BTreeSet<u64>,
+    /// The members that have not responded to the last greeting, and since when.
+    silent: BTreeMap<u64, Instant>,
     /// At most one search for each member is in flight, so their results arrive in order.
     searches: BTreeMap<u64, Search>,
 }
@@ -106,8 +107,9 @@ impl Callers {
         }
         let Some(greeting) = greeting else { return Ok(()) };
         self.held.note(from, greeting.applied);
-        let is_silent = self.processes().silent.contains(&from);
-        if is_silent
+        // A short fault needs no tunnels, and a leader that cannot be called hands over meanwhile.
+        let silence = self.processes().silent.get(&from).map(Instant::elapsed);
+        if silence >= Some(2 * self.links.connector.timeout)
             && !self.tunnels().are_used(from)
             && let Err(reason) = self.search_known(from).await
         {
@@ -201,10 +203,11 @@ impl Callers {
         if self.tunnels().are_used(member) {
             drop(self.search_known(member));
         }
+        let begun = Instant::now();
         let ping = self.links.greet(member, self.held.greeting(self.was_called.load(Ordering::Relaxed)));
         // The response may wait for a search at the known URLs and at newer ones.
         let Ok(Ok(response)) = tokio::time::timeout(5 * self.links.connector.timeout, ping).await else {
-            self.processes().silent.insert(member);
+            self.processes().silent.entry(member).or_insert(begun);
             return false;
         };
         self.processes().silent.remove(&member);

@@ -78,7 +78,7 @@ async fn entries_are_sent_again_to_a_member_that_does_not_confirm_them() {
 async fn connection_attempts_to_an_unreachable_member_are_limited() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    cluster.cuts.cut(leader, leader % 3 + 1);
+    cluster.cuts.isolate(leader, [leader % 3 + 1]);
     soon("a proposal", cluster.node(leader).propose("x".into())).await.unwrap();
     let begun = std::time::Instant::now();
     soon("attempts", cluster.cuts.attempts(30)).await;

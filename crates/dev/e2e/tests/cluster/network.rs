@@ -46,13 +46,13 @@ faults! {
         .await;
     }
 
-    /// A member whose peer port is blocked becomes unhealthy, and recovers with the network.
-    async fn a_member_with_a_blocked_peer_port_is_unhealthy(cluster) {
+    /// A partitioned member becomes unhealthy, and recovers with the network.
+    async fn a_partitioned_member_is_unhealthy(cluster) {
         let follower = cluster.follower().await;
         let health = async |query: &str| {
             e2e::Http::send(&cluster[follower], "GET", &format!("/health{query}"), &[], "").await.status
         };
-        cluster.network().block_port(3, follower);
+        cluster.network().part(3, &[follower]);
         e2e::eventually("an unhealthy member", async || (health("").await == 503).then_some(())).await;
         if cluster.target().is_since("3.5", "a serializable health check") {
             assert_eq!(health("?serializable=true").await, 200);
@@ -198,6 +198,20 @@ faults! {
     async fn a_leader_with_a_blocked_peer_port_is_replaced(cluster, Shape::calm()) {
         under_load(cluster, async |cluster, load| {
             Fault::BlockPort(FaultTarget::Leader).inject(cluster, load, HOLD_TIME).await;
+        })
+        .await;
+    }
+
+    /// A follower whose peer port is blocked gets the entries over the connections that it opens.
+    async fn a_follower_with_a_blocked_peer_port_makes_a_majority(cluster) {
+        under_load(cluster, async |cluster, load| {
+            let (leader, blocked) = (cluster.leader().await, cluster.follower().await);
+            let other = 3 - leader - blocked;
+            cluster.network().block_port(3, blocked);
+            cluster[other].kill();
+            load.goes_on(SOME).await;
+            cluster.network().heal();
+            cluster.launch(other).await;
         })
         .await;
     }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use raftlog::Change;
 
+use crate::journal::HUGE;
 use crate::{Cluster, applied, soon};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,6 +85,37 @@ async fn a_log_above_its_limit_keeps_its_newest_entries_and_an_absent_member_cat
     let last = soon("a proposal", node.propose("last".into())).await.unwrap();
     applied(&cluster.node(absent), last.index).await;
     assert_eq!(cluster.data(absent).len(), cluster.data(leader).len());
+    cluster.shutdown().await;
+}
+
+/// Regression: the leader kept its whole log for a member that responded, but had no room for its snapshot.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_not_kept_for_a_member_that_refuses_its_snapshot() {
+    let mut cluster = Cluster::start_with(3, 10_000).await;
+    let leader = cluster.leader().await;
+    let (full, node) = (leader % 3 + 1, cluster.node(leader));
+    cluster.stop(full).await;
+    let hasher = RandomState::new();
+    let data: Bytes = (0..32 << 10).flat_map(|word: u32| hasher.hash_one(word).to_le_bytes()).collect();
+    let write_and_purge = async || {
+        let first = node.propose(HUGE.into()).await.unwrap();
+        for _ in 0..24 {
+            node.propose(data.clone()).await.unwrap();
+        }
+        while node.status().purged < Some(first) {
+            node.limit_log(1 << 20).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("a purge", write_and_purge()).await;
+    cluster.open(full).await;
+    let refused = async {
+        while cluster.node(full).snapshot_missing_bytes() == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("a refusal", refused).await;
+    soon("another purge", write_and_purge()).await;
     cluster.shutdown().await;
 }
 

@@ -10,6 +10,8 @@ use raftlog::{Application, ApplicationError, Applied, Config, Entry, LogId, Node
 
 /// Applying an entry with this data panics.
 pub(crate) const PANIC: &str = "panic!";
+/// A snapshot with an entry of this data fits on no disk.
+pub(crate) const HUGE: &str = "huge!";
 
 /// The recorded entries, which the test can read.
 #[derive(Debug, Clone, Default)]
@@ -104,6 +106,11 @@ impl Application for Journal {
             }
             file.extend_from_slice(&entry.data);
             file.extend_from_slice(membership);
+        }
+        if self.data().iter().any(|data| data == HUGE) {
+            for number in 0..100 {
+                fs::File::create(dir.join(format!("hole-{number}")))?.set_len(1 << 40)?;
+            }
         }
         Ok(fs::write(dir.join("entries"), file)?)
     }

@@ -11,9 +11,6 @@ use raftlog::Node;
 
 use crate::state::MemberState;
 
-/// Requests may wait for the check that asks, so this is far below their timeout.
-const TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The status of this member's disk.
 pub(crate) fn own(member: &MemberState) -> DiskStatus {
     let (check, mut status) = (member.disk.last(), DiskStatus::default());
@@ -23,9 +20,9 @@ pub(crate) fn own(member: &MemberState) -> DiskStatus {
 }
 
 /// The status of a member and of its disk; `None` if the member does not respond.
-pub(crate) async fn ask(node: &Node, id: u64) -> Option<(MemberStatus, DiskStatus)> {
+pub(crate) async fn ask(node: &Node, id: u64, timeout: Duration) -> Option<(MemberStatus, DiskStatus)> {
     let request = PeerRequest { request: Some(Request::MemberStatus(MemberStatusRequest {})) };
-    decode(node.call(id, request.encode_to_vec().into(), TIMEOUT).await.ok()?)
+    decode(node.call(id, request.encode_to_vec().into(), timeout).await.ok()?)
 }
 
 /// Reads both messages from one response. A released member lacks no space, unless it says that space is scarce.

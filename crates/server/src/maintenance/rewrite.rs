@@ -10,6 +10,9 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::state::MemberState;
 
+/// Less is not worth a rewrite. The unused parts of the write buffer look like dead records, too.
+const DEAD_BYTES_MIN: u64 = 4 << 20;
+
 /// Rewrites all tables. Returns `false` if the disk lacks the space for that; a failed attempt would stop the
 /// member.
 ///
@@ -50,7 +53,7 @@ impl Rewriter {
         let compacted = Some(member.compactions.last_finished());
         if decision.rewrites
             && compacted != self.rewritten
-            && backend.uncompressed_bytes()? > live + live / 100
+            && backend.uncompressed_bytes()? > live + live / 100 + DEAD_BYTES_MIN
             && let Ok(rewriting) = Arc::clone(&member.disk.rewriting).try_lock_owned()
             && tables(member, rewriting)?
         {

@@ -33,6 +33,8 @@ const WANTED_INTERVAL: Duration = Duration::from_millis(2);
 /// Log a warning when this percentage of the quota is used, and again only after usage was below the second
 /// one.
 const WARN_PERCENT: (u64, u64) = (80, 70);
+/// How long a member may take to respond if its silence would raise or end an alarm.
+const ALARM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the warning about the disk is repeated.
 const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -121,7 +123,8 @@ impl Space {
         // Of two members that fill up together, at least one sees the other's level, because each records before it asks.
         self.member.disk.record(&check);
         if is_worse || decision.raises || is_due && (decision.level > Level::Ample || facts.has_alarm) {
-            self.levels = self.ask(&facts.peers).await;
+            let is_decisive = decision.level == Level::Full || facts.has_alarm;
+            self.levels = self.ask(&facts.peers, if is_decisive { ALARM_TIMEOUT } else { INTERVAL }).await;
             // A new measurement would count the log's growth, without a chance to shrink it.
             check = check.with_peers(self.peers());
             self.member.disk.record(&check);
@@ -174,11 +177,11 @@ impl Space {
     }
 
     /// The levels of the voters that respond and need no snapshot.
-    async fn ask(&self, peers: &[Peer]) -> BTreeMap<u64, Level> {
+    async fn ask(&self, peers: &[Peer], timeout: Duration) -> BTreeMap<u64, Level> {
         let own = self.node.status();
         let purged = own.purged.filter(|_| own.is_leader).map_or(0, |last| last.index);
         let asked = peers.iter().filter(|peer| peer.is_voter).map(|peer| async move {
-            let (status, disk) = disk_reports::ask(&self.node, peer.id).await?;
+            let (status, disk) = disk_reports::ask(&self.node, peer.id, timeout).await?;
             // A released member does not say that it has refused a snapshot. Its last hash tells what it has applied.
             let is_stuck = status.disk_scarce && status.hashes.last().map_or(0, |last| last.index) < purged;
             let level = match disk.missing_bytes {

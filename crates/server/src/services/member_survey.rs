@@ -16,6 +16,7 @@ use crate::maintenance::disk_reports;
 
 /// How long another member may take to apply what this member has applied. Under load, each member lags a little.
 const CATCH_UP: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(250);
 
 /// Returns raft's committed voters and the members that respond. Ids are strings, as in the gateway.
@@ -38,7 +39,7 @@ async fn survey(server: &GrpcServer, id: u64, index: u64) -> Option<Value> {
         let (status, disk) = if is_this {
             (own_status(&server.member), disk_reports::own(&server.member))
         } else {
-            disk_reports::ask(&server.node, id).await?
+            disk_reports::ask(&server.node, id, TIMEOUT).await?
         };
         // The last hash belongs to the last applied entry.
         let is_behind = status.hashes.last().map_or(0, |last| last.index) < index;

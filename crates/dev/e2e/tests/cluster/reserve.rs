@@ -26,7 +26,8 @@ faults! {
     async fn a_member_starts_on_a_nearly_full_disk(cluster, alone()) {
         write(&cluster[0]).await;
         cluster[0].stop("TERM").await;
-        cluster.small_disk().fill_but(LEFT);
+        // The start takes more than this for a new file of the log.
+        cluster.small_disk().fill_but(LEFT + (3 << 20));
         cluster.launch(0).await;
         comes_back(cluster).await;
     }
@@ -233,7 +234,7 @@ fn small_quota() -> Shape {
 /// Free space that is worth a warning, but no refusal.
 const TIGHT: u64 = 40 << 20;
 /// The free space of a nearly full disk: only the reserve of a small store.
-const LEFT: u64 = 10 << 20;
+const LEFT: u64 = 8 << 20;
 
 fn alone() -> Shape {
     Shape { members: 1, small_disk: Some((0, 320 << 20)), ..Shape::default() }

@@ -23,15 +23,15 @@ use backend::Size;
 /// Stands for any amount of space.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The reserve of an empty store: the log creates two files of about 4 MiB at once.
-const RESERVE_BYTES_MIN: u64 = 10 << 20;
+const RESERVE_BYTES_MIN: u64 = 8 << 20;
 /// The default of `--disk-reserve-bytes`. A greater value is kept in full, because an operator has asked for it.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 /// The reserve has one more byte for this many bytes of state.
 const STATE_PER_RESERVE: u64 = 32;
 /// The workspace that is held for each byte of growth. So the store may grow by a fifth of the remaining space.
 const HELD_PER_GROWTH: u64 = 4;
-/// The space that the log and the lists of files may take while table files are written.
-const MARGIN_BYTES: u64 = 8 << 20;
+/// The space that the log and the lists of files may take while table files are written. A small state needs less.
+const MARGIN_BYTES_MAX: u64 = 8 << 20;
 /// The log that is kept at the expense of the workspace. Any member may be the next leader, so each one keeps it.
 const SHORT_LOG_BYTES: u64 = 48 << 20;
 /// For this time a leader prefers the entries of an absent member to its whole workspace.
@@ -123,14 +123,16 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
     let (reserve, workspace) = (facts.reserve(), facts.state.workspace_bytes());
     // A rewrite leaves the dead records out. Small records take more space in a file than they count.
     let rewritten = workspace.min(facts.live + facts.live / 2);
+    let margin = MARGIN_BYTES_MAX.min(facts.state.total_bytes / 2);
     let wanted = workspace.saturating_add(facts.reserve_max.max(workspace / HELD_PER_GROWTH));
     let lacking = facts.lacking(wanted, facts.reserve_max);
 
     // A member that catches up has no say in its growth.
     let base =
         last.base.filter(|_| lacking > 0 && facts.follows()).map_or(facts.live, |base| base.min(facts.live));
-    let in_use = if facts.is_rewriting { (rewritten + MARGIN_BYTES / 2).saturating_sub(reserve) } else { 0 };
-    let held = ((facts.live - base) * HELD_PER_GROWTH).min(rewritten).max(in_use);
+    let in_use = if facts.is_rewriting { (rewritten + margin / 2).saturating_sub(reserve) } else { 0 };
+    // The rewrite must still fit after the puts in flight and the deletes.
+    let held = ((facts.live - base) * HELD_PER_GROWTH).min(rewritten + rewritten / 16).max(in_use);
     // The next put must not bring a level back that has just ended.
     let step = (reserve / 2).min(facts.reserve_max / 4);
     let reaches = |level, held| facts.spare(held) < Some(if last.level >= level { step } else { 0 });
@@ -144,8 +146,8 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
 
     let needs_alarm = facts.needs_alarm(level);
     let is_dispensable = !facts.is_voter || facts.has_majority(false, |peer| peer == Some(Level::Ample));
-    let can_flush = facts.free.saturating_sub(facts.state.unflushed_bytes) >= MARGIN_BYTES;
-    let can_rewrite = facts.fits(rewritten + MARGIN_BYTES);
+    let can_flush = facts.free >= facts.state.unflushed_bytes + margin;
+    let can_rewrite = facts.fits(rewritten + margin);
     let snapshot = if facts.peers.is_empty() { 0 } else { facts.state.total_bytes };
     Decision {
         level,
@@ -167,7 +169,7 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
         // Most steps need less than half of the workspace. A member takes that risk if no alarm would stop the puts,
         // which fill its disk for certain without compactions.
         pauses_compactions: (facts.reserve_max > 0 || facts.received.is_some())
-            && !facts.fits(workspace / if is_dispensable { 2 } else { 1 } + MARGIN_BYTES),
+            && !facts.fits(workspace / if is_dispensable { 2 } else { 1 } + margin),
         raises: needs_alarm && !facts.has_alarm,
         disarms: facts
             .raisers

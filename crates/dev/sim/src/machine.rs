@@ -16,7 +16,7 @@ use crate::disk::{Disks, StateDisk};
 use crate::network::{Adapter, PEER_PORT, url};
 use crate::trace::{self, check, note};
 use crate::world::{self, Shared, World, until};
-use crate::{ids, network, system};
+use crate::{ids, network, nodes, system};
 
 /// The free space of a disk that no fault has filled.
 pub(crate) const DISK_BYTES: u64 = 1 << 40;
@@ -250,6 +250,9 @@ impl Machine {
 
     /// Runs the member as the program does.
     async fn run_member(&'static self, mut stop: oneshot::Receiver<()>) -> server::Result<()> {
+        if self.world.has_nodes() {
+            return Ok(Box::pin(nodes::run_node(self.world, self, stop)).await?);
+        }
         let (config, disks) = {
             let state = self.state.get();
             (state.config.clone(), state.disks.clone())

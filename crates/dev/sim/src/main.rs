@@ -19,6 +19,7 @@ mod history;
 mod ids;
 mod machine;
 mod network;
+mod nodes;
 mod operator;
 mod rules;
 mod run;
@@ -43,7 +44,8 @@ struct Arguments {
     /// Run this many seeds, after those in pinned-seeds.txt.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of these seeds. From 1000000000 on, a run has standbys that take over from each other.
+    /// The first of these seeds. From 1000000000 on, a run has standbys that take over from each other. From
+    /// 2000000000 on, it has bare nodes of raftlog instead of servers.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Fail unless one of the seeds finds the bug.

@@ -12,7 +12,7 @@ use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
 use crate::trace::{self, check, note};
 use crate::world::{World, sleep, timeout, until};
-use crate::{standby, system};
+use crate::{nodes, standby, system};
 
 /// Runs a seed in the current directory, and ends the process with the verdict.
 pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
@@ -20,7 +20,9 @@ pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
     trace::begin(is_printed);
     let world = World::new(seed);
     note!("seed {seed}: {:?}", world.scenario);
-    if world.scenario.standbys.is_empty() {
+    if world.has_nodes() {
+        world.run(nodes::plan(world));
+    } else if world.scenario.standbys.is_empty() {
         world.run(plan(world));
     } else {
         world.run(standby::plan(world));

@@ -13,6 +13,7 @@ use crate::history::History;
 use crate::ids::Ids;
 use crate::machine::{Machine, Process};
 use crate::network::Network;
+use crate::nodes::{self, Board};
 use crate::rules::Rules;
 use crate::scenario::Scenario;
 use crate::{standby, system};
@@ -50,6 +51,8 @@ pub(crate) struct World {
     pub(crate) foremost: Shared<(u64, Arc<MemBackend>)>,
     /// The token of root, which all clients share; `None` without a valid one.
     pub(crate) token: Shared<Option<String>>,
+    /// Only a run with bare nodes has one.
+    board: Option<Shared<Board>>,
     machines: Shared<Vec<&'static Machine>>,
     random: Shared<fastrand::Rng>,
 }
@@ -58,7 +61,10 @@ impl World {
     pub(crate) fn new(seed: u64) -> &'static Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut scenario = Scenario::draw(&mut random);
-        if seed >= standby::FIRST_SEED {
+        let has_nodes = seed >= nodes::FIRST_SEED;
+        if has_nodes {
+            nodes::adapt(&mut scenario);
+        } else if seed >= standby::FIRST_SEED {
             scenario.add_standbys(&mut random);
         } else {
             scenario.add_theme(&mut random);
@@ -70,10 +76,20 @@ impl World {
             rules: Shared::default(),
             foremost: Shared::default(),
             token: Shared::default(),
+            board: has_nodes.then(Shared::default),
             machines: Shared::default(),
             random: Shared::new(random),
             scenario,
         }))
+    }
+
+    /// Whether the machines run bare [`nodes`] instead of servers.
+    pub(crate) fn has_nodes(&self) -> bool {
+        self.board.is_some()
+    }
+
+    pub(crate) fn board(&self) -> MutexGuard<'_, Board> {
+        self.board.as_ref().expect("the run has bare nodes").get()
     }
 
     /// Adds a machine with empty disks, which does not run yet.

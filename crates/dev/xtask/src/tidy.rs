@@ -100,7 +100,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "watch",
         ],
     ),
-    ("sim", &["allocator", "api", "backend", "boltdb", "host", "migrate", "raftlog", "server"]),
+    ("sim", &["allocator", "api", "backend", "boltdb", "host", "migrate", "raftlog", "serve", "server"]),
     ("smoke", &[]),
     ("state", &["api", "auth", "backend", "lease", "mvcc"]),
     ("tcp", &["dns"]),

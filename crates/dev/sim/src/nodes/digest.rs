@@ -1,0 +1,87 @@
+//! The application of a bare node: a hash of all entries, which must be the same on each node.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use raftlog::{Application, ApplicationError, Applied, Entry};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::trace::{self, check};
+use crate::world::World;
+
+const FILE: &str = "digest";
+
+/// Only a flush writes its file, so a crash loses the later entries.
+pub(super) struct Digest {
+    world: &'static World,
+    id: u64,
+    dir: PathBuf,
+    hash: u64,
+    applied: Applied,
+}
+
+impl Digest {
+    pub(super) fn open(world: &'static World, id: u64, dir: &Path) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        let mut digest = Self { world, id, dir: dir.to_owned(), hash: 0, applied: Applied::default() };
+        if dir.join(FILE).exists() {
+            digest.load(dir)?;
+        }
+        Ok(digest)
+    }
+
+    fn load(&mut self, dir: &Path) -> io::Result<()> {
+        let bytes = fs::read(dir.join(FILE))?;
+        let (hash, applied) = bytes.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
+        (self.hash, self.applied) = (u64::from_be_bytes(*hash), Applied::from_bytes(applied)?);
+        self.compare();
+        Ok(())
+    }
+
+    fn save(&self, dir: &Path) -> io::Result<()> {
+        fs::write(dir.join(FILE), [&self.hash.to_be_bytes()[..], &self.applied.to_bytes()].concat())
+    }
+
+    fn compare(&self) {
+        let (id, mut board, Some(last)) = (self.id, self.world.board(), self.applied.last) else { return };
+        check!(!board.lost.contains(&id), "m{id} has lost its log, and applies {last} under its old id");
+        let first = *board.digests.entry(last.index).or_insert(self.hash);
+        check!(first == self.hash, "m{id} has diverged at {last}");
+    }
+}
+
+impl Application for Digest {
+    fn applied(&self) -> Applied {
+        self.applied.clone()
+    }
+
+    fn apply(&mut self, batch: &[Entry]) -> Result<(), ApplicationError> {
+        for entry in batch {
+            self.hash = xxh3_64_with_seed(&entry.data, self.hash ^ entry.term);
+            self.applied.advance(entry);
+            self.compare();
+            let command = str::from_utf8(&entry.data)?;
+            let first = *self.world.board().commands.entry(command.to_owned()).or_insert(entry.index);
+            // The operator repeats its changes.
+            let may_repeat = command.is_empty() || entry.membership.is_some();
+            check!(first == entry.index || may_repeat, "{command} is applied twice");
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<Applied, ApplicationError> {
+        self.save(&self.dir)?;
+        Ok(self.applied())
+    }
+
+    fn snapshot(&mut self, dir: &Path) -> Result<(), ApplicationError> {
+        Ok(self.save(dir)?)
+    }
+
+    fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
+        trace::count("node: installed a snapshot");
+        self.load(dir)?;
+        self.flush()
+    }
+}

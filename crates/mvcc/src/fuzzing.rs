@@ -93,7 +93,11 @@ pub fn meta(bytes: &[u8]) {
 /// The first three bytes choose the table, the record, and whether the remaining bytes replace its value or
 /// its key.
 pub fn store(bytes: &[u8]) {
-    let Some((&[table, place, how], bytes)) = bytes.split_first_chunk() else { return };
+    drop(damaged_backend(bytes).as_ref().map(exercise_store));
+}
+
+fn damaged_backend(bytes: &[u8]) -> Option<Arc<dyn Backend>> {
+    let (&[table, place, how], bytes) = bytes.split_first_chunk()?;
     let backend: Arc<dyn Backend> = Arc::new(MemBackend::new());
     write_history(&backend).expect("the history is valid");
     let table = [Table::Rev, Table::Index, Table::Meta][usize::from(table % 3)];
@@ -103,7 +107,7 @@ pub fn store(bytes: &[u8]) {
         for _ in 0..place % 8 {
             records.next().expect("a read from memory succeeds");
         }
-        let Some((key, value)) = records.next().expect("a read from memory succeeds") else { return };
+        let (key, value) = records.next().expect("a read from memory succeeds")?;
         if how % 2 == 0 {
             tx.put(table, key, bytes);
         } else {
@@ -112,7 +116,7 @@ pub fn store(bytes: &[u8]) {
         }
     }
     backend.commit(tx).expect("a commit to memory succeeds");
-    drop(exercise_store(&backend));
+    Some(backend)
 }
 
 fn write_history(backend: &Arc<dyn Backend>) -> Result<()> {
@@ -176,10 +180,12 @@ mod tests {
     /// was not.
     #[test]
     fn an_index_with_unordered_keys_is_corrupt() {
-        store(&[
+        let backend = damaged_backend(&[
             4, 203, 255, 98, 0, 1, 255, 255, 255, 255, 255, 255, 255, 249, 255, 255, 255, 255, 255, 255, 255,
             255, 255, 0, 0, 0, 254, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 7,
             15,
         ]);
+        let error = Store::open(backend.unwrap()).map(drop).unwrap_err();
+        assert!(matches!(error, crate::Error::Corrupt { table: Table::Index, .. }), "{error}");
     }
 }

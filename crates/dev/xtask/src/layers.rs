@@ -17,6 +17,7 @@ const RAFTLOG: &[&str] = &[
     "failure",
     "dial",
     "config",
+    "settings",
     "types",
     "apply_queue",
     "log_store",

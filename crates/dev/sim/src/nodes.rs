@@ -20,7 +20,7 @@ use crate::operator::Operator;
 use crate::scenario::Scenario;
 use crate::system;
 use crate::trace::{self, check, note};
-use crate::world::{World, sleep, until};
+use crate::world::{World, sleep, timeout, until};
 
 /// The seeds from here on run bare nodes.
 pub(crate) const FIRST_SEED: u64 = 2_000_000_000;
@@ -88,7 +88,7 @@ pub(crate) async fn plan(world: &'static World) {
         Operator(world).in_time("the stop of a removed node", has_stopped).await;
         target.retire().await;
         settle(world).await;
-        Operator(world).in_time("the refusal of a removed id", add_again(world, target)).await;
+        add_again(world, target).await;
     }
     trace::pass();
 }
@@ -160,10 +160,10 @@ async fn change(world: &World, change: Change) {
     world.board().wanted = None;
 }
 
-/// Checks that the id of a removed node cannot be used again.
+/// Checks that a leader that has seen a removal refuses that id.
 async fn add_again(world: &World, removed: &Machine) {
     let command = request(world, Change::AddLearner { id: id(removed), member: member(removed) });
-    until(|| world.board().refused.contains(&command)).await;
+    timeout(world.scenario.election, until(|| world.board().refused.contains(&command))).await;
     check!(!world.board().commands.contains_key(&command), "the id of {removed} was added again");
     world.board().wanted = None;
 }

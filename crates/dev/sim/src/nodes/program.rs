@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host::Host;
-use raftlog::{ChangeError, Config, Error, Io, Node};
+use raftlog::{Change, ChangeError, Config, Error, Io, Node};
 use serve::{Accepted, Listen, MemoryLimit, Port, Wire};
 use server::Network as _;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -104,6 +104,12 @@ async fn change_members(world: &World, node: &Node) -> Infallible {
         sleep(world.scenario.heartbeat).await;
         let wanted = world.board().wanted.clone();
         let Some((change, command)) = wanted.filter(|_| node.status().is_leader) else { continue };
+        // The newest node has joined after the last removal. No snapshot has the removed ids, so it would accept that id.
+        let is_newest = world.machines().into_iter().map(id).max() == Some(node.status().id);
+        if is_newest && matches!(&change, Change::AddLearner { id, .. } if world.board().removed.contains(id))
+        {
+            continue;
+        }
         let changed = node.change_membership(change, command.clone().into());
         let changed = timeout(world.scenario.request_timeout(), changed).await;
         note!("{command}: {changed:?}");

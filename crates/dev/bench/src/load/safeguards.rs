@@ -11,14 +11,15 @@ mod outcome;
 mod probe;
 mod trial;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{LocalBoxFuture, join_all};
-use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Mutex;
+use tokio::time::sleep;
 
 use self::outcome::CellOutcome;
 use self::trial::Trial;
@@ -31,12 +32,13 @@ use crate::server::Product;
 const TRIALS_PER_CORE: usize = 9;
 /// The disks of the members are in memory.
 const TRIALS_MAX: usize = 24;
-/// The least time between the starts of two trials, so that their elections do not compete for the cores.
-const STAGGER: Duration = Duration::from_millis(500);
-/// The longest such time, on a busy machine.
-const STAGGER_MAX: Duration = Duration::from_secs(4);
+/// Further trials start only while the machine is not busy, because members that starve time out.
+const TRIALS_MIN: usize = 4;
+/// A trial starts after this number of samples in a row, so that elections do not compete for the cores.
+const CALM_SAMPLES: u8 = 4;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(150);
 /// The machine is busy if each core has more runnable threads.
-const RUNNABLE_PER_CORE: usize = 5;
+const RUNNABLE_PER_CORE: usize = 4;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// One situation.
@@ -69,8 +71,7 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     let mut products = products.to_vec();
     products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
     let cores = thread::available_parallelism()?.get();
-    let places = Semaphore::new((cores * TRIALS_PER_CORE).min(TRIALS_MAX));
-    let grid = Grid { flags, products, cores, places, start: Mutex::new(()) };
+    let grid = Grid { flags, products, cores, running: Cell::new(0), start: Mutex::new(()) };
     let rows = join_all(names.iter().map(|name| grid.judge(name))).await;
 
     let (table, path) = (grid.table(&rows), flags.out.join("safeguards.md"));
@@ -106,7 +107,8 @@ struct Grid<'a> {
     flags: &'a Flags,
     products: Vec<Product>,
     cores: usize,
-    places: Semaphore,
+    /// The number of trials that run.
+    running: Cell<usize>,
     start: Mutex<()>,
 }
 
@@ -149,14 +151,7 @@ impl Grid<'_> {
     }
 
     async fn start_trial(&self, name: &str, product: &Product, run: u8) -> Result<CellOutcome> {
-        let _place = self.places.acquire().await?;
-        let turn = self.start.lock().await;
-        let deadline = Instant::now() + STAGGER_MAX;
-        sleep(STAGGER).await;
-        while runnable_threads()? > self.cores * RUNNABLE_PER_CORE && Instant::now() < deadline {
-            sleep(STAGGER).await;
-        }
-        drop(turn);
+        self.wait_for_calm().await?;
         let directory = directory(name).join(format!("{}-{run}", product.name));
         let output = run_in_namespaces(
             self.flags,
@@ -165,7 +160,22 @@ impl Grid<'_> {
             &directory,
             TRIAL_TIMEOUT,
         );
-        CellOutcome::decode(&output.await?)
+        self.running.update(|running| running + 1);
+        let output = output.await;
+        self.running.update(|running| running - 1);
+        CellOutcome::decode(&output?)
+    }
+
+    async fn wait_for_calm(&self) -> Result<()> {
+        let (_turn, mut samples) = (self.start.lock().await, 0);
+        while samples < CALM_SAMPLES {
+            sleep(SAMPLE_INTERVAL).await;
+            let running = self.running.get();
+            let is_calm = runnable_threads()? <= self.cores * RUNNABLE_PER_CORE;
+            let limit = if is_calm { (self.cores * TRIALS_PER_CORE).min(TRIALS_MAX) } else { TRIALS_MIN };
+            samples = if running < limit { samples + 1 } else { 0 };
+        }
+        Ok(())
     }
 
     fn complaint(&self, outcomes: &[Result<CellOutcome>]) -> Option<String> {

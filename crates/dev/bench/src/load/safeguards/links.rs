@@ -7,6 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
 use super::GridCell;
+use super::outcome::UPDATE;
 use super::trial::Trial;
 use crate::load::faults::members::PEER_PORT;
 use crate::load::faults::network::{HOSTS, address};
@@ -31,10 +32,11 @@ const CUTS: [(&str, Role, Cut); 9] = [
     ("leader-no-in", Role::Leader, Cut::Inbound),
     ("open", Role::Follower, Cut::Nothing),
 ];
-const CHANGES: [(&str, Change); 6] = [
+const CHANGES: [(&str, Change); 7] = [
     ("none", Change::Nothing),
     ("itself", Change::Itself),
     ("others", Change::Others),
+    ("each", Change::Each),
     ("move", Change::Move),
     ("update-move", Change::UpdateThenMove),
     ("move-update", Change::MoveThenUpdate),
@@ -71,6 +73,8 @@ enum Change {
     Itself,
     /// The others restart in turn, the leader last.
     Others,
+    /// Both. After its restart, the member has no connection from before the cut, as behind NAT.
+    Each,
     /// Another member gets a new address, without `member update`.
     Move,
     /// The same after `member update`.
@@ -141,6 +145,7 @@ impl LinkCell {
     /// Leaves out the combinations that show nothing new.
     fn is_in_grid(&self) -> bool {
         match (self.members, self.cut, self.change) {
+            (members, cut, Change::Each) => (members, self.role, cut) == (3, Role::Follower, Cut::Inbound),
             (_, Cut::Nothing, Change::Nothing | Change::Itself) => false,
             (_, Cut::Nothing, _) => true,
             (_, _, Change::MoveThenUpdate) => false,
@@ -179,7 +184,10 @@ impl LinkCell {
                 trial.observe("later").await?;
             }
             Change::Itself => trial.restart(member, "itself").await?,
-            Change::Others => {
+            Change::Others | Change::Each => {
+                if self.change == Change::Each {
+                    trial.restart(member, "itself").await?;
+                }
                 trial.restart(first, "first").await?;
                 if last != first {
                     trial.restart(last, "second").await?;
@@ -189,7 +197,7 @@ impl LinkCell {
                 let mut is_updated = false;
                 if self.change == Change::UpdateThenMove {
                     is_updated = trial.update(first, NEW_HOST, &[last, member]).await?;
-                    trial.record("update", is_updated)?;
+                    trial.record(UPDATE, is_updated)?;
                     sleep(NOTICE).await;
                 }
                 trial.stop(first).await?;
@@ -198,7 +206,7 @@ impl LinkCell {
                 trial.observe("moved").await?;
                 if self.change == Change::MoveThenUpdate {
                     is_updated = trial.update(first, NEW_HOST, &[first]).await?;
-                    trial.record("update", is_updated)?;
+                    trial.record(UPDATE, is_updated)?;
                 }
                 return Ok(!is_updated);
             }

@@ -2,6 +2,9 @@
 
 use anyhow::{Context, Result, bail};
 
+/// The name of the step that records a `member update`. Its failure is no outage.
+pub(super) const UPDATE: &str = "update";
+
 /// The state of a cluster after one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Observation {
@@ -49,16 +52,18 @@ impl CellOutcome {
 
     /// The text in the table.
     pub(super) fn summary(&self) -> String {
-        let writes = if self.steps.iter().any(|seen| seen.writing == 0) {
+        let (updates, steps): (Vec<_>, Vec<_>) = self.steps.iter().partition(|seen| seen.step == UPDATE);
+        let update = if updates.iter().any(|seen| seen.writing == 0) { ", NO UPDATE" } else { "" };
+        let writes = if steps.iter().any(|seen| seen.writing == 0) {
             "WRITES STOP"
-        } else if self.steps.iter().any(|seen| seen.writing < seen.started) {
+        } else if steps.iter().any(|seen| seen.writing < seen.started) {
             "some write"
         } else {
             "all write"
         };
         let recovery = if self.end.writing == self.end.started { "recovers" } else { "NO RECOVERY" };
         let health = if self.false_health().is_none() { "true health" } else { "FALSE HEALTH" };
-        format!("{writes}, {recovery}, {health}")
+        format!("{writes}{update}, {recovery}, {health}")
     }
 
     /// The line that the process of a trial prints.
@@ -107,6 +112,7 @@ mod tests {
     #[test]
     fn the_summary_has_the_worst_step() {
         let summary = |line| CellOutcome::decode(line).unwrap().summary();
+        assert_eq!(summary("update:1:0:true end:3:3:true"), "all write, NO UPDATE, recovers, true health");
         assert_eq!(summary("a:3:3:true end:3:2:true"), "all write, NO RECOVERY, true health");
         assert_eq!(summary("a:3:2:false b:2:2:true end:3:3:true"), "some write, recovers, FALSE HEALTH");
         assert_eq!(summary("a:3:2:true b:2:0:true end:3:3:true"), "WRITES STOP, recovers, true health");

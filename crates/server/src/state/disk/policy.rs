@@ -32,6 +32,8 @@ const STATE_PER_RESERVE: u64 = 32;
 const HELD_PER_GROWTH: u64 = 4;
 /// The space that the log and the lists of files may take while table files are written. A small state needs less.
 const MARGIN_BYTES_MAX: u64 = 8 << 20;
+/// The entries that may arrive during a flush while the member catches up. No check holds them back.
+const ARRIVING_BYTES: u64 = 32 << 20;
 /// The log that is kept at the expense of the workspace. Any member may be the next leader, so each one keeps it.
 const SHORT_LOG_BYTES: u64 = 48 << 20;
 /// For this time a leader prefers the entries of an absent member to its whole workspace.
@@ -146,7 +148,8 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
 
     let needs_alarm = facts.needs_alarm(level);
     let is_dispensable = !facts.is_voter || facts.has_majority(false, |peer| peer == Some(Level::Ample));
-    let can_flush = facts.free >= facts.state.unflushed_bytes + margin;
+    let arriving = if facts.is_ready { 0 } else { ARRIVING_BYTES };
+    let can_flush = facts.free >= facts.state.unflushed_bytes + margin + arriving;
     let can_rewrite = facts.fits(rewritten + margin);
     let snapshot = if facts.peers.is_empty() { 0 } else { facts.state.total_bytes };
     Decision {

@@ -84,7 +84,7 @@ pub fn free_disk_bytes(path: &Path) -> Option<u64> {
     Some(blocks.saturating_mul(disk.f_frsize))
 }
 
-/// Whether this process may use the blocks that ext4 keeps for root, also below an overlay. On other file systems, nobody
+/// Whether this process may use the blocks that ext4 keeps for root, also below an overlay. On other file systems, no process
 /// can use the free blocks that are not available.
 fn has_blocks_of_root(path: &Path) -> bool {
     rustix::process::geteuid().is_root()

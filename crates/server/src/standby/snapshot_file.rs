@@ -67,10 +67,7 @@ impl SnapshotFile {
 
     /// A file system that does not tell its size counts as empty.
     fn free_bytes(&self) -> u64 {
-        self.host.free_bytes().unwrap_or_else(|| {
-            let disk = rustix::fs::fstatvfs(&self.file).ok().filter(|disk| disk.f_blocks > 0);
-            disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
-        })
+        self.host.free_bytes().or_else(|| raftlog::free_disk_bytes(self.path.parent()?)).unwrap_or(u64::MAX)
     }
 }
 

@@ -42,7 +42,7 @@ use super::headers::{Greeting, Location, Parties, UNNUMBERED};
 use super::held_entries::HeldEntries;
 use super::links::{Links, MISPLACED, Purpose};
 use super::tunnels::{Tunnel, Tunnels};
-use super::wire::{self, PingMessage};
+use super::wire::{self, PingMessage, PingResponse};
 
 /// The process of a member and its URL, or the reason why none was found.
 type Found = Result<(u64, String), String>;
@@ -63,8 +63,8 @@ struct Processes {
     admitted: BTreeMap<u64, u64>,
     /// The process of each member that last had to yield to one at its URLs. It was called, but is not there any more.
     replaced: BTreeMap<u64, u64>,
-    /// The members that have not responded to the last greeting, and since when.
-    silent: BTreeMap<u64, Instant>,
+    /// For each member, since when each of its connections has carried no ping.
+    silent: BTreeMap<u64, [Option<Instant>; 3]>,
     /// At most one search for each member is in flight, so their results arrive in order.
     searches: BTreeMap<u64, Search>,
 }
@@ -108,7 +108,11 @@ impl Callers {
         let Some(greeting) = greeting else { return Ok(()) };
         self.held.note(from, greeting.applied);
         // A short fault needs no tunnels, and a leader that cannot be called hands over meanwhile.
-        let silence = self.processes().silent.get(&from).map(Instant::elapsed);
+        let silence = self
+            .processes()
+            .silent
+            .get(&from)
+            .and_then(|since| since.iter().flatten().map(Instant::elapsed).max());
         if silence >= Some(2 * self.links.connector.timeout)
             && !self.tunnels().are_used(from)
             && let Err(reason) = self.search_known(from).await
@@ -203,18 +207,35 @@ impl Callers {
         if self.tunnels().are_used(member) {
             drop(self.search_known(member));
         }
-        let begun = Instant::now();
         let ping = self.links.greet(member, self.held.greeting(self.was_called.load(Ordering::Relaxed)));
-        // The response may wait for a search at the known URLs and at newer ones.
-        let Ok(Ok(response)) = tokio::time::timeout(5 * self.links.connector.timeout, ping).await else {
-            self.processes().silent.entry(member).or_insert(begun);
-            return false;
-        };
-        self.processes().silent.remove(&member);
+        let Some(response) = self.note_silence(member, Purpose::Control, ping).await else { return false };
         if self.admitted(member).is_none() {
             drop(self.search_known(member));
         }
         response.wants_tunnel
+    }
+
+    /// Keeps a connection open. One that is opened only at its first use could fail while the others work, and the member
+    /// would look healthy without taking writes.
+    pub(crate) async fn probe(&self, member: u64, purpose: Purpose) {
+        self.note_silence(member, purpose, self.links.unary(member, purpose, wire::PING, PingMessage {}))
+            .await;
+    }
+
+    async fn note_silence(
+        &self,
+        member: u64,
+        purpose: Purpose,
+        ping: impl Future<Output = Result<PingResponse, Status>>,
+    ) -> Option<PingResponse> {
+        let begun = Instant::now();
+        // The response may wait for a search at the known URLs and at newer ones.
+        let response =
+            tokio::time::timeout(5 * self.links.connector.timeout, ping).await.ok().and_then(Result::ok);
+        let mut processes = self.processes();
+        let since = &mut processes.silent.entry(member).or_default()[purpose as usize];
+        *since = response.is_none().then_some(since.unwrap_or(begun));
+        response
     }
 
     fn search_known(self: &Arc<Self>, member: u64) -> Search {

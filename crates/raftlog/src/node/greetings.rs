@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::network::callers::Callers;
+use crate::network::links::Purpose;
 use crate::service::PeerService;
 use crate::types::membership::Membership;
 
@@ -22,15 +23,24 @@ pub(super) async fn run(
 ) {
     let (opened, tunnels) = mpsc::unbounded_channel();
     let greeting = async {
-        // Each member has its own task, so that a silent one delays no other. Dropping the set ends the task.
+        // Each member has its own tasks, so that a silent one delays no other. Dropping the set ends them.
         let mut tasks = BTreeMap::new();
         while membership.changed().await.is_ok() {
             let others = callers.links.others();
             tasks.retain(|member, _| others.contains(member));
             for member in others {
-                let task =
-                    || greet(Arc::clone(&callers), member, membership.clone(), opened.clone(), interval);
-                tasks.entry(member).or_insert_with(|| JoinSet::from_iter([task()]));
+                tasks.entry(member).or_insert_with(|| {
+                    let probe = |purpose| probe(Arc::clone(&callers), member, purpose, interval);
+                    let mut tasks = JoinSet::from_iter([Purpose::Entries, Purpose::Bulk].map(probe));
+                    tasks.spawn(greet(
+                        Arc::clone(&callers),
+                        member,
+                        membership.clone(),
+                        opened.clone(),
+                        interval,
+                    ));
+                    tasks
+                });
             }
         }
     };
@@ -40,6 +50,13 @@ pub(super) async fn run(
         () = peers.serve_tunnels(tunnels) => {}
     }
     callers.links.close_tunnels();
+}
+
+async fn probe(callers: Arc<Callers>, member: u64, purpose: Purpose, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        callers.probe(member, purpose).await;
+    }
 }
 
 async fn greet(

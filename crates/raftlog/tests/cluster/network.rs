@@ -27,6 +27,8 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cuts {
     cuts: Arc<watch::Sender<BTreeSet<(u64, u64)>>>,
+    /// The member that cannot open connections, but keeps its open ones.
+    pub(crate) cannot_connect: Arc<Mutex<Option<u64>>>,
     /// The number of connection attempts that were refused because of a cut.
     attempts: Arc<watch::Sender<usize>>,
     /// The latency in one direction.
@@ -119,7 +121,7 @@ impl Cuts {
     }
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
-        self.cuts.borrow().contains(&(from, to))
+        self.cuts.borrow().contains(&(from, to)) || *self.cannot_connect.lock().unwrap() == Some(from)
     }
 }
 

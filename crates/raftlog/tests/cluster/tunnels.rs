@@ -41,6 +41,17 @@ async fn a_member_that_cannot_call_takes_part_through_a_rolling_restart() {
     cluster.shutdown().await;
 }
 
+/// Regression: greetings and reads passed on the open connection, so the member never asked for tunnels.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_only_some_open_connections_takes_writes() {
+    let mut cluster = voter_and_learner(100_000).await;
+    cluster.open(2).await;
+    soon("a read", cluster.node(2).read_index()).await.unwrap();
+    *cluster.cuts.cannot_connect.lock().unwrap() = Some(2);
+    commit(&cluster.node(2)).await;
+    cluster.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_voters_moves_once_the_other_skips_the_verification() {
     let mut cluster = Cluster::start(2).await;

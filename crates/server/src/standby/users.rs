@@ -34,7 +34,7 @@ impl OldUsers {
         own == self.own || own.revision < self.wanted.revision
     }
 
-    /// Without authentication, old users give nobody a right.
+    /// Without authentication, old users grant no right.
     const fn matters(&self) -> bool {
         self.wanted.enabled
     }

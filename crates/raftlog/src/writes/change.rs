@@ -177,6 +177,10 @@ async fn propose(
         return Err(ChangeError::Outdated);
     }
     let mut membership = Membership::of_raft(stored.membership());
+    // A leader that has removed itself only hands over. openraft would take the change, also after a restart.
+    if !membership.members.contains_key(raft.node_id()) {
+        return Err(ChangeError::NotLeader);
+    }
     change.apply(&mut membership)?;
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
     let payload = Payload { data: Data(data), membership: None };

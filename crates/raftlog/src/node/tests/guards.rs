@@ -4,7 +4,9 @@ use host::Host;
 use tokio::time::timeout;
 
 use super::members::{Cuts, ELECTION, Members};
-use crate::{Application, ApplicationError, Applied, Config, Entry, MemoryLog, Node, ProposeError};
+use crate::{
+    Application, ApplicationError, Applied, Change, ChangeError, Config, Entry, MemoryLog, Node, ProposeError,
+};
 
 /// Regression: a proposal waited forever after its leader had lost the quorum.
 #[tokio::test(start_paused = true)]
@@ -18,6 +20,17 @@ async fn a_proposal_fails_on_a_member_that_is_cut_off() {
         assert!(matches!(failed, Err(ProposeError::LeaderChanged | ProposeError::NotLeader { .. })));
         members.close().await;
     }
+}
+
+/// Regression: a removed leader made a further change, which broke an assertion of openraft after a restart.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_removed_itself_makes_no_further_change() {
+    let members = Members::open(|_| {}).await;
+    let (leader, _) = members.settled().await;
+    let remove = |id| members.nodes[&leader].change_membership(Change::Remove { id }, "remove".into());
+    remove(leader).await.unwrap();
+    assert_eq!(remove(leader % 3 + 1).await, Err(ChangeError::NotLeader));
+    members.close().await;
 }
 
 struct SkipsEmptyEntries(Applied);

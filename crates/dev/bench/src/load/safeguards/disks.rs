@@ -26,6 +26,8 @@ const LAYOUTS: [(&str, Layout); 5] = [
 ];
 const VALUE_BYTES: usize = 32 << 10;
 const VALUES_PER_MIB: u64 = (1 << 20) / VALUE_BYTES as u64;
+/// What another program writes in the time [`NOTICE`].
+const FILL_STEP: u64 = 64;
 /// The time for a member to notice its free space.
 const NOTICE: Duration = Duration::from_millis(1500);
 
@@ -109,15 +111,13 @@ impl GridCell for DiskCell {
 }
 
 impl DiskCell {
-    /// Shrinks the disks twice, because another program would also take the space that a member gives back.
+    /// Shrinks the disks in steps, as another program fills them. It also takes the space that a member gives back.
     async fn tighten(&self, trial: &Trial<'_>, members: &[u8]) -> Result<()> {
-        for _ in 0..2 {
+        for free in [self.free + FILL_STEP, self.free, self.free] {
             sleep(NOTICE).await;
             for &member in members {
                 let disk = rustix::fs::statvfs(trial.disk(member))?;
-                trial
-                    .resize(member, (disk.f_blocks - disk.f_bfree) * disk.f_frsize + (self.free << 20))
-                    .await?;
+                trial.resize(member, (disk.f_blocks - disk.f_bfree) * disk.f_frsize + (free << 20)).await?;
             }
         }
         sleep(NOTICE).await;

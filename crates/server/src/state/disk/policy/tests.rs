@@ -54,7 +54,7 @@ impl Script {
             "leader" => facts.is_leader = is_set,
             "absent-seconds" => facts.absence = is_set.then_some(Duration::from_secs(number)),
             "alarm" => {
-                (facts.has_alarm, facts.raisers) = (is_set, is_set.then_some(number).into_iter().collect())
+                (facts.has_alarm, facts.raisers) = (is_set, is_set.then_some(number).into_iter().collect());
             }
             "near-quota" => facts.is_near_quota = is_set,
             _ => panic!("unknown fact {name}"),

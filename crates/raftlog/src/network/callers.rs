@@ -40,7 +40,7 @@ use tonic::Status;
 
 use super::headers::{Greeting, Location, Parties, UNNUMBERED};
 use super::held_entries::HeldEntries;
-use super::links::{Links, MISPLACED, Purpose};
+use super::links::{COPY, Links, MISPLACED, Purpose};
 use super::tunnels::{Tunnel, Tunnels};
 use super::wire::{self, PingMessage, PingResponse};
 
@@ -154,12 +154,12 @@ impl Callers {
         if let Some(ping) = ping
             && ping.await.unwrap_or(true)
         {
-            return Err(format!("{reason}, and another process runs that member"));
+            return Err(format!("{reason}{COPY}another process runs that member"));
         }
         let held = self.held.refresh(from);
         if last < held {
             return Err(format!(
-                "{reason}, and the caller has an old copy of the data: entry {last} instead of {held}"
+                "{reason}{COPY}its log ends at entry {last}, but its member has had entry {held}"
             ));
         }
         if self.begin_tunnels(parties, earlier, &reason) { Ok(()) } else { Err(reason) }

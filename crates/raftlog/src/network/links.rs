@@ -58,6 +58,9 @@ pub(crate) const MISMATCH: &str = "ID mismatch: ";
 /// The start of the error message for a caller that is not [at its URLs](super::callers).
 pub(super) const MISPLACED: &str = "the caller is not at its peer URLs: ";
 
+/// Part of that message if the caller would be admitted without a call back, but looks like a copy.
+pub(super) const COPY: &str = "; the caller looks like a copy: ";
+
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -170,6 +173,8 @@ struct Known {
     is_active: Option<bool>,
     /// Whether the last message was refused because of the ids in it, or because of this member's address.
     is_mismatched: bool,
+    /// Whether the last greeting was refused as that of a copy.
+    is_copy: bool,
     counts: Counts,
     traffic: Arc<Traffic>,
 }
@@ -417,7 +422,19 @@ impl Links {
     pub(super) async fn greet(&self, to: u64, greeting: Greeting) -> Result<PingResponse, Status> {
         let mut link = self.link(to, Purpose::Control)?;
         greeting.write(&mut link.headers);
-        self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}).await
+        let response = self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}).await;
+        let refusal = response.as_ref().err().map(Status::message).filter(|message| message.contains(COPY));
+        let was_copy =
+            self.known().get_mut(&to).map(|entry| std::mem::replace(&mut entry.is_copy, refusal.is_some()));
+        if let (Some(error), Some(false)) = (refusal, was_copy) {
+            tracing::warn!(
+                peer_id = %format!("{to:x}"),
+                error,
+                "peer takes this process for a copy of its member, and no flag changes that: run only the process with the \
+                 newest data; if that data is lost, move this data directory aside, remove the member and add it again"
+            );
+        }
+        response
     }
 
     async fn unary_on<Q, A>(

@@ -11,7 +11,7 @@ use crate::services::{GrpcServer, ReadScope};
 /// The reason if reads may work, but writes do not.
 pub(super) const STUCK: &str = "no entries are committed";
 /// The reason until the member serves clients.
-pub(super) const STARTING: &str = "the member has not caught up with its cluster yet";
+pub(super) const STARTING: &str = "the member is starting; its log says what it waits for";
 
 pub(super) async fn serve(server: &Arc<GrpcServer>, query: &str) -> Response<Body> {
     let reason = unhealthy(server, query).await;

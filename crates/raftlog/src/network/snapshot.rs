@@ -311,7 +311,8 @@ impl Incoming {
         if lacking > 0 {
             self.discard();
             return Err(Status::resource_exhausted(format!(
-                "the member needs {} MiB more free disk space to receive the snapshot; enlarge its disk",
+                "the member needs {} MiB more free disk space to receive the snapshot; enlarge its disk by that, plus \
+                 200 MiB for later writes",
                 lacking.div_ceil(1 << 20)
             )));
         }

@@ -77,7 +77,7 @@ impl DiskCheck {
     pub(crate) fn obstacle(&self) -> Option<String> {
         let missing = self.facts.snapshot_missing;
         (missing > 0)
-            .then(|| format!("the member needs {missing} more bytes of disk space to receive a snapshot"))
+            .then(|| format!("the member needs {missing} more bytes of disk space to receive a snapshot, plus 200 MiB for later writes"))
     }
 }
 

@@ -158,7 +158,8 @@ async fn promote(invocation: Invocation) -> Outcome {
         let found = if obstacles.is_empty() { "none".to_owned() } else { obstacles.join("; ") };
         err_line(format!(
             "Warning: a source that did not respond is not fenced. If it runs again, two clusters take writes; watch \
-             `standby status`. The revision was raised and the history compacted, so clients read their keys again. \
+             `standby status`. A source that did respond is fenced now, also if it was restored. \
+             The revision was raised and the history compacted, so clients read their keys again. \
              Obstacles that --force has overridden: {}",
             printable(found.as_bytes())
         ));

@@ -56,13 +56,31 @@ impl SnapshotFile {
             let margin = self.written.saturating_add(rest).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
             let missing = rest.saturating_add(margin).saturating_sub(self.free_bytes());
             if missing > 0 {
-                let text = format!("the disk of the standby lacks {} MiB", missing.div_ceil(1 << 20));
+                let text = format!(
+                    "the disk of the standby lacks {} MiB{}",
+                    missing.div_ceil(1 << 20),
+                    self.kept_copies().unwrap_or_default()
+                );
                 return Err(io::Error::new(io::ErrorKind::StorageFull, text));
             }
             self.measured_until = self.written + MEASURED_BYTES;
         }
         self.written += len;
         self.file.write_all_at(bytes, offset)
+    }
+
+    /// Names the space of the [copies](super::gap) beside this file, if there are any.
+    fn kept_copies(&self) -> Option<String> {
+        let directory = self.path.parent()?;
+        let files = fs::read_dir(directory).ok()?.flatten();
+        let copies = files.filter(|file| file.file_name().to_string_lossy().starts_with("standby-"));
+        let mib = copies.filter_map(|copy| Some(copy.metadata().ok()?.len())).sum::<u64>().div_ceil(1 << 20);
+        (mib > 0).then(|| {
+            format!(
+                "; move the copies {}/standby-*.db, which take {mib} MiB, to your backups",
+                directory.display()
+            )
+        })
     }
 
     /// A file system that does not tell its size counts as empty.

@@ -24,6 +24,7 @@ use tokio::sync::Mutex;
 use self::checks::ClusterView;
 use self::reconciler::{Reconciler, Seen};
 use crate::cluster::ids;
+use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::grpc::Failure;
@@ -135,7 +136,26 @@ impl Membership {
         promoted
     }
 
+    /// Refuses a learner with a full disk if the new majority would need it, because it would raise NOSPACE.
+    async fn check_room(&self, id: u64) -> Result<(), Failure> {
+        let ClusterView { members, voting, connected, strict, .. } = self.cluster();
+        let is_needed = 2 * voting.intersection(&connected).count() <= voting.len() + 1;
+        if strict
+            && is_needed
+            && connected.contains(&id)
+            && let Some(learner) = members.get(&id).filter(|member| member.is_learner)
+            && let Some(status) = PeerClient::new(self.node.clone(), self.timeout).status(learner).await
+            && status.disk_scarce
+        {
+            return Err(Failure::precondition(
+                "etcd-rs: the disk of the learner is nearly full, so its promotion would stop all puts; free space on it first",
+            ));
+        }
+        Ok(())
+    }
+
     async fn try_promote(&self, id: u64) -> Result<MembersChanged, Failure> {
+        self.check_room(id).await?;
         let check = |cluster: ClusterView| {
             let last = self.node.status().last.map_or(0, |last| last.index);
             let progress = self.node.progress().get(&id).copied();

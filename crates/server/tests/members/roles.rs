@@ -6,7 +6,7 @@ use api::status;
 use etcd_rs_server::{ClusterState, Config};
 
 use crate::auto_join::flags;
-use crate::cluster::{Answer, Cluster, TEST_TIMEOUT, eventually, get, peer_url};
+use crate::cluster::{Answer, Cluster, TEST_TIMEOUT, eventually, get, peer_url, retry_while_unhealthy};
 use crate::common::post;
 
 /// A sole voter `a`, and an observer `o` with this quota.
@@ -44,6 +44,26 @@ async fn an_observer_serves_every_call_and_its_death_blocks_none() {
         cluster.client("a").call("/etcdrs.v1.Store/SetQuota", &rs::SetQuotaRequest { quota }).await;
     set.unwrap();
     cluster.end().await;
+}
+
+/// Regression: the promoted member raised NOSPACE at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_with_a_full_disk_is_promoted_only_if_the_majority_does_not_need_it() {
+    for voters in [&["a"][..], &["a", "b"]] {
+        let mut cluster = Cluster::start(voters).await;
+        let id = retry_while_unhealthy(async || cluster.add("a", "l", true).await).await.unwrap().id;
+        let full = Config { disk_reserve_bytes: 1 << 60, ..cluster.config("l", ClusterState::Existing) };
+        cluster.start_all(vec![full]).await;
+        eventually(async || cluster.metrics("l").await.contains("\netcd_rs_disk_full 1\n")).await;
+        if voters.len() == 1 {
+            let refusal = format!("{:?}", cluster.promote("a", id).await.unwrap_err());
+            assert!(refusal.contains("nearly full"), "{refusal}");
+        } else {
+            eventually(async || cluster.promote("a", id).await.is_ok()).await;
+        }
+        eventually(async || cluster.put("a", "k").await.is_ok()).await;
+        cluster.end().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@
 //! that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a standby.
 //!
 //! Another cluster may get the URLs of the old source, and so its id, at any time. So each look must identify the old
-//! source anew: by a fence of this cluster, by its life, or by its [keys](key_sample). In doubt the guard only alerts.
+//! source again: by a fence of this cluster, by its life, or by its [keys](key_sample). In doubt the guard only alerts.
 
 use std::time::Duration;
 

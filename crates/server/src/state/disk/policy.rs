@@ -258,7 +258,7 @@ impl Facts {
 
     /// A member that applies entries ends its own alarm, because only it knows its quota. The leader ends the others.
     ///
-    /// Each check decides anew. So the next check corrects a proposal that arrives late, or was made before a pause.
+    /// Each check decides again. So the next check corrects a proposal that arrives late, or was made before a pause.
     fn ends_alarm(&self, raiser: u64, level: Level) -> bool {
         let has_room = |peer: Option<Level>| peer.is_some_and(|peer| peer < Level::Scarce);
         match self.peers.iter().find(|peer| peer.id == raiser) {

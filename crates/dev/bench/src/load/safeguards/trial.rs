@@ -255,7 +255,7 @@ impl<'a> Trial<'a> {
         self.note(&format!("{step}: {}", if has_succeeded { "succeeded" } else { "FAILED" }))
     }
 
-    /// Observes whether the cluster recovers. Nobody disarms an alarm.
+    /// Observes whether the cluster recovers. The trial disarms no alarm.
     pub(super) async fn finish(mut self) -> Result<CellOutcome> {
         self.revive()?;
         Ok(CellOutcome { end: self.observation("recovery", LONG_PATIENCE).await?, steps: self.steps })

@@ -83,7 +83,7 @@ async fn restore(data_dir: &Path) -> (Member, String) {
     member.set_flags(V2);
     member.launch().await;
     let said = text(&output.stderr);
-    (member, said.lines().filter(|line| line.contains("v2")).collect::<Vec<_>>().join("\n"))
+    (member, said.lines().filter(|line| line.contains("v2 API")).collect::<Vec<_>>().join("\n"))
 }
 
 #[test]

@@ -260,8 +260,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             );
         }
         let write_time = Duration::from_millis(answer.write_millis);
-        let AppendResponse { cut_off: is_cut_off, priority, rests, .. } = answer;
-        self.reach.told(self.target, Report { is_cut_off, write_time, priority, rests });
+        let AppendResponse { cut_off: is_cut_off, priority, rests, reached, .. } = answer;
+        self.reach.told(self.target, Report { is_cut_off, write_time, priority, rests, reached });
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
         Ok(match answer.into_raft() {
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),

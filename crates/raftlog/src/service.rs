@@ -365,6 +365,7 @@ impl PeerHandler {
             write_millis,
             priority,
             rests,
+            reached: self.reach.reached.load(Ordering::Relaxed),
             ..AppendResponse::new(&appended)
         })
     }

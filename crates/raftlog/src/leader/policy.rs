@@ -5,7 +5,8 @@
 //! | the leader was removed, or stops | is the best voter |
 //! | a majority [cannot call](super::unreachable_leader) the leader | reaches a majority without it |
 //! | the leader's disk has stalled | belongs to a majority with faster disks |
-//! | a voter has a higher priority | has kept up for a while, with a disk that is not slower |
+//! | the leader misses a voter that another one reaches | reaches more voters, and has kept up for a while with a disk that is not slower |
+//! | a voter has a higher priority | has kept up likewise, and reaches as many voters |
 //!
 //! The reasons must not undo each other without end. So a member that has handed over for a fault of its own *rests*,
 //! twice as long each time: it is then chosen only if writes would stop otherwise. All other transfers raise the priority.
@@ -54,6 +55,7 @@ pub(crate) enum Reason {
     Removed,
     Unreachable,
     StalledDisk,
+    MissedVoter,
     Priority,
 }
 
@@ -119,6 +121,7 @@ impl Policy {
         }
         decision(Reason::Unreachable, self.if_unreachable(facts))
             .or_else(|| decision(Reason::StalledDisk, self.if_stalled(facts)))
+            .or_else(|| decision(Reason::MissedVoter, self.by_reach(facts)))
             .or_else(|| decision(Reason::Priority, self.by_priority(facts)))
     }
 
@@ -163,6 +166,10 @@ impl Policy {
 
     fn is_heard(&self, voter: &Voter) -> bool {
         voter.silence.is_some_and(|silence| silence <= self.election_timeout / 2)
+    }
+
+    fn is_silent(&self, voter: &Voter) -> bool {
+        voter.silence.is_none_or(|silence| silence > self.election_timeout)
     }
 
     fn is_slow(&self, report: Report) -> bool {
@@ -210,14 +217,25 @@ impl Policy {
         })
     }
 
-    fn by_priority(&self, facts: &Facts) -> Option<u64> {
-        self.best(facts, |id, _| {
-            let doublings =
-                self.failures.get(&id).map_or(0, |failures| failures.count.min(FAILURE_DOUBLINGS));
-            self.streaks
-                .get(&id)
-                .is_some_and(|streak| facts.now >= streak.since + self.probation * (1 << doublings))
+    fn reaches_more(&self, facts: &Facts, voter: &Voter) -> bool {
+        voter.report.is_some_and(|report| report.reached > facts.own.reached)
+            && facts.voters.values().any(|other| self.is_silent(other))
+    }
+
+    /// The clients of the missed voter have an outage, so the probation is shorter.
+    fn by_reach(&self, facts: &Facts) -> Option<u64> {
+        self.best(facts, |id, voter| {
+            self.reaches_more(facts, voter) && self.has_kept_up(facts, id, self.probation / 2)
         })
+    }
+
+    fn by_priority(&self, facts: &Facts) -> Option<u64> {
+        self.best(facts, |id, _| self.has_kept_up(facts, id, self.probation))
+    }
+
+    fn has_kept_up(&self, facts: &Facts, id: u64, time: Duration) -> bool {
+        let doublings = self.failures.get(&id).map_or(0, |failures| failures.count.min(FAILURE_DOUBLINGS));
+        self.streaks.get(&id).is_some_and(|streak| facts.now >= streak.since + time * (1 << doublings))
     }
 
     fn follow_streaks(&mut self, facts: &Facts) {
@@ -228,12 +246,13 @@ impl Policy {
         for (id, voter) in &facts.voters {
             let report = voter.report.unwrap_or_default();
             let is_slower = self.is_slow(report) && report.write_time > 2 * facts.own.write_time;
-            let is_silent = voter.silence.is_none_or(|silence| silence > self.election_timeout);
-            if report.priority <= facts.own.priority
+            let reaches_fewer = (1..facts.own.reached).contains(&report.reached);
+            let is_preferred = report.priority > facts.own.priority && !reaches_fewer;
+            if !(is_preferred || self.reaches_more(facts, voter))
                 || report.rests
                 || report.is_cut_off
                 || is_slower
-                || is_silent
+                || self.is_silent(voter)
             {
                 continue;
             }

@@ -16,6 +16,7 @@ use crate::dial::RequestHandler;
 use crate::leader::leadership::Leadership;
 use crate::leader::policy::{Decision, Facts, Policy, Reason, Voter};
 use crate::log_store::LogStore;
+use crate::network::links::Links;
 use crate::network::reachability::{Reachability, Report};
 use crate::raft::Raft;
 use crate::types::membership::Membership;
@@ -71,6 +72,7 @@ pub(crate) struct Transfer {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) membership: watch::Receiver<Membership>,
     pub(crate) reach: Arc<Reachability>,
+    pub(crate) links: Arc<Links>,
     pub(crate) election_timeout: Duration,
     pub(crate) policy: Arc<Mutex<Policy>>,
     pub(crate) handler: Arc<dyn RequestHandler>,
@@ -146,13 +148,19 @@ impl Transfer {
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
         let writing_for = self.log.pace().writing_for().unwrap_or_default();
         let write_time = self.log.pace().write_time();
+        let reached = self.reach.reached.load(Ordering::Relaxed);
         Facts {
             now: Duration::ZERO,
             term: metrics.vote.leader_id.term,
             last: self.log.positions().last.map_or(0, |last| last.index),
             is_removed: memberships.iter().all(|membership| membership.voter_ids().all(|id| id != self.id)),
             writing_for,
-            own: Report { write_time, priority: self.handler.leader_priority(), ..Report::default() },
+            own: Report {
+                write_time,
+                reached,
+                priority: self.handler.leader_priority(),
+                ..Report::default()
+            },
             voters: metrics.membership_config.voter_ids().filter(|id| *id != self.id).map(voter).collect(),
         }
     }
@@ -171,6 +179,9 @@ impl Transfer {
         while self.leadership.has_changed().is_ok() {
             self.reach.rests.store(self.policy().rests(started.elapsed()), Ordering::Relaxed);
             tick.tick().await;
+            let voters = self.membership.borrow().voters.clone();
+            let reached = voters.iter().map(|voter| u32::from(self.links.reaches(*voter))).sum();
+            self.reach.reached.store(reached, Ordering::Relaxed);
             if !self.leadership.borrow().is_leader {
                 self.reach.forget();
                 continue;
@@ -198,6 +209,7 @@ fn announce(Decision { to, reason }: Decision) {
         Reason::Removed => tracing::info!(%to, "transferring the leadership of a removed member"),
         Reason::Unreachable => warn("a majority of the voters cannot reach this member"),
         Reason::StalledDisk => warn("the disk has stalled"),
+        Reason::MissedVoter => warn("that member reaches a voter that this one does not"),
         Reason::Priority => tracing::info!(%to, "transferring the leadership to a higher priority"),
     }
 }

@@ -175,6 +175,8 @@ struct Known {
     is_mismatched: bool,
     /// Whether the last greeting was refused as that of a copy.
     is_copy: bool,
+    /// When the member last responded to a greeting.
+    greeted: Option<Instant>,
     counts: Counts,
     traffic: Arc<Traffic>,
 }
@@ -424,8 +426,10 @@ impl Links {
         greeting.write(&mut link.headers);
         let response = self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}).await;
         let refusal = response.as_ref().err().map(Status::message).filter(|message| message.contains(COPY));
-        let was_copy =
-            self.known().get_mut(&to).map(|entry| std::mem::replace(&mut entry.is_copy, refusal.is_some()));
+        let was_copy = self.known().get_mut(&to).map(|entry| {
+            entry.greeted = response.is_ok().then(Instant::now);
+            std::mem::replace(&mut entry.is_copy, refusal.is_some())
+        });
         if let (Some(error), Some(false)) = (refusal, was_copy) {
             tracing::warn!(
                 peer_id = %format!("{to:x}"),
@@ -435,6 +439,12 @@ impl Links {
             );
         }
         response
+    }
+
+    /// Whether a member responds to the greetings, which leave once per election timeout.
+    pub(crate) fn reaches(&self, member: u64) -> bool {
+        let greeted = self.known().get(&member).and_then(|entry| entry.greeted);
+        member == self.member || greeted.is_some_and(|at| at.elapsed() < 3 * self.connector.timeout)
     }
 
     async fn unary_on<Q, A>(

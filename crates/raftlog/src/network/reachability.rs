@@ -2,7 +2,7 @@
 //! the leader [commits](crate::leader::commits).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ pub(crate) struct Report {
     pub(crate) priority: u32,
     /// Whether the member has lately given up the leadership for a fault of its own.
     pub(crate) rests: bool,
+    /// The number of voters that respond to the member's greetings, with itself. It is zero before version 0.1.2.
+    pub(crate) reached: u32,
 }
 
 /// What this member reports, and what the others have reported to it.
@@ -28,6 +30,8 @@ pub(crate) struct Reachability {
     pub(crate) lost_leader: AtomicU64,
     /// Whether this member [rests](Report::rests).
     pub(crate) rests: AtomicBool,
+    /// How many voters this member has [reached](Report::reached).
+    pub(crate) reached: AtomicU32,
     /// Whether the leader has stopped committing.
     pub(crate) is_stuck: AtomicBool,
     /// When this member handed over because the voters could not call it, unless one has asked for its vote since.

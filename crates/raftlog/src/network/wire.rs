@@ -76,6 +76,9 @@ pub(crate) struct AppendResponse {
     pub(crate) priority: u32,
     #[prost(bool, tag = "8")]
     pub(crate) rests: bool,
+    /// In an answer to a heartbeat: how many voters the receiver reaches.
+    #[prost(uint32, tag = "9")]
+    pub(crate) reached: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -285,6 +285,7 @@ impl NodeContext {
             leadership: leadership.clone(),
             membership: membership.clone(),
             reach: Arc::clone(&self.reach),
+            links: Arc::clone(&self.links),
             election_timeout: config.election_timeout,
             policy: transfer::new_policy(self.host, config.election_timeout),
             handler: Arc::clone(&self.handler),

@@ -168,3 +168,15 @@ async fn leadership_is_only_transferred_to_a_live_voter() {
     soon("a proposal", cluster.node(target).propose("and it leads on".into())).await.unwrap();
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_without_a_link_to_the_leader_gets_a_leader_that_it_reaches() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let (missed, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.cuts.isolate(leader, [missed]);
+    let mut leadership = cluster.node(missed).leadership();
+    soon("the transfer", leadership.wait_for(|l| l.leader == Some(third))).await.unwrap();
+    soon("a proposal", cluster.node(missed).propose("served again".into())).await.unwrap();
+    cluster.shutdown().await;
+}

@@ -34,6 +34,7 @@ impl Script {
                 match name {
                     "sync" => report.write_time = time,
                     "priority" => report.priority = value,
+                    "reaches" => report.reached = value,
                     "cut-off" => report.is_cut_off = value == 1,
                     "rests" => report.rests = value == 1,
                     _ => panic!("unknown setting {name}"),

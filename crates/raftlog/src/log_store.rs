@@ -286,7 +286,8 @@ fn position(disk: &dyn Disk, meta: Meta) -> Result<Option<LogId>> {
     decoded.map_err(|error| damaged(disk, format!("cannot decode {meta:?}: {error}")))
 }
 
-/// Reads the whole log once to detect damage and gaps, and keeps its newest entries in memory.
+/// Reads the whole log once to detect damage and gaps, and keeps its newest entries in memory. Of a log that was
+/// checked already, it reads only the first and the last entry.
 fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
     let mut log = Log::default();
     if let Some(purged) = position(disk, Meta::Purged)? {
@@ -296,15 +297,20 @@ fn load(disk: &dyn Disk, cache_bytes: usize) -> Result<Log> {
         let vote = record::decode_vote(&vote);
         log.vote = Some(vote.map_err(|error| damaged(disk, format!("cannot decode the vote: {error}")))?);
     }
-    let mut gap = None;
+    let (mut gap, checked_last) = (None, disk.checked_last()?);
     disk.read(log.start, u64::MAX, &mut |entry| {
         let index = entry.index;
         gap = log.push(entry).err().map(|expected| (expected, index));
         log.evict(cache_bytes, u64::MAX);
-        gap.is_none()
+        gap.is_none() && checked_last.is_none()
     })?;
     if let Some((expected, found)) = gap {
         return Err(damaged(disk, format!("entry {expected} is missing; entry {found} follows")));
+    }
+    // The files may still have purged entries.
+    if checked_last.is_some_and(|last| last.index >= log.end()) {
+        log.evict(0, u64::MAX);
+        log.last = checked_last;
     }
     // Older versions may write the commit position before the entries, so after a crash it may be ahead of them.
     log.committed = position(disk, Meta::Committed)?.min(log.last);

@@ -144,8 +144,9 @@ impl Node {
         // The start reads the whole log. It also must not be cancelled, because only a started node stops its threads.
         let open = move || {
             let config = &settings.config;
-            let disk = Arc::new(RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?);
-            runtime.block_on(Self::open_on(Host::REAL, disk, settings, application))
+            let mut disk = RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?;
+            disk.is_checked = settings.is_log_checked;
+            runtime.block_on(Self::open_on(Host::REAL, Arc::new(disk), settings, application))
         };
         Host::REAL.blocking(open).await.map_err(Error::of_task)?
     }

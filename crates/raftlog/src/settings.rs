@@ -16,10 +16,13 @@ pub struct Settings {
     /// The members that a joining member greets until its log has a membership that lists it. Only a member that cannot
     /// be called needs them.
     pub contacts: BTreeMap<u64, Member>,
+    /// Whether [`check_log`](crate::check_log) has just accepted the log. The start then does not read all entries again.
+    #[doc(hidden)]
+    pub is_log_checked: bool,
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, skip_url_verification: false, contacts: BTreeMap::new() }
+        Self { config, skip_url_verification: false, contacts: BTreeMap::new(), is_log_checked: false }
     }
 }

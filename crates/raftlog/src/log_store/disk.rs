@@ -21,6 +21,7 @@ use super::mark::Mark;
 use super::recovery::{self, Flushed, Imitations};
 use super::synced::Synced;
 use super::wal_size::WalSize;
+use crate::application::LogId;
 use crate::error::{Error, Result};
 use crate::types::{LogEntry, record};
 
@@ -71,6 +72,11 @@ pub(crate) trait Disk: Send + Sync {
 
     fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>>;
 
+    /// The last entry, if the entries are known to have no damage and no gap.
+    fn checked_last(&self) -> Result<Option<LogId>> {
+        Ok(None)
+    }
+
     /// Frees the space of entries below `before`, where that is cheap.
     fn reclaim(&self, before: u64) -> Result<()>;
 
@@ -96,6 +102,8 @@ pub(crate) struct RocksDisk {
     /// Write-locked only for closing.
     open: RwLock<Option<OpenDisk>>,
     wal_size: WalSize,
+    /// Whether [`check_log`](crate::check_log) has just read all entries.
+    pub(crate) is_checked: bool,
 }
 
 /// Opens the log in `dir/log` for reading; `None` if there is no log yet. Refuses a log in which an
@@ -223,7 +231,7 @@ impl RocksDisk {
         let path = dir.join("log");
         let mark = Mark::of(&db).map_err(|error| convert("opening", &path, &error))?;
         let open = OpenDisk { db, mark, synced, _lock: lock };
-        Ok(Self { path, open: RwLock::new(Some(open)), wal_size: WalSize::default() })
+        Ok(Self { path, open: RwLock::new(Some(open)), wal_size: WalSize::default(), is_checked: false })
     }
 
     fn with<T>(&self, operation: &'static str, f: impl FnOnce(&OpenDisk) -> Result<T, Fault>) -> Result<T> {
@@ -296,12 +304,7 @@ impl Disk for RocksDisk {
             let mode = IteratorMode::From(&from.to_be_bytes(), Direction::Forward);
             for item in db.iterator_cf_opt(family(db, "log"), options, mode) {
                 let (key, value) = item?;
-                let index = <[u8; 8]>::try_from(&*key)
-                    .map(u64::from_be_bytes)
-                    .map_err(|_| Fault::Record(format!("a key is {} bytes long", key.len())))?;
-                let entry = record::decode_entry(index, Bytes::from(value))
-                    .map_err(|error| Fault::Record(format!("cannot decode entry {index}: {error}")))?;
-                if !take(entry) {
+                if !take(decode(&key, value)?) {
                     break;
                 }
             }
@@ -311,6 +314,16 @@ impl Disk for RocksDisk {
 
     fn meta(&self, meta: Meta) -> Result<Option<Vec<u8>>> {
         self.with("reading", |OpenDisk { db, .. }| Ok(db.get_cf(family(db, "meta"), meta.key())?))
+    }
+
+    fn checked_last(&self) -> Result<Option<LogId>> {
+        if !self.is_checked {
+            return Ok(None);
+        }
+        self.with("reading", |OpenDisk { db, .. }| {
+            let last = db.iterator_cf(family(db, "log"), IteratorMode::End).next().transpose()?;
+            last.map(|(key, value)| Ok(decode(&key, value)?.position())).transpose()
+        })
     }
 
     fn reclaim(&self, before: u64) -> Result<()> {
@@ -351,6 +364,14 @@ impl Disk for RocksDisk {
     fn path(&self) -> &Path {
         &self.path
     }
+}
+
+fn decode(key: &[u8], value: Box<[u8]>) -> Result<LogEntry, Fault> {
+    let index = <[u8; 8]>::try_from(key)
+        .map(u64::from_be_bytes)
+        .map_err(|_| Fault::Record(format!("a key is {} bytes long", key.len())))?;
+    record::decode_entry(index, Bytes::from(value))
+        .map_err(|error| Fault::Record(format!("cannot decode entry {index}: {error}")))
 }
 
 /// A size for the buffers of a batch, so that they need not grow. It is rounded, because the allocator keeps

@@ -62,7 +62,7 @@ pub(super) async fn start(
     sole_voter: Arc<SoleVoter>,
     queue: Arc<ApplyQueue>,
 ) -> Result<Inner> {
-    let Settings { config, skip_url_verification, contacts } = settings;
+    let Settings { config, skip_url_verification, contacts, .. } = settings;
     let log = parts.log.clone();
     let state = application.applied();
     log.state_flushed(state.last);

@@ -256,6 +256,8 @@ async fn open_log(
     log.dial = Arc::clone(&dial);
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
     let mut log = raftlog::Settings::from(log);
+    // `check_files` has read the log of each state that it has found.
+    log.is_log_checked = member.applied.index() > 0;
     log.skip_url_verification = settings.peer_skip_url_verification;
     if origin.joined {
         let contact = |peer_urls| raftlog::Member { peer_urls };

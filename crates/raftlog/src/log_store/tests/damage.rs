@@ -144,3 +144,39 @@ async fn damage_in_a_sorted_file_is_refused_with_the_file_name() {
     assert!(refused.to_string().contains(name), "{refused} does not name {name}");
     assert!(refused.to_string().contains("offset"), "{refused} names no offset");
 }
+
+fn open_checked(dir: &Path) -> Opened {
+    let mut disk = RocksDisk::open(dir).unwrap();
+    disk.is_checked = true;
+    open_on(Arc::new(disk), CACHE).unwrap()
+}
+
+/// The gap shows which entries are read.
+#[tokio::test]
+async fn only_the_check_reads_the_middle_of_a_checked_log() {
+    let dir = TempDir::new().unwrap();
+    let written = [0, 1, 3, 4].map(|index| entry(1, index));
+    RocksDisk::open(dir.path()).unwrap().write(&written.each_ref().map(DiskChange::Entry)).unwrap();
+    let refused = crate::check_log(&Config::single(1, 1, dir.path()), &Applied::default()).await.unwrap_err();
+    assert!(refused.to_string().contains("entry 2 is missing"), "{refused}");
+    assert_eq!(open_checked(dir.path()).log.positions().last, Some(written[3].position()));
+}
+
+#[tokio::test]
+async fn a_checked_log_has_the_same_entries_after_a_truncation_and_a_purge() {
+    for purged in [None, Some(2), Some(5), Some(6), Some(20)] {
+        let dir = TempDir::new().unwrap();
+        let mut opened = open_checked(dir.path());
+        opened.write(entries(1, 0..10)).await;
+        let position = |index| types::to_raft(LogId { term: 1, index });
+        opened.log.truncate_after(Some(position(6))).await.unwrap();
+        if let Some(purged) = purged {
+            opened.log.purge(position(purged)).await.unwrap();
+        }
+        opened.log.synced().await.unwrap();
+        let expected = (opened.log.positions(), opened.indexes().await);
+        drop(opened);
+        let mut opened = open_checked(dir.path());
+        assert_eq!((opened.log.positions(), opened.indexes().await), expected);
+    }
+}

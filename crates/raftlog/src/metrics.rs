@@ -203,6 +203,11 @@ impl Snapshots {
         ended
     }
 
+    /// Counts a failed attempt of a transfer that goes on.
+    pub(crate) fn count_failure(&self, member: u64) {
+        self.lock().entry(member).or_default().failures.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(crate) fn get(&self, member: u64) -> SnapshotMetrics {
         let transfers = self.lock().get(&member).cloned().unwrap_or_default();
         SnapshotMetrics {

@@ -523,8 +523,10 @@ async fn receive(
     let (vote, meta) = (offer.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote(), offer.meta()?);
     tracing::info!(from = %format!("{from:x}"), files = offer.files.len(), "received a snapshot; installing it");
     let vote = install(&raft, vote, meta, SnapshotData::received(incoming.dir().to_owned())).await?;
+    let done = SnapshotDone { vote: Some(VoteRecord::new(&vote)) };
+    incoming.installed(offer, done.clone());
     incoming.clear().await?;
-    Ok(SnapshotDone { vote: Some(VoteRecord::new(&vote)) })
+    Ok(done)
 }
 
 /// Installs a snapshot, unless its leader has already sent its last entry. Returns the vote of this member.

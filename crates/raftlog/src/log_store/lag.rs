@@ -71,6 +71,8 @@ enum Receiver {
         behind: u64,
         /// The end of the log when `behind` was measured.
         end: u64,
+        /// The end of the log when the snapshot had arrived.
+        backlog_end: u64,
         /// The bytes written to the log when the snapshot had arrived.
         since: u64,
         /// The size of the snapshot in bytes.
@@ -122,11 +124,13 @@ impl Lag {
     /// Records that the log of a member reaches `index`.
     pub(crate) fn reached(&self, member: u64, index: u64) {
         let mut receivers = self.receivers();
-        let Some(Receiver::CatchingUp { behind, end, .. }) = receivers.get_mut(&member) else { return };
+        let Some(Receiver::CatchingUp { behind, end, backlog_end, .. }) = receivers.get_mut(&member) else {
+            return;
+        };
         let end_now = self.durable.next();
         let behind_now = end_now.saturating_sub(index.saturating_add(1));
-        if behind_now <= self.keep_entries {
-            // The entries that it lacks are always kept.
+        if behind_now <= self.keep_entries && index.saturating_add(1) >= *backlog_end {
+            // The entries that it lacks are kept anyway. The backlog may have as few, but exceed the log's limit in bytes.
             receivers.remove(&member);
         } else if behind_now < *behind {
             (*behind, *end) = (behind_now, end_now);
@@ -170,12 +174,17 @@ impl SnapshotTransfer<'_> {
         }
     }
 
+    /// Whether the log is still kept for the member.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.lag.receivers().contains_key(&self.to)
+    }
+
     /// Records that the member has received the complete snapshot.
     pub(crate) fn arrived(self) {
         let (end, since) = (self.lag.durable.next(), self.lag.log.bytes());
         if let Some(receiver) = self.lag.receivers().get_mut(&self.to) {
             let (Receiver::Receiving { size, .. } | Receiver::CatchingUp { size, .. }) = *receiver;
-            *receiver = Receiver::CatchingUp { behind: u64::MAX, end, since, size };
+            *receiver = Receiver::CatchingUp { behind: u64::MAX, end, backlog_end: end, since, size };
         }
     }
 }
@@ -225,6 +234,7 @@ mod tests {
         assert!(lag.keeps_the_log());
         write(&lag, 1);
         assert!(!lag.keeps_the_log(), "the log grows faster than the snapshot is sent");
+        assert!(!next.is_kept());
         next.arrived();
         assert!(!lag.keeps_the_log());
     }
@@ -240,6 +250,17 @@ mod tests {
         write(&lag, 40_000);
         assert!(lag.keeps_the_log());
         write(&lag, 1);
+        assert!(!lag.keeps_the_log());
+    }
+
+    #[test]
+    fn the_log_is_kept_for_a_backlog_of_few_large_entries() {
+        let lag = lag();
+        lag.durable.advance(0, 40);
+        lag.send_state(MEMBER).arrived();
+        lag.reached(MEMBER, 38);
+        assert!(lag.keeps_the_log());
+        lag.reached(MEMBER, 39);
         assert!(!lag.keeps_the_log());
     }
 

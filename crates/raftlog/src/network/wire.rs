@@ -243,6 +243,9 @@ pub(crate) struct SnapshotOffer {
     /// The offer of the sender's application.
     #[prost(bytes = "bytes", tag = "5")]
     pub(crate) application: Bytes,
+    /// Whether the sender has offered these files before, and reads [`SnapshotHave::done`].
+    #[prost(bool, tag = "6")]
+    pub(crate) is_repeated: bool,
 }
 
 /// The size of each file that exists from an earlier attempt, in the order of the offer.
@@ -250,6 +253,9 @@ pub(crate) struct SnapshotOffer {
 pub(crate) struct SnapshotHave {
     #[prost(uint64, repeated, tag = "1")]
     pub(crate) bytes: Vec<u64>,
+    /// The response to an earlier attempt, if that attempt has installed the snapshot.
+    #[prost(message, optional, tag = "2")]
+    pub(crate) done: Option<SnapshotDone>,
 }
 
 /// A chunk of a file. Files are sent in the order of the offer, and the chunks of each file in order.

@@ -1,7 +1,6 @@
 //! Members in one process with their own listeners, and connections that can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::Ordering::SeqCst;
@@ -187,6 +186,8 @@ pub(crate) struct Listener {
     pub(crate) torn: Arc<AtomicUsize>,
     /// The next snapshot begins, but neither data nor its end arrives.
     pub(crate) silent: Arc<AtomicUsize>,
+    /// The next snapshot is installed, but its response is lost.
+    pub(crate) lost: Arc<AtomicUsize>,
     /// The number of snapshot bytes received.
     pub(crate) arrived: Arc<AtomicUsize>,
     /// The hosts that calls have named.
@@ -210,6 +211,7 @@ impl Listener {
             deaf: Arc::default(),
             torn: Arc::new(AtomicUsize::new(usize::MAX)),
             silent: Arc::default(),
+            lost: Arc::default(),
             arrived: Arc::default(),
             hosts: Arc::default(),
             socket: Some(socket),
@@ -236,12 +238,14 @@ impl Listener {
         let in_vain = [("/Append", Arc::clone(&self.mute)), ("/SnapshotSend", Arc::clone(&self.deaf))];
         let (torn, arrived) = (Arc::clone(&self.torn), Arc::clone(&self.arrived));
         let (hosts, silent) = (Arc::clone(&self.hosts), Arc::clone(&self.silent));
+        let lost = Arc::clone(&self.lost);
         self.serving = Some(tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = socket.accept().await {
                 let (peers, in_vain) = (peers.clone(), in_vain.clone());
                 let (torn, arrived) = (Arc::clone(&torn), Arc::clone(&arrived));
                 let (hosts, silent) = (Arc::clone(&hosts), Arc::clone(&silent));
+                let lost = Arc::clone(&lost);
                 let service = service_fn(move |request: http::Request<Incoming>| {
                     hosts.lock().unwrap().push(request.uri().authority().unwrap().to_string());
                     let (peers, in_vain) = (peers.clone(), in_vain.clone());
@@ -254,6 +258,7 @@ impl Listener {
                         frame
                     };
                     let request = request.map(|body| Limited::new(body, most).map_frame(count));
+                    let is_lost = is_snapshot && most == usize::MAX && lost.swap(0, SeqCst) > 0;
                     let is_silent = is_snapshot && silent.swap(0, SeqCst) > 0;
                     async move {
                         if is_silent {
@@ -270,7 +275,8 @@ impl Listener {
                         if is_in_vain {
                             std::future::pending::<()>().await;
                         }
-                        Ok::<_, Infallible>(peers.serve(request).await)
+                        let response = peers.serve(request).await;
+                        if is_lost { Err(io::Error::other("the response is lost")) } else { Ok(response) }
                     }
                 });
                 connections.spawn(async move {

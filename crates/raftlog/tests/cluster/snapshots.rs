@@ -167,9 +167,40 @@ async fn the_snapshot_of_a_new_leader_replaces_that_of_a_silent_one() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_for_a_member_that_has_stopped_are_deleted() {
+    let mut cluster = Cluster::start_with(1, 20).await;
+    cluster.leader().await;
+    let node = cluster.node(1);
+    while node.status().purged.is_none() {
+        soon("a proposal", node.propose("entry".into())).await.unwrap();
+    }
+    let member = cluster.site(2).await;
+    let deaf = Arc::clone(&cluster.at(2).listener.deaf);
+    deaf.store(1, Ordering::SeqCst);
+    soon("adding", node.change_membership(Change::AddLearner { id: 2, member }, Bytes::new())).await.unwrap();
+    cluster.open(2).await;
+    let begun = async {
+        while deaf.load(Ordering::SeqCst) > 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("the transfer", begun).await;
+    let files = cluster.at(1).dir.path().join("snapshot");
+    assert_eq!(files.read_dir().unwrap().count(), 1);
+    cluster.stop(2).await;
+    let cleared = async {
+        while files.read_dir().unwrap().count() > 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("clearing up", cleared).await;
+    cluster.shutdown().await;
+}
+
 /// There is only one voter, so the leader stays the same: a snapshot from another sender would start over.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_snapshot_is_resumed() {
+async fn a_snapshot_is_sent_once_although_its_transfer_and_its_installation_are_interrupted() {
     let mut cluster = Cluster::start_with(1, 20).await;
     cluster.leader().await;
     let node = cluster.node(1);
@@ -187,13 +218,17 @@ async fn an_interrupted_snapshot_is_resumed() {
     let member = cluster.site(2).await;
     let listener = &cluster.at(2).listener;
     listener.torn.store(size / 2, Ordering::SeqCst);
+    listener.lost.store(1, Ordering::SeqCst);
     let arrived = Arc::clone(&listener.arrived);
     soon("adding", node.change_membership(Change::AddLearner { id: 2, member }, Bytes::new())).await.unwrap();
     cluster.open(2).await;
     let last = soon("a proposal", node.propose("last".into())).await.unwrap();
     applied(&cluster.node(2), last.index).await;
     assert_eq!(cluster.data(2).len(), cluster.data(1).len());
-    assert!(node.metrics().peers[&2].snapshots_sent.failures > 0, "the transfer was not interrupted");
+    // The snapshot may contain the last entry. This one is sent only when the transfer has ended.
+    let next = soon("a proposal", node.propose("next".into())).await.unwrap();
+    applied(&cluster.node(2), next.index).await;
+    assert!(node.metrics().peers[&2].snapshots_sent.failures > 1, "the transfer was not interrupted");
     // Only the chunk during which the transfer was interrupted is sent twice.
     let arrived = arrived.load(Ordering::SeqCst);
     assert!((size..size * 5 / 4).contains(&arrived), "{arrived} bytes have arrived of {size}");

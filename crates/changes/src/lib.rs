@@ -29,6 +29,7 @@ mod follower;
 #[doc(hidden)]
 pub mod fuzzing;
 mod position;
+mod scan;
 mod snapshot;
 
 pub use error::{Discontinuity, Error, Result};

@@ -14,9 +14,10 @@ use ring::digest::{Context, SHA256};
 
 use crate::follower::{Clock, within};
 use crate::position::add_to_digest;
+use crate::scan::within_scan;
 use crate::{Error, Position, Result, UsersVersion};
 
-/// The longest wait for a piece. A member measures its whole state before it sends the first one.
+/// The longest wait for a piece after the first one.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The length of the SHA-256 hash at the end of a snapshot.
 const HASH_BYTES: usize = 32;
@@ -54,14 +55,17 @@ pub(crate) async fn receive_pieces(
     clock: &Clock,
     mut write: impl FnMut(&SnapshotResponse) -> io::Result<()>,
 ) -> Result<i64> {
-    let mut pieces = within(PIECE_TIMEOUT, client.snapshot()).await?;
+    // A member measures its whole state before it sends the first piece.
+    let mut pieces = within_scan(client, client.snapshot()).await?;
+    let mut next = within_scan(client, pieces.next()).await?;
     let (mut hash, mut tail, mut first) = (Context::new(&SHA256), Vec::new(), None);
-    while let Some(piece) = within(PIECE_TIMEOUT, pieces.next()).await? {
+    while let Some(piece) = next {
         first.get_or_insert_with(|| clock.stamp());
         write(&piece)
             .map_err(|error| Error::Snapshot(format!("cannot write the temporary file: {error}")))?;
         tail.extend_from_slice(&piece.blob);
         hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
+        next = within(PIECE_TIMEOUT, pieces.next()).await?;
     }
     first
         .filter(|_| hash.finish().as_ref() == tail)

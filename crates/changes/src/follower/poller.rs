@@ -10,8 +10,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
+use super::Clock;
 use super::source::Source;
-use super::{Clock, within};
+use crate::scan::within_scan;
 use crate::{Discontinuity, HistoryHash, LeaseList, Observation, QuotaList, Result, Snapshot, UsersVersion};
 
 /// `AuthStatus` is an entry in etcd's log, so only every fifth poll asks for it.
@@ -19,7 +20,6 @@ const USERS_ROUNDS: usize = 5;
 /// Each poll lists up to this many leases. More leases are listed less often, and beside the polls.
 const LEASES_PER_ROUND: usize = 1000;
 const LEASE_ROUNDS_MAX: usize = 60;
-const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The granted TTLs of leases, by their ids.
 type Ttls = BTreeMap<i64, i64>;
@@ -176,7 +176,7 @@ impl Poller {
             match request {
                 Request::Snapshot(file) => Finished::Snapshot(Snapshot::receive(&client, &clock, file).await),
                 Request::Hash => {
-                    let response = within(HASH_TIMEOUT, client.hash_kv(revision)).await.ok();
+                    let response = within_scan(&client, client.hash_kv(revision)).await.ok();
                     let hash = response.map(|it| HistoryHash {
                         revision,
                         compacted: it.compact_revision,

@@ -158,8 +158,9 @@ impl Checker {
         let own_id = self.member.member_id.get();
         let revision = own.hash_revision;
         let others = members.into_iter().filter(|peer| peer.id != own_id);
+        let peer_client = &self.peer_client.for_hash_of(self.member.reader.live_bytes());
         let asked = others.map(|peer| async move {
-            match self.peer_client.ask(peer.id, Request::HashKv(HashKvRequest { revision })).await {
+            match peer_client.ask(peer.id, Request::HashKv(HashKvRequest { revision })).await {
                 Ok(Response::HashKv(other)) => ((other.hash_revision, other.compact_revision)
                     == (revision, own.compact_revision))
                     .then_some((peer.id, other.hash)),

@@ -20,6 +20,8 @@ use crate::state::MemberState;
 const RETRY: Duration = Duration::from_millis(50);
 /// The timeout for the status of a learner, so that a dead one delays little.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How fast the slowest member computes its hash.
+const HASHED_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// A client for calls to other members.
 #[derive(Clone, Debug)]
@@ -31,6 +33,11 @@ pub(crate) struct PeerClient {
 impl PeerClient {
     pub(crate) fn new(node: Node, timeout: Duration) -> Self {
         Self { node, timeout }
+    }
+
+    /// A client whose calls have the time to hash a history of this size. Keepalive pings end a call to a dead member earlier.
+    pub(crate) fn for_hash_of(&self, bytes: u64) -> Self {
+        Self::new(self.node.clone(), self.timeout + Duration::from_secs(bytes / HASHED_BYTES_PER_SECOND))
     }
 
     /// Calls a member.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 
 use crate::load::faults::Fault;
+use crate::load::large::LargeFlags;
 use crate::messages;
 
 /// Compares the performance of etcd-rs with that of a real etcd on this machine.
@@ -25,10 +26,10 @@ pub(crate) struct Flags {
     /// Run only these loads.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) only: Vec<LoadName>,
-    /// The number of keys for the loads `keys`, `snapshot` and `backup`; `standby` has a tenth as many keys, and a
-    /// hundredth as many leases [default: 1000000, with --quick 50000]
+    /// The number of keys for the loads `keys`, `snapshot`, `backup` and `large`; `standby` has a tenth as many keys, and a
+    /// hundredth as many leases [default: 1000000, for `large` 300000, with --quick 50000]
     #[arg(long)]
-    keys: Option<u64>,
+    pub(crate) keys: Option<u64>,
     /// The number of changes in the load `backup` [default: the number of keys]
     #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(10..))]
     pub(crate) backup_changes: Option<u64>,
@@ -60,7 +61,7 @@ pub(crate) struct Flags {
     /// Run one trial of the load `faults`, which sets this flag.
     #[arg(long, value_enum, hide = true)]
     pub(crate) trial: Option<Fault>,
-    /// The program of an earlier release, with which the load `safeguards` compares, too.
+    /// The program of an earlier release, with which the loads `safeguards` and `large` compare, too.
     #[arg(long, value_name = "PATH")]
     pub(crate) earlier: Option<PathBuf>,
     /// Run only these cells in the load `safeguards`. Give whole names or some of their words, as in `disks.free-40`.
@@ -69,6 +70,9 @@ pub(crate) struct Flags {
     /// Run one trial of the load `safeguards`, which sets this flag.
     #[arg(long, hide = true)]
     pub(crate) cell_trial: Option<String>,
+    /// The cgroup for the first member of that trial.
+    #[arg(long, hide = true)]
+    pub(crate) cell_group: Option<PathBuf>,
     /// How often short loads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
@@ -85,6 +89,8 @@ pub(crate) struct Flags {
     /// The directory for the table and the plot.
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     pub(crate) out: PathBuf,
+    #[command(flatten)]
+    pub(crate) large: LargeFlags,
 }
 
 /// One of the two servers to compare.
@@ -133,7 +139,7 @@ pub(crate) enum LoadName {
     Failover,
     /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.
     Faults,
-    /// A grid of tight disks, cut links, restarts and moves. Fails if a cell is worse than with etcd or --earlier.
+    /// A grid of tight disks and memory, cut links, restarts and moves. Fails if a cell is worse than with etcd or --earlier.
     Safeguards,
     /// Puts and reads with authentication enabled and disabled.
     Auth,
@@ -149,6 +155,8 @@ pub(crate) enum LoadName {
     Soak,
     /// The library `Db` beside redb: durable commits of 1 and 64 writers, and files and memory over a million commits.
     Embedded,
+    /// A large store: start, reads, compaction, a new member, backups and a large delete. Runs only if it is named.
+    Large,
 }
 
 impl Flags {

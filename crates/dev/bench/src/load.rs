@@ -11,6 +11,7 @@ mod guarded;
 pub(crate) mod keys;
 pub(crate) mod kubernetes;
 pub(crate) mod kv;
+pub(crate) mod large;
 pub(crate) mod lease;
 pub(crate) mod list;
 pub(crate) mod memory;

@@ -7,11 +7,14 @@
 //! time per request rather than rates. The table and the plot are written to `target/bench/`.
 //!
 //! It measures one member and three members on one machine, also with the delays of a cloud. No figure makes
-//! it fail; only the load `safeguards` has a verdict.
+//! it fail; only the loads `safeguards` and `large` have a verdict.
 
 mod baton;
+mod bulk_client;
+mod cgroup;
 mod closed_loop;
 mod conditions;
+mod data_set;
 mod embedded;
 mod flags;
 mod load;
@@ -87,10 +90,15 @@ async fn bench(flags: &Flags) -> Result<()> {
     let mut verdict = Ok(());
     if flags.wants(LoadName::Safeguards) {
         verdict = load::safeguards::all(flags, &products).await;
-        if flags.only.len() == 1 {
-            fs::remove_dir_all(&flags.data)?;
-            return verdict;
-        }
+    }
+    if flags.only.contains(&LoadName::Large) {
+        verdict = verdict.and(load::large::all(flags, &products).await);
+    }
+    let has_own_table =
+        |load: &LoadName| matches!(load, LoadName::Embedded | LoadName::Safeguards | LoadName::Large);
+    if !flags.only.is_empty() && flags.only.iter().all(has_own_table) {
+        fs::remove_dir_all(&flags.data)?;
+        return verdict;
     }
     let results = RefCell::new(Results { products: products.len(), ..Results::default() });
     let outcome = groups(flags, &products, &results).await;
@@ -208,7 +216,7 @@ async fn measure(
         Comparison => load::standby::comparison(bench).await,
         Standby => load::standby::all(bench).await,
         Soak => load::soak::all(bench).await,
-        LoadName::Embedded | LoadName::Safeguards => bail!("this load is in no group"),
+        LoadName::Embedded | LoadName::Safeguards | LoadName::Large => bail!("this load is in no group"),
         Memory => load::memory::all(bench).await,
     }?;
     if flags.shut_down { bench.server.stop("TERM").await } else { Ok(()) }

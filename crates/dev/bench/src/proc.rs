@@ -73,6 +73,12 @@ pub(crate) fn anonymous(pid: u32) -> Result<u64> {
     Ok(number_after(&status, "RssAnon:").context("no RssAnon in /proc/PID/status")? << 10)
 }
 
+/// The bytes that the read calls of a process have returned so far, also from the page cache.
+pub(crate) fn bytes_read(pid: u32) -> Result<u64> {
+    number_after(&fs::read_to_string(format!("/proc/{pid}/io"))?, "rchar:")
+        .context("no rchar in /proc/PID/io")
+}
+
 /// Resets [`peak`] to the current memory use.
 pub(crate) fn forget_peak(pid: u32) -> Result<()> {
     let path = format!("/proc/{pid}/clear_refs");

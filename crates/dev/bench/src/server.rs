@@ -79,12 +79,12 @@ pub(crate) struct Target {
 
 /// A member of the server.
 #[derive(Debug)]
-struct Member {
+pub(crate) struct Member {
     name: String,
-    client: SocketAddr,
-    peer: SocketAddr,
+    pub(crate) client: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// The address at which the other members reach `peer`.
-    advertised: SocketAddr,
+    pub(crate) advertised: SocketAddr,
     child: Option<Child>,
 }
 
@@ -105,12 +105,11 @@ impl Server {
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
         let members = (1..=members)
             .map(|number| {
-                let (name, peer) = (format!("bench{number}"), free_address()?);
-                let advertised = match &conditions {
-                    Some(conditions) => conditions::relay(peer, &conditions.link)?,
-                    None => peer,
-                };
-                Ok(Member { name, client: free_address()?, peer, advertised, child: None })
+                let mut member = Member::new(&format!("bench{number}"))?;
+                if let Some(conditions) = &conditions {
+                    member.advertised = conditions::relay(member.peer, &conditions.link)?;
+                }
+                Ok(member)
             })
             .collect::<Result<_>>()?;
         let mut server =
@@ -265,11 +264,7 @@ impl Server {
     }
 
     fn spawn(&mut self) -> Result<()> {
-        let cluster: Vec<String> = self
-            .members
-            .iter()
-            .map(|member| format!("{}=http://{}", member.name, member.advertised))
-            .collect();
+        let cluster: Vec<String> = self.members.iter().map(Member::cluster_entry).collect();
         for member in self.members.iter_mut().filter(|member| member.child.is_none()) {
             let mut command = member.command(&self.product, &self.directory, &cluster.join(","))?;
             command.args(&self.flags);
@@ -335,7 +330,19 @@ impl Drop for Server {
 }
 
 impl Member {
-    fn command(&self, product: &Product, directory: &Path, cluster: &str) -> Result<Command> {
+    /// A member with free ports, which does not run yet.
+    pub(crate) fn new(name: &str) -> Result<Self> {
+        let peer = free_address()?;
+        Ok(Self { name: name.to_owned(), client: free_address()?, peer, advertised: peer, child: None })
+    }
+
+    /// The member's part of `--initial-cluster`.
+    pub(crate) fn cluster_entry(&self) -> String {
+        format!("{}=http://{}", self.name, self.advertised)
+    }
+
+    /// The command that starts the member, with its data and its log in `directory`.
+    pub(crate) fn command(&self, product: &Product, directory: &Path, cluster: &str) -> Result<Command> {
         let name = &self.name;
         let log = File::options().create(true).append(true).open(directory.join(format!("{name}.log")))?;
         let [client, peer, advertised] =

@@ -152,7 +152,7 @@ async fn compare(bench: &Bench<'_>, twin: Server, count: u64) -> Result<()> {
 }
 
 /// The objects of one kind, with the last revision in their names.
-fn objects(directory: &Path, kind: &str) -> Vec<(PathBuf, u64)> {
+pub(super) fn objects(directory: &Path, kind: &str) -> Vec<(PathBuf, u64)> {
     let entries =
         |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
     let files = entries(directory.join("store")).flat_map(entries);

@@ -1,7 +1,7 @@
 //! How long a modest client waits beside a greedy one, and what the greedy client loses.
 //!
 //! The greedy client has one connection with many large calls in flight. It has a thread of its own, so that its
-//! data does not delay the measurements of the modest client. It uses the crate `h2`, because
+//! data does not delay the measurements of the modest client. It uses a [`BulkClient`], because
 //! [`Connection`] sends only small messages. It runs without a break, while the modest client is switched on and
 //! off in [`Turns`].
 
@@ -12,14 +12,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use h2::client::SendRequest;
-use tokio::net::TcpStream;
 
 use super::Bench;
+use crate::bulk_client::BulkClient;
 use crate::closed_loop::{Numbered, Outcome, Shape, Until, call, run};
 use crate::messages::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, PUT, RANGE, frame, framed};
 use crate::results::{Figure, Meter, Unit};
@@ -32,8 +31,6 @@ use crate::wire::Connection;
 const KEYS: u64 = 20_000;
 const VALUE_BYTES: usize = 1000;
 const GREEDY_IN_FLIGHT: usize = 48;
-/// The receive window of the greedy client.
-const WINDOW_BYTES: u32 = 1 << 30;
 /// The modest client waits this long after each response.
 const PAUSE: Duration = Duration::from_millis(100);
 const LEASE: i64 = 7;
@@ -193,18 +190,13 @@ async fn flood(
     turns: Turns,
     switch: &ModestSwitch,
 ) -> Result<(CallTimes, Duration, RateLoss)> {
-    let socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true)?;
-    let mut builder = h2::client::Builder::new();
-    builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-    let (client, connection) = builder.handshake(socket).await?;
-    tokio::spawn(connection);
+    let client = BulkClient::connect(address).await?;
     let (times, turns) = (RefCell::new(CallTimes::default()), RefCell::new(turns));
     let (begun, succeeded) = (now(), Cell::new(now()));
     let repeat = async || {
         while !turns.borrow().is_over() {
             let sent = now();
-            match large_call(client.clone(), address, greedy).await {
+            match client.send(greedy.path, greedy.message.clone(), |_| ()).await {
                 Ok(()) => {
                     succeeded.set(now());
                     times.borrow_mut().latencies.record(sent.elapsed());
@@ -224,23 +216,4 @@ async fn flood(
     };
     try_join_all((0..GREEDY_IN_FLIGHT).map(|_| repeat())).await?;
     Ok((times.into_inner(), begun.elapsed(), turns.into_inner().rate_loss()))
-}
-
-async fn large_call(client: SendRequest<Bytes>, address: SocketAddr, greedy: &RepeatedCall) -> Result<()> {
-    let request = http::Request::post(format!("http://{address}{}", greedy.path))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(())?;
-    let (response, mut send) = client.ready().await?.send_request(request, false)?;
-    send.send_data(greedy.message.clone(), true)?;
-    let (head, mut body) = response.await?.into_parts();
-    while let Some(data) = body.data().await {
-        body.flow_control().release_capacity(data?.len())?;
-    }
-    let status = body.trailers().await?.unwrap_or(head.headers);
-    ensure!(
-        status.get("grpc-status").is_some_and(|code| code == "0"),
-        "the server refused a request: {status:?}"
-    );
-    Ok(())
 }

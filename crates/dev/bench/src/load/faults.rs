@@ -73,15 +73,15 @@ async fn start_trial(bench: &Bench<'_>, fault: Fault, round: usize) -> Result<Du
     let value = fault.to_possible_value().context("the fault has no name")?;
     let directory = Path::new("faults").join(format!("{}-{}-{round}", value.get_name(), bench.server.name()));
     let (trial, program) = (["--trial", value.get_name()], bench.server.program());
-    let output = run_in_namespaces(bench.flags, trial, program, &directory, TRIAL_TIMEOUT).await?;
+    let output = run_in_namespaces(bench.flags, &trial, program, &directory, TRIAL_TIMEOUT).await?;
     Ok(Duration::from_micros(output.parse()?))
 }
 
-/// Starts this program with the flag of a trial, and returns its output. The logs of the members stay in `directory`,
+/// Starts this program with the flags of a trial, and returns its output. The logs of the members stay in `directory`,
 /// below the directory of the results.
 pub(super) async fn run_in_namespaces(
     flags: &Flags,
-    trial: [&str; 2],
+    trial: &[&str],
     server: &Path,
     directory: &Path,
     timeout: Duration,

@@ -1,12 +1,13 @@
 //! A grid of awkward situations, which finds safeguards that cause an outage.
 //!
-//! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. No cell
-//! has an expected outcome: this build must only do as well as etcd and an earlier release.
+//! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. This
+//! build must do as well as etcd and an earlier release. Only `memory` also expects an outcome: the member survives.
 //!
 //! Each part of the grid is one file, which [`cells`] lists.
 
 mod disks;
 mod links;
+mod memory;
 mod outcome;
 mod probe;
 mod trial;
@@ -18,18 +19,21 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{LocalBoxFuture, join_all};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 
 use self::outcome::CellOutcome;
 use self::trial::Trial;
 use super::faults::run_in_namespaces;
+use crate::cgroup::ParentGroup;
 use crate::flags::Flags;
 use crate::report::write_to;
 use crate::server::Product;
 
 /// A trial waits most of the time.
 const TRIALS_PER_CORE: usize = 9;
+/// A trial with a memory limit works most of the time.
+const LIMITED_TRIALS_PER_CORE: usize = 2;
 /// The disks of the members are in memory.
 const TRIALS_MAX: usize = 24;
 /// Further trials start only while the machine is not busy, because members that starve time out.
@@ -46,12 +50,21 @@ trait GridCell {
     /// The part and the place in it, separated by dots.
     fn name(&self) -> String;
 
+    /// The memory limit of the first member, in MiB.
+    fn memory_limit(&self) -> Option<u64> {
+        None
+    }
+
     /// Starts a cluster, causes the situation, and ends its cause. Observes the same steps with every product.
     fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>>;
 }
 
 fn cells() -> impl Iterator<Item = Box<dyn GridCell>> {
-    [disks::cells(), links::cells()].into_iter().flatten()
+    [disks::cells(), links::cells(), memory::cells()].into_iter().flatten()
+}
+
+fn memory_limit(name: &str) -> Option<u64> {
+    cells().find(|cell| cell.name() == name)?.memory_limit()
 }
 
 /// Whether the name has each of the dotted words of the pattern.
@@ -71,8 +84,23 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     let mut products = products.to_vec();
     products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
     let cores = thread::available_parallelism()?.get();
-    let grid = Grid { flags, products, cores, running: Cell::new(0), start: Mutex::new(()) };
-    let rows = join_all(names.iter().map(|name| grid.judge(name))).await;
+    let (limited, unlimited): (Vec<_>, Vec<_>) = names.iter().partition(|name| memory_limit(name).is_some());
+    let (start, limited_trials) = (Mutex::new(()), Semaphore::new(cores * LIMITED_TRIALS_PER_CORE));
+    let mut grid =
+        Grid { flags, products, cores, running: Cell::new(0), start, groups: None, limited_trials };
+    let mut rows = join_all(unlimited.iter().map(|name| grid.judge(name))).await;
+    // The cells with a limit run last, because their loads would starve the members of the other cells.
+    match limited.first().map(|_| ParentGroup::open(&flags.data)).transpose() {
+        Ok(groups) => {
+            grid.groups = groups;
+            rows.extend(join_all(limited.iter().map(|name| grid.judge(name))).await);
+        }
+        Err(error) => {
+            let line =
+                format!("| memory |{} **FAILED**: {error:#} |", " not run |".repeat(grid.products.len()));
+            rows.push(GridRow { line, has_failed: true });
+        }
+    }
 
     let (table, path) = (grid.table(&rows), flags.out.join("safeguards.md"));
     println!("{table}");
@@ -110,6 +138,8 @@ struct Grid<'a> {
     /// The number of trials that run.
     running: Cell<usize>,
     start: Mutex<()>,
+    groups: Option<ParentGroup>,
+    limited_trials: Semaphore,
 }
 
 impl Grid<'_> {
@@ -151,15 +181,19 @@ impl Grid<'_> {
     }
 
     async fn start_trial(&self, name: &str, product: &Product, run: u8) -> Result<CellOutcome> {
+        // This process owns the cgroup, because a trial that is killed cannot remove it.
+        let limited = match self.groups.as_ref().zip(memory_limit(name)) {
+            Some((groups, limit)) => Some((self.limited_trials.acquire().await?, groups.limited(limit)?)),
+            None => None,
+        };
+        let mut arguments = vec!["--cell-trial", name];
+        if let Some((_, group)) = &limited {
+            arguments
+                .extend(["--cell-group", group.path.to_str().context("the cgroup's name is not UTF-8")?]);
+        }
         self.wait_for_calm().await?;
         let directory = directory(name).join(format!("{}-{run}", product.name));
-        let output = run_in_namespaces(
-            self.flags,
-            ["--cell-trial", name],
-            &product.program,
-            &directory,
-            TRIAL_TIMEOUT,
-        );
+        let output = run_in_namespaces(self.flags, &arguments, &product.program, &directory, TRIAL_TIMEOUT);
         self.running.update(|running| running + 1);
         let output = output.await;
         self.running.update(|running| running - 1);
@@ -185,7 +219,9 @@ impl Grid<'_> {
                 Some(format!("worse than {name} ({})", outcomes[0].as_ref().ok()?.worse_than(other)?))
             }
         };
-        let complaints: Vec<String> = self.products.iter().zip(outcomes).filter_map(complaint).collect();
+        let mut complaints: Vec<String> = self.products.iter().zip(outcomes).filter_map(complaint).collect();
+        let outage = outcomes[0].as_ref().ok().and_then(CellOutcome::outage_under_load);
+        complaints.extend(outage.map(|step| format!("does not survive the load ({step})")));
         (!complaints.is_empty()).then(|| complaints.join(", "))
     }
 

@@ -129,7 +129,7 @@ fn sample(pid: u32, data_dir: &Path) -> Result<[u64; MEASURES.len()]> {
 }
 
 /// The number of files below `path`, and their disk space. Files may be deleted meanwhile.
-fn disk_usage(path: &Path) -> (u64, u64) {
+pub(super) fn disk_usage(path: &Path) -> (u64, u64) {
     let Ok(entries) = fs::read_dir(path) else {
         return fs::metadata(path).map_or((0, 0), |file| (1, file.blocks() * 512));
     };

@@ -4,6 +4,8 @@ use anyhow::{Context, Result, bail};
 
 /// The name of the step that records a `member update`. Its failure is no outage.
 pub(super) const UPDATE: &str = "update";
+/// The prefix of the steps that record whether a stage of a load was served. Their failure is no outage either.
+pub(super) const SERVES: &str = "serves-";
 
 /// The state of a cluster after one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,10 +42,21 @@ impl CellOutcome {
         self.observations().all(|seen| seen.writing == seen.started && seen.is_health_true)
     }
 
+    /// In a cell with a load, the first step after which a member takes no writes. A member may refuse a load, but must
+    /// survive it even if no other product does.
+    pub(super) fn outage_under_load(&self) -> Option<&str> {
+        let is_stage = |seen: &Observation| seen.step.starts_with(SERVES);
+        let outage = self.observations().find(|seen| !is_stage(seen) && seen.writing < seen.started)?;
+        self.steps.iter().any(is_stage).then_some(&outage.step)
+    }
+
     /// Names the first respect in which this outcome is worse. A better step does not make up for a worse one.
     pub(super) fn worse_than(&self, other: &Self) -> Option<String> {
         let mut pairs = self.observations().zip(other.observations());
         if let Some((ours, theirs)) = pairs.find(|(ours, theirs)| ours.writing < theirs.writing) {
+            if let Some(stage) = ours.step.strip_prefix(SERVES) {
+                return Some(format!("{stage}: not served"));
+            }
             return Some(format!("{}: {} write, not {}", ours.step, ours.writing, theirs.writing));
         }
         let seen = self.false_health().filter(|_| other.false_health().is_none())?;
@@ -54,6 +67,10 @@ impl CellOutcome {
     pub(super) fn summary(&self) -> String {
         let (updates, steps): (Vec<_>, Vec<_>) = self.steps.iter().partition(|seen| seen.step == UPDATE);
         let update = if updates.iter().any(|seen| seen.writing == 0) { ", NO UPDATE" } else { "" };
+        let (stages, steps): (Vec<&Observation>, Vec<_>) =
+            steps.into_iter().partition(|seen| seen.step.starts_with(SERVES));
+        let unserved = stages.iter().find(|seen| seen.writing == 0);
+        let unserved = unserved.map(|seen| seen.step.replace(SERVES, ", FAILS AT ")).unwrap_or_default();
         let writes = if steps.iter().any(|seen| seen.writing == 0) {
             "WRITES STOP"
         } else if steps.iter().any(|seen| seen.writing < seen.started) {
@@ -63,7 +80,7 @@ impl CellOutcome {
         };
         let recovery = if self.end.writing == self.end.started { "recovers" } else { "NO RECOVERY" };
         let health = if self.false_health().is_none() { "true health" } else { "FALSE HEALTH" };
-        format!("{writes}{update}, {recovery}, {health}")
+        format!("{writes}{update}{unserved}, {recovery}, {health}")
     }
 
     /// The line that the process of a trial prints.
@@ -107,6 +124,17 @@ mod tests {
             assert_eq!(outcome.worse_than(&other).as_deref(), expected);
             assert_eq!(outcome.worse_than(&outcome), None);
         }
+    }
+
+    #[test]
+    fn a_refusal_is_worse_only_if_the_other_product_serves_that_stage() {
+        let [refuses, serves, dies] = [(0, 1), (1, 1), (0, 0)].map(|(served, lives)| {
+            CellOutcome::decode(&format!("serves-fill:1:{served}:true end:1:{lives}:true")).unwrap()
+        });
+        assert_eq!(refuses.worse_than(&serves).unwrap(), "fill: not served");
+        assert_eq!(refuses.worse_than(&dies), None);
+        assert_eq!([refuses.outage_under_load(), dies.outage_under_load()], [None, Some("end")]);
+        assert_eq!(refuses.summary(), "all write, FAILS AT fill, recovers, true health");
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::outcome::{CellOutcome, Observation};
 use super::probe;
+use crate::cgroup;
 use crate::flags::Flags;
 use crate::load::faults::members::{call, command, id, peer_url, retry, status};
 use crate::load::faults::network::Network;
@@ -59,6 +60,7 @@ impl TrialMember {
 }
 
 /// A cluster under observation. A member has the number of its first host, and a tmpfs as its disk.
+/// A trial with a memory limit uses the real disk, because the files of a tmpfs count as memory.
 #[derive(Debug)]
 pub(super) struct Trial<'a> {
     flags: &'a Flags,
@@ -98,7 +100,9 @@ impl<'a> Trial<'a> {
         let host = u8::try_from(self.members.len())?;
         self.members.push(TrialMember { host, ..member });
         fs::create_dir_all(self.disk(host))?;
-        self.mount(host, &format!("mode=700,size={ROOMY}")).await?;
+        if self.flags.cell_group.is_none() {
+            self.mount(host, &format!("mode=700,size={ROOMY}")).await?;
+        }
         Ok(host)
     }
 
@@ -141,6 +145,9 @@ impl<'a> Trial<'a> {
             File::options().create(true).append(true).open(self.flags.out.join(format!("m{member}.log")))?;
         let state = if self.member(member).has_joined { "existing" } else { "new" };
         let mut command = command(self.flags, member, &hosts, state, &self.variables);
+        if let (0, Some(group)) = (member, &self.flags.cell_group) {
+            cgroup::confine(&mut command, group)?;
+        }
         self.member(member).process = Some(command.stdout(log.try_clone()?).stderr(log).spawn()?);
         Ok(())
     }
@@ -166,6 +173,17 @@ impl<'a> Trial<'a> {
             sleep(POLL).await;
         }
         Ok(())
+    }
+
+    /// Kills a member, unless it has exited.
+    pub(super) fn kill(&mut self, member: u8) -> Result<()> {
+        let mut process = self.member(member).process.take().context("the member is stopped already")?;
+        if let Some(status) = process.try_wait()? {
+            return self.note(&format!("m{member} HAS EXITED with {status}"));
+        }
+        process.kill()?;
+        process.wait()?;
+        self.note(&format!("the trial has killed m{member}"))
     }
 
     /// Restarts a member. Observes the cluster afterwards, and also meanwhile if the others are a majority.

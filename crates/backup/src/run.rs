@@ -19,6 +19,7 @@ mod open_chain;
 mod policy;
 mod spool;
 
+use std::fs::File;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +50,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_RESERVE: Duration = Duration::from_secs(4);
 /// The pause after a snapshot is this many times its duration, so that the source spends at most a tenth on snapshots.
 const SNAPSHOT_PAUSE_FACTOR: u32 = 9;
+/// The time between two log lines about the progress of a snapshot.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The settings of [`Backup::run`].
 #[derive(Clone, Debug)]
@@ -143,6 +146,9 @@ struct Run {
     damage: Option<Error>,
     spool: Spool,
     snapshot: SnapshotState,
+    /// The file of the snapshot that is being received.
+    receiving: Option<File>,
+    next_report: Instant,
     next_hash: Instant,
     next_tidy: Instant,
     /// The earliest time at which a failed write starts the retention.
@@ -207,6 +213,8 @@ impl Backup {
             damage: None,
             spool,
             snapshot: SnapshotState::Idle(now),
+            receiving: None,
+            next_report: now,
             next_hash: now,
             next_tidy: now,
             next_rescue: now,
@@ -246,6 +254,7 @@ impl Run {
         let (mut end, mut ticks) = (pin!(end), tokio::time::interval(self.options.interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(self.stopping.is_some() && self.link.is_none() && self.is_drained() && !self.is_tidying) {
+            self.log_progress();
             self.start_jobs()?;
             tokio::select! {
                 () = &mut end => break,
@@ -255,6 +264,22 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    fn log_progress(&mut self) {
+        // The file takes disk space while it is open.
+        self.receiving.take_if(|_| !matches!(self.snapshot, SnapshotState::Receiving(_)));
+        if matches!(self.snapshot, SnapshotState::Idle(_)) || Instant::now() < self.next_report {
+            return;
+        }
+        self.next_report = Instant::now() + REPORT_INTERVAL;
+        let step = self.jobs.backup.step();
+        self.monitor.info(&match &self.receiving {
+            Some(file) => {
+                format!("receiving the snapshot: {} bytes", file.metadata().map_or(0, |file| file.len()))
+            }
+            None => format!("saving the snapshot: {} of {} bytes", step.done, step.total),
+        });
     }
 
     /// Says what a stop has left out. That is no error: the source may have stopped first, or be lost.
@@ -299,7 +324,9 @@ impl Run {
             && let Some(reason) = chain.needs_snapshot(self.options.snapshot_interval)
         {
             self.monitor.info(&format!("taking a snapshot, because {reason}"));
-            link.follower.request_snapshot(self.jobs.backup.temp_file()?);
+            let file = self.jobs.backup.temp_file()?;
+            (self.receiving, self.next_report) = (file.try_clone().ok(), now + REPORT_INTERVAL);
+            link.follower.request_snapshot(file);
             self.snapshot = SnapshotState::Receiving(now);
             self.stopping = self.stopping.map(|stopping| Stopping { has_requested: true, ..stopping });
         }

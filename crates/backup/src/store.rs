@@ -27,6 +27,8 @@ use crate::{Backup, Error, Result, blocking};
 
 /// Large objects are read and written in parts of this size, so that each request ends within its timeout.
 const PART_BYTES: usize = 8 << 20;
+/// S3 and Google Cloud Storage take 10,000 parts. The rest is for what sealing adds.
+const PARTS_MAX: u64 = 9000;
 /// A request to a cloud may take this long, and the time that its bytes need on the slowest link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOWEST_BYTES_PER_SECOND: u64 = 16_000;
@@ -220,11 +222,13 @@ impl Backup {
     pub(crate) async fn upload(&self, name: &Name, file: &Arc<File>) -> Result<(u64, Stamp)> {
         let store = &self.store;
         let length = file.metadata().map_err(self.temp_error())?.len();
+        let part_bytes = part_bytes(length);
         let mut sealer = Sealer::new(&self.keys, &name.to_string());
         let (mut pending, mut offset, mut size) = (Vec::new(), 0, 0);
         let mut parts: Option<Box<dyn MultipartUpload>> = None;
         let result = async {
             while offset < length {
+                self.show("saving the snapshot", offset, length);
                 let mut piece =
                     vec![0; usize::try_from(length - offset).unwrap_or(usize::MAX).min(PART_BYTES)];
                 let (file, at, sealed) = (Arc::clone(file), offset, &mut pending);
@@ -238,20 +242,20 @@ impl Backup {
                 size += bytes.len() as u64;
                 sealed.extend(bytes);
                 // Some stores demand that all parts but the last have the same size.
-                while pending.len() > PART_BYTES {
+                while pending.len() > part_bytes {
                     let upload = match &mut parts {
                         Some(upload) => upload,
                         None => parts.insert(store.send(0, store.writer().put_multipart(&path(name))).await?),
                     };
-                    let rest = pending.split_off(PART_BYTES);
+                    let rest = pending.split_off(part_bytes);
                     store
-                        .send(PART_BYTES, upload.put_part(std::mem::replace(&mut pending, rest).into()))
+                        .send(part_bytes, upload.put_part(std::mem::replace(&mut pending, rest).into()))
                         .await?;
                 }
             }
             let Some(upload) = &mut parts else { return self.store.put(name, pending.into()).await };
             store.send(pending.len(), upload.put_part(pending.into())).await?;
-            let result = store.send(PART_BYTES, upload.complete()).await?;
+            let result = store.send(part_bytes, upload.complete()).await?;
             Ok(store.stamp(name, size, &result).await)
         }
         .await;
@@ -260,6 +264,13 @@ impl Backup {
         }
         result.map(|stamp| (size, stamp))
     }
+}
+
+/// The size of the parts in which a file of this length is uploaded.
+fn part_bytes(length: u64) -> usize {
+    usize::try_from(length.div_ceil(PARTS_MAX).next_multiple_of(1 << 20))
+        .unwrap_or(usize::MAX)
+        .max(PART_BYTES)
 }
 
 fn path(name: &Name) -> Path {
@@ -281,6 +292,15 @@ fn causes(error: &dyn std::error::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: a snapshot above 78 GiB had more parts than S3 takes.
+    #[test]
+    fn only_a_very_large_file_has_larger_parts() {
+        assert_eq!([0, 70 << 30].map(part_bytes), [PART_BYTES; 2]);
+        for length in [78 << 30, 100 << 30, 4 << 40] {
+            assert!(length + length / 10 < 10_000 * part_bytes(length) as u64, "{length}");
+        }
+    }
 
     /// Regression: each request had 30 s, so a slow link never carried a part.
     #[tokio::test(start_paused = true)]

@@ -1,20 +1,27 @@
-//! Progress of long commands, shown only if stderr is a terminal.
+//! Progress of long commands, on stderr.
 //!
-//! The progress is one line that is overwritten:
+//! On a terminal the progress is one line that is overwritten:
 //!
 //! ```text
 //! [=========================                         ]  50%  12 MB
 //! ```
 //!
-//! If the total is unknown, the line has only the text at its end.
+//! If the total is unknown, the line has only the text at its end. Without a terminal, commands whose work grows with the
+//! store log a line now and then.
 
 use std::io::{IsTerminal as _, Write as _};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::printer::json_string;
+
 const COLUMNS: usize = 50;
 const TICK: Duration = Duration::from_millis(200);
+/// The time before each log line. Short commands log none.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Clears the line after the cursor.
 const CLEAR: &str = "\x1b[K";
 
@@ -24,40 +31,55 @@ const CLEAR: &str = "\x1b[K";
 pub(crate) struct Progress {
     /// Whether stderr is a terminal.
     visible: bool,
-    /// When the line was last written; `None` before the first time.
-    shown: Option<Instant>,
+    /// When the next update is due; `None` for never.
+    due: Option<Instant>,
+    /// The message of the log lines.
+    work: &'static str,
     /// Whether the cursor is at the end of the progress line.
     open: bool,
 }
 
 impl Progress {
     pub(crate) fn new() -> Self {
-        Self { visible: std::io::stderr().is_terminal(), shown: None, open: false }
+        let visible = std::io::stderr().is_terminal();
+        Self { visible, due: visible.then(Instant::now), work: "", open: false }
     }
 
-    /// Waits until the line is due to be updated; forever if stderr is no terminal.
+    /// Like [`new`](Self::new), but logs lines with the message `work` if stderr is no terminal.
+    pub(crate) fn logged(work: &'static str) -> Self {
+        let mut progress = Self::new();
+        progress.work = work;
+        progress.due.get_or_insert(Instant::now() + LOG_INTERVAL);
+        progress
+    }
+
+    /// Waits until the line is due to be updated, which may be never.
     pub(crate) async fn tick(&self) {
-        match self.shown {
-            _ if !self.visible => std::future::pending().await,
-            Some(shown) => tokio::time::sleep_until(shown + TICK).await,
-            None => {}
+        match self.due {
+            None => std::future::pending().await,
+            Some(due) if due > Instant::now() => tokio::time::sleep_until(due).await,
+            Some(_) => {}
         }
     }
 
     /// Shows the completed share of the work, from 0 to 1, if it is known, and a text. Updates the line at
     /// most five times a second; other calls are cheap.
     pub(crate) fn show(&mut self, part: Option<f64>, words: impl FnOnce() -> String) {
-        let due = self.shown.is_none_or(|shown| shown.elapsed() >= TICK);
-        if self.visible && due {
-            self.write(part, &words());
-            self.shown = Some(Instant::now());
+        if self.due.is_none_or(|due| due > Instant::now()) {
+            return;
         }
+        if self.visible {
+            self.write(part, &words());
+        } else {
+            to_stderr(&log_line(self.work, part, &words()));
+        }
+        self.due = Some(Instant::now() + if self.visible { TICK } else { LOG_INTERVAL });
     }
 
     /// Clears the line, so that other output can replace it.
     pub(crate) fn hide(&mut self) {
         if std::mem::take(&mut self.open) {
-            to_terminal(&format!("\r{CLEAR}"));
+            to_stderr(&format!("\r{CLEAR}"));
         }
     }
 
@@ -70,20 +92,56 @@ impl Progress {
 
     fn write(&mut self, part: Option<f64>, words: &str) {
         self.open = true;
-        to_terminal(&format!("\r{}{CLEAR}", line(part, words)));
+        to_stderr(&format!("\r{}{CLEAR}", line(part, words)));
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.open {
-            to_terminal("\n");
+            to_stderr("\n");
         }
     }
 }
 
-/// Writes to the terminal and ignores failures.
-fn to_terminal(text: &str) {
+/// Shows the elapsed time of work that does not tell its progress, until it is dropped. The work may block.
+#[derive(Debug)]
+pub(crate) struct ElapsedTime(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+
+impl ElapsedTime {
+    pub(crate) fn show(work: &'static str) -> Self {
+        let (running, ended) = mpsc::channel();
+        let thread = thread::Builder::new().spawn(move || {
+            let (mut progress, began) = (Progress::logged(work), Instant::now());
+            while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                progress.show(None, || format!("{work} for {} s", began.elapsed().as_secs()));
+            }
+            progress.hide();
+        });
+        Self(thread.ok().map(|thread| (running, thread)))
+    }
+}
+
+impl Drop for ElapsedTime {
+    fn drop(&mut self) {
+        if let Some((running, thread)) = self.0.take() {
+            drop(running);
+            drop(thread.join());
+        }
+    }
+}
+
+fn log_line(work: &str, part: Option<f64>, words: &str) -> String {
+    let percent = part.map(|part| format!(",\"percent\":{}", (part * 100.0).floor())).unwrap_or_default();
+    format!(
+        "{{\"level\":\"info\",\"msg\":{},\"progress\":{}{percent}}}\n",
+        json_string(work),
+        json_string(words)
+    )
+}
+
+/// Writes to stderr and ignores failures.
+fn to_stderr(text: &str) {
     let mut stderr = std::io::stderr().lock();
     stderr.write_all(text.as_bytes()).and_then(|()| stderr.flush()).unwrap_or(());
 }
@@ -130,6 +188,12 @@ mod tests {
         assert_eq!(line(Some(1.0), ""), drawn(1.0));
         assert_eq!(line(Some(1.0), "3 kB"), format!("{}  3 kB", drawn(1.0)));
         assert_eq!(line(None, "3 kB"), "3 kB");
+    }
+
+    #[test]
+    fn a_log_line_is_json() {
+        let line = r#"{"level":"info","msg":"saving","progress":"3 kB","percent":99}"#;
+        assert_eq!(log_line("saving", Some(0.999), "3 kB").trim_end(), line);
     }
 
     #[test]

@@ -105,7 +105,7 @@ async fn with_progress<T>(
     signals: &mut Signals,
     call: impl Future<Output = backup::Result<T>>,
 ) -> Outcome<T> {
-    let (mut call, mut shown) = (pin!(call), Progress::new());
+    let (mut call, mut shown) = (pin!(call), Progress::logged("reading the backup"));
     let result = loop {
         tokio::select! {
             result = &mut call => break result.map_err(Failure::from),

@@ -28,10 +28,11 @@ async fn run(invocation: Invocation) -> Outcome {
         Some(revision) => revision,
         None => session.within(client.status()).await?.header.map_or(0, |header| header.revision),
     };
-    let mut compact = client.compact(revision);
+    let compact = client.compact(revision);
     if parsed.on("physical") {
-        compact = compact.physical();
+        session.while_responding(&client, "compacting", compact.physical()).await?;
+    } else {
+        session.within(compact).await?;
     }
-    session.within(compact).await?;
     say(format!("compacted revision {revision}"))
 }

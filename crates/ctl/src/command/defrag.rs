@@ -18,7 +18,7 @@ async fn run(invocation: Invocation) -> Outcome {
     for endpoint in endpoint::endpoints(&session, parsed.on("cluster")).await? {
         let client = session.globals.connect_to(vec![endpoint.clone()]).await?;
         let started = Instant::now();
-        let outcome = session.within(client.defragment()).await;
+        let outcome = session.while_responding(&client, "defragmenting", client.defragment()).await;
         let took = go::Duration::from(started.elapsed());
         match outcome {
             Ok(_) => say(format!("Finished defragmenting etcd member[{endpoint}]. took {took}"))?,

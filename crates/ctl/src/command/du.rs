@@ -132,7 +132,7 @@ async fn ask(
     }
     loop {
         let (total, children, next) = if with_history {
-            let page = session.within(client.space(request.clone())).await?;
+            let page = session.while_responding(client, "counting", client.space(request.clone())).await?;
             (page.total, page.children, page.next)
         } else {
             let page = session.within(client.usage(request.clone())).await?;

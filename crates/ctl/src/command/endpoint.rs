@@ -153,7 +153,7 @@ async fn hash_kv(invocation: Invocation) -> Outcome {
     let mut last_error = None;
     for endpoint in endpoints(&session, parsed.on("cluster")).await? {
         let client = session.globals.connect_to(vec![endpoint.clone()]).await?;
-        match session.within(client.hash_kv(parsed.int("rev"))).await {
+        match session.while_responding(&client, "hashing", client.hash_kv(parsed.int("rev"))).await {
             Ok(hash) => found.push((endpoint, hash)),
             Err(error) => {
                 err_line(format!("Failed to get the hash of endpoint {endpoint} ({error})"));

@@ -1,6 +1,7 @@
 //! The context of a running command: its command line, the cluster and the output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use client::{Client, Error};
 
@@ -10,6 +11,10 @@ use crate::flags::Parsed;
 use crate::global::{self, Environment, Globals};
 use crate::output::{out, out_line};
 use crate::printer::{Answer, Format, Printer};
+use crate::progress::ElapsedTime;
+
+/// The pause before each check of a member that works on a long request.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -77,6 +82,32 @@ impl Session {
         }
     }
 
+    /// Like [`within`](Self::within), for a request whose `work` grows with the store. Unless `--command-timeout` is set, this
+    /// waits for as long as the member responds to other requests.
+    pub(crate) async fn while_responding<T>(
+        &self,
+        client: &Client,
+        work: &'static str,
+        request: impl IntoFuture<Output = client::Result<T>>,
+    ) -> client::Result<T> {
+        let expiry = async {
+            let _shown = ElapsedTime::show(work);
+            match self.globals.explicit_timeout() {
+                Some(limit) => tokio::time::sleep(limit).await,
+                None => silence(self.globals.command_timeout(), || Box::pin(client.status())).await,
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = request.into_future() => answer,
+            () = expiry => Err(Error::DeadlineExceeded),
+        };
+        match answer {
+            Err(error) => Err(self.explained(error).await),
+            answer => answer,
+        }
+    }
+
     /// Logs once why no endpoint answered, and replaces the error of a server that is not for clients.
     async fn explained(&self, error: Error) -> Error {
         let is_unexplained = match &error {
@@ -110,7 +141,35 @@ impl Session {
     }
 }
 
+/// Returns when a `probe` gets no response within `limit`. A refusal is a response, since the user may lack the permission.
+async fn silence<T, F: Future<Output = client::Result<T>>>(limit: Duration, probe: impl Fn() -> F) {
+    loop {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        if !matches!(tokio::time::timeout(limit, probe()).await, Ok(Ok(_) | Err(Error::Rpc { .. }))) {
+            return;
+        }
+    }
+}
+
 /// Prints a line that is the same in every output format.
 pub(crate) fn say(line: impl AsRef<[u8]>) -> Outcome {
     Ok(out_line(line)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_request_expires_only_if_the_member_is_silent() {
+        let limit = Duration::from_secs(5);
+        let refusal = || Error::Rpc { code: client::Code::PermissionDenied, message: String::new() };
+        assert!(timeout(100 * limit, silence(limit, || ready(Ok(())))).await.is_err());
+        assert!(timeout(100 * limit, silence(limit, || ready(Err::<(), _>(refusal())))).await.is_err());
+        assert!(timeout(2 * limit, silence(limit, pending::<client::Result<()>>)).await.is_ok());
+    }
 }

@@ -18,6 +18,7 @@ use crate::failure::{Failure, Outcome};
 use crate::files;
 use crate::flags::Flag;
 use crate::printer::Answer;
+use crate::progress::ElapsedTime;
 
 pub(crate) static COMMAND: Command = Command {
     name: "hashkv",
@@ -45,10 +46,12 @@ async fn run(invocation: Invocation) -> Outcome {
 async fn hash(path: &Path, revision: i64, lock_timeout: Option<Duration>) -> Outcome<KvHash> {
     if let Some(dir) = StoppedMember::find(path) {
         let copy = MemberCopy::read(&dir, &LogOptions::default(), lock_timeout).await?;
+        let _shown = ElapsedTime::show("hashing");
         return copy.member.reader().hash_kv(revision).map_err(words);
     }
     let file = if path.is_dir() { path.join("member/snap/db") } else { path.to_owned() };
     let reader = database::open(&file, Access::Read, lock_timeout).await?;
+    let _shown = ElapsedTime::show("hashing");
     history::hash(&reader, revision)
 }
 

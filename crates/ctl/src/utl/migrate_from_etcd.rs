@@ -52,7 +52,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let source = files::path(source);
     let (session, parsed) = invocation.session()?;
     let migrate = migrate(source, &parsed);
-    let mut shown = Progress::new();
+    let mut shown = Progress::logged("migrating");
     let mut show = |done, total| {
         shown.show(Some(progress::part(done, total)), || format!("{done} of {total} entries"));
     };

@@ -32,6 +32,8 @@ use crate::state::MemberState;
 
 /// The size of a piece.
 const PIECE_BYTES: usize = 32 << 10;
+/// The progress is logged after this many bytes.
+const REPORT_BYTES: u64 = 1 << 30;
 /// How long a client may read nothing while others wait.
 const READ_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -104,6 +106,7 @@ impl Client {
 
 fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     let view = backend.read()?;
+    tracing::info!("measuring database snapshot");
     let (_, shape) = migrate::write_snapshot(&*view, Writer::measure())?;
     let total_bytes = shape.len_bytes();
     tracing::info!(total_bytes, "sending database snapshot to client");
@@ -142,7 +145,11 @@ impl SnapshotPieces<'_> {
         }
         let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE_BYTES));
         self.hash.update(&piece);
-        self.remaining = self.remaining.saturating_sub(piece.len() as u64);
+        let remaining_bytes = self.remaining.saturating_sub(piece.len() as u64);
+        if remaining_bytes / REPORT_BYTES < self.remaining / REPORT_BYTES {
+            tracing::info!(remaining_bytes, "a client is receiving its snapshot");
+        }
+        self.remaining = remaining_bytes;
         self.answer(piece.into())
     }
 

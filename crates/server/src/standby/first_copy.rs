@@ -55,6 +55,7 @@ pub(crate) async fn create(
     };
     let (founder, state) =
         (Founder::new(identity, origin.clone(), life::random(host)), data_dir.state.clone());
+    tracing::info!("importing the snapshot of the source");
     let import = host.blocking(move || match given {
         Some(backend) => ::migrate::standby::fill(&*backend, file, &founder, &record),
         None => ::migrate::standby::create(&state, file, &founder, &record),

@@ -21,6 +21,8 @@ const MARGIN_BYTES_MIN: u64 = 4 << 20;
 const MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// The free space is measured again after this many bytes.
 const MEASURED_BYTES: u64 = 1 << 20;
+/// The progress is logged after this many bytes.
+const REPORT_BYTES: u64 = 256 << 20;
 /// The end of the name of a file that is not complete.
 const PART: &str = ".standby-part";
 
@@ -66,6 +68,13 @@ impl SnapshotFile {
             self.measured_until = self.written + MEASURED_BYTES;
         }
         self.written += len;
+        if self.written % REPORT_BYTES < len {
+            tracing::info!(
+                written_bytes = self.written,
+                remaining_bytes = remaining,
+                "the standby is writing a snapshot"
+            );
+        }
         self.file.write_all_at(bytes, offset)
     }
 

@@ -16,7 +16,7 @@ use crate::files::{self, PartFile};
 use crate::go;
 use crate::output::err_line;
 use crate::printer::{json_string, si};
-use crate::progress::{self, Progress};
+use crate::progress::{self, ElapsedTime, Progress};
 
 pub(super) static COMMAND: Command =
     Command::new("save", "<filename>", "Saves a snapshot of a member to a file", run!(run));
@@ -82,10 +82,12 @@ async fn save(client: &Client, path: &Path) -> Outcome<String> {
 }
 
 async fn receive(client: &Client, file: &mut File) -> Outcome<(u64, String)> {
+    let mut waiting = Some(ElapsedTime::show("waiting while the member measures the snapshot"));
     let mut pieces = client.snapshot().await.map_err(refused)?;
     let (mut bytes, mut version) = (0, String::new());
-    let mut progress = Progress::new();
+    let mut progress = Progress::logged("receiving the snapshot");
     while let Some(piece) = pieces.next().await.map_err(refused)? {
+        drop(waiting.take());
         file.write_all(&piece.blob).map_err(|error| {
             Failure::interrupted(format!("could not write snapshot: {}", go::os_error(&error)))
         })?;

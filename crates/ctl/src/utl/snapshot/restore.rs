@@ -126,7 +126,7 @@ async fn watched(restore: Restore) -> Outcome<Restored> {
     let data_dir = restore.data_dir.clone();
     let runtime = Handle::current();
     let mut working = tokio::task::spawn_blocking(move || runtime.block_on(restore.restore()));
-    let mut progress = Progress::new();
+    let mut progress = Progress::logged("restoring the snapshot");
     let words = || format!("{} written", si(size_of(&data_dir)));
     loop {
         tokio::select! {

@@ -8,6 +8,7 @@ use crate::files::{self, PartFile};
 use crate::flags::Flag;
 use crate::output::out_line;
 use crate::printer::Format;
+use crate::progress::ElapsedTime;
 use crate::utl::database;
 use crate::utl::stopped::MemberCopy;
 
@@ -48,8 +49,10 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let part = PartFile::create(&path).await?;
     let copy = MemberCopy::read(&dir, &log, database::lock_timeout(&parsed)).await?;
+    let shown = ElapsedTime::show("saving");
     copy.save(&part.file).map_err(Failure::error)?;
     part.finish()?;
+    drop(shown);
     if session.format() == Format::Json {
         return Ok(out_line(serde_json::json!({ "path": path.to_string_lossy() }).to_string())?);
     }

@@ -13,6 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::files;
 use crate::output::err_line;
 use crate::printer::{Answer, SnapshotStatus};
+use crate::progress::ElapsedTime;
 use crate::utl::database::{self, Access};
 use crate::utl::stopped::SnapshotFile;
 
@@ -37,8 +38,11 @@ async fn run(invocation: Invocation) -> Outcome {
     let lock_timeout = database::lock_timeout(&parsed);
     let snapshot = SnapshotFile::of(&path, lock_timeout).await?;
     let reader = database::open(&snapshot.path, Access::Read, lock_timeout).await?;
+    let shown = ElapsedTime::show("checking");
     let status = status(&reader)?;
-    if !server::verify_snapshot(&snapshot.path).map_err(Failure::error)? {
+    let has_hash = server::verify_snapshot(&snapshot.path).map_err(Failure::error)?;
+    drop(shown);
+    if !has_hash {
         err_line(
             "Warning: the file has no hash, so changed values cannot be detected; restoring it requires --skip-hash-check",
         );

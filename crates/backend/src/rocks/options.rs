@@ -1,8 +1,8 @@
 //! The RocksDB options of each table, and the reasons for them.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DataBlockIndexType,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor,
+    DBCompressionType, DataBlockIndexType, WriteBufferManager,
 };
 
 use crate::Table;
@@ -24,17 +24,18 @@ const REFILL_MICROS: i64 = 10_000;
 
 /// The lowest limit of open files that RocksDB accepts.
 const OPEN_FILES_MIN: u64 = 20;
-/// Enough to keep all files of 32 GB of data open, with [`FILE_BYTES`] per file.
-const OPEN_FILES_MAX: u64 = 512;
+/// Enough to keep all files of 100 GB open. Those of flushes are a quarter of [`FILE_BYTES`].
+const OPEN_FILES_MAX: u64 = 8192;
 
 /// The number of table files that a [`DiskBackend`](super::DiskBackend) keeps open: an eighth of the file
-/// limit of this process, at most 512. A file has up to 64 MB of data. While a snapshot is
+/// limit of this process up to 512, and a twentieth up to 8,192. A file has up to 64 MB of data. While a snapshot is
 /// [installed](crate::Backend::install), two backends are open.
 #[must_use]
 pub fn open_files_max() -> u32 {
     use rustix::process::{Resource, getrlimit};
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    u32::try_from((limit / 8).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)).expect("it is at most 512")
+    u32::try_from((limit / 8).min(512).max(limit / 20).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX))
+        .expect("it is at most 8,192")
 }
 
 /// When and how RocksDB merges the files of a table.
@@ -146,7 +147,8 @@ impl Options {
     /// Blocks of 2 KiB gain nothing. With mmap, paging through keys is up to a quarter faster, but a read error
     /// would end the process with a signal.
     fn rev(&self, cache: &Cache) -> rocksdb::Options {
-        let mut blocks = blocks(cache, 4 * KIB);
+        let mut blocks = partitioned_blocks(cache, 4 * KIB);
+        blocks.set_partition_filters(true);
         blocks.set_bloom_filter(10.0, false);
         blocks.set_optimize_filters_for_memory(true);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
@@ -158,7 +160,7 @@ impl Options {
     /// This table is read by seeks and scans, not by whole keys, so bloom filters would not help. Adjacent
     /// records are versions of one key and compress well, better still in larger blocks.
     fn index(&self, cache: &Cache) -> rocksdb::Options {
-        let mut options = self.common(&blocks(cache, 8 * KIB));
+        let mut options = self.common(&partitioned_blocks(cache, 8 * KIB));
         options.set_compression_type(DBCompressionType::Lz4);
         options
     }
@@ -193,5 +195,14 @@ fn blocks(cache: &Cache, bytes: usize) -> BlockBasedOptions {
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    blocks
+}
+
+/// The indexes and filters of a large store exceed any cache. In partitions, a read loads 4 KiB of each instead of all
+/// that a file has.
+fn partitioned_blocks(cache: &Cache, bytes: usize) -> BlockBasedOptions {
+    let mut blocks = blocks(cache, bytes);
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    blocks.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::All);
     blocks
 }

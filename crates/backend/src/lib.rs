@@ -89,6 +89,15 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// As [`get`](Self::get).
     fn last(&self, table: Table) -> Result<Option<(Bytes, Bytes)>>;
 
+    /// Ascending keys that divide a large table into at most this many parts of similar size, for scans on several
+    /// threads. The default has none.
+    ///
+    /// # Errors
+    /// The engine failed.
+    fn dividers(&self, _table: Table, _parts: usize) -> Result<Vec<Vec<u8>>> {
+        Ok(Vec::new())
+    }
+
     /// Returns a snapshot of all tables at the time of this call.
     ///
     /// # Errors

@@ -36,6 +36,8 @@ use tombstones::Tombstones;
 /// A read of this many keys or more is treated as a list: its blocks are not cached, because they would evict
 /// more useful ones.
 const LISTED_KEYS: usize = 64;
+/// A smaller part of a table is not worth a thread.
+const PART_BYTES_MIN: usize = 256 << 10;
 /// The overhead of a change in RocksDB's batch, in addition to key and value.
 const BATCH_OVERHEAD_BYTES: usize = 16;
 
@@ -244,6 +246,21 @@ impl Backend for DiskBackend {
         Ok(last)
     }
 
+    fn dividers(&self, table: Table, parts: usize) -> Result<Vec<Vec<u8>>> {
+        let mut files = self.db.live_files().map_err(|error| self.reading(error))?;
+        files.retain(|file| file.column_family_name == table.name());
+        files.sort_by(|a, b| a.start_key.cmp(&b.start_key));
+        let part_bytes = files.iter().map(|file| file.size).sum::<usize>().div_ceil(parts.max(1));
+        let (mut dividers, mut before) = (Vec::new(), 0);
+        for file in files {
+            if before + file.size / 2 >= (dividers.len() + 1) * part_bytes.max(PART_BYTES_MIN) {
+                dividers.extend(file.start_key);
+            }
+            before += file.size;
+        }
+        Ok(dividers)
+    }
+
     fn read<'a>(&'a self) -> Result<Box<dyn ReadTx + 'a>> {
         Ok(Box::new(DiskReadTx { backend: self, snapshot: self.db.snapshot() }))
     }
@@ -270,6 +287,7 @@ impl Backend for DiskBackend {
                 Operation::DeleteRange { .. } => {}
             }
         }
+        drop(tx);
         self.db.write_opt(batch, &self.write).map_err(|error| self.writing("write to", error))
     }
 

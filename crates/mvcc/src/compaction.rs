@@ -230,7 +230,7 @@ impl Progress {
     }
 }
 
-fn remove(tx: &mut WriteTx, key: &[u8], revision: Revision, entry: &mut Vec<u8>) {
+pub(crate) fn remove(tx: &mut WriteTx, key: &[u8], revision: Revision, entry: &mut Vec<u8>) {
     tx.delete(Table::Rev, &revision.to_bytes());
     entry.clear();
     index_entry::encode_entry(key, revision, entry);
@@ -239,7 +239,7 @@ fn remove(tx: &mut WriteTx, key: &[u8], revision: Revision, entry: &mut Vec<u8>)
 
 /// Scans at most `limit` records from `from` up to request `target`, until `visit` returns false. Returns the
 /// position to resume at, or `None` at the end.
-fn scan(
+pub(crate) fn scan(
     shared: &Shared,
     from: Revision,
     target: i64,

@@ -43,6 +43,12 @@ pub enum Error {
     /// Another [`Store`](crate::Store) has written to the backend since this one was opened. Nothing was committed.
     #[error("another store has written to this backend; a backend holds only one keyspace")]
     SecondStore,
+    /// The keys exceed the memory that the caller has [allowed](crate::Store::open_within).
+    #[error("the keys need {bytes} bytes of memory")]
+    OutOfMemory {
+        /// What the keys need.
+        bytes: usize,
+    },
 }
 
 impl Error {

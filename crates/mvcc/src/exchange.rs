@@ -41,8 +41,11 @@ impl<'a> Export<'a> {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn new(view: &'a dyn ReadTx) -> Result<Self> {
-        let (scheduled, finished) = (State::load_from(view)?.scheduled, Saved::load_from(view)?.finished);
-        Ok(Self { records: view.scan(Table::Rev, &[], None)?, key: Vec::new(), scheduled, finished })
+        let (State { revision, scheduled, .. }, finished) =
+            (State::load_from(view)?, Saved::load_from(view)?.finished);
+        // The tombstones of an unfinished commit may follow.
+        let end = Revision::new(revision.saturating_add(1), 0).to_bytes();
+        Ok(Self { records: view.scan(Table::Rev, &[], Some(&end))?, key: Vec::new(), scheduled, finished })
     }
 
     /// Returns the next record: etcd's key for the revision, and the encoded `mvccpb.KeyValue`.

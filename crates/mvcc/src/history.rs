@@ -10,7 +10,7 @@ use crate::key_value::{self, KeyValue};
 use crate::options::Span;
 use crate::record::Record;
 use crate::view::Shared;
-use crate::{Error, KeyMeta, RangeOptions, Result, Revision, index_entry};
+use crate::{Error, KeyMeta, RangeOptions, Result, Revision, compaction, index_entry};
 
 /// The number of newer versions of a key that a scan steps over before it seeks.
 const STEPS_MAX: usize = 8;
@@ -108,6 +108,9 @@ impl Shared {
     }
 
     pub(crate) fn count_at(&self, span: Span<'_>, revision: i64) -> Result<usize> {
+        if let Some(keys) = self.count_by_changes(span, revision)? {
+            return Ok(keys);
+        }
         let mut keys = 0;
         self.for_each_at(span, revision, |_, _| {
             keys += 1;
@@ -152,35 +155,76 @@ impl Shared {
 
     /// Returns the history from request `from` to request `last`: at least one request, and only whole
     /// requests, until one of the limits is reached. The size of a change includes the size of the record
-    /// that it supersedes.
+    /// that it supersedes. The history ends before a request that exceeds `request_bytes_max`, and is `None` if
+    /// that is the first.
     pub(crate) fn changes(
         &self,
-        from: i64,
-        last: i64,
+        (from, last): (i64, i64),
         max_revisions: usize,
         max_bytes: usize,
-    ) -> Result<Vec<Changes>> {
-        self.check_compacted(from)?;
+        request_bytes_max: usize,
+    ) -> Result<Option<Vec<Changes>>> {
         let mut history: Vec<Changes> = Vec::new();
-        let mut bytes = 0_u64;
-        let to = Revision::new(last.saturating_add(1), 0).to_bytes();
-        let mut records = self.backend.scan(Table::Rev, &Revision::new(from, 0).to_bytes(), Some(&to))?;
-        while let Some((key, value)) = records.next()? {
-            let revision = Revision::from_bytes(key).ok_or_else(|| corrupt_record(key))?;
-            let record = Record::decode(value).ok_or_else(|| corrupt_record(key))?;
-            let change = change(revision, &record).ok_or_else(|| corrupt_record(key))?;
+        let (mut bytes, mut request_start, mut is_cut) = (0_u64, 0, false);
+        self.for_each_change(Revision::new(from, 0), last, |revision, change, size| {
             let full = !history.is_empty() && (history.len() >= max_revisions || bytes >= max_bytes as u64);
             match history.last_mut() {
-                Some(open) if open.main == revision.main() => open.changes.push(change),
-                _ if full => break,
-                _ => history.push(Changes { main: revision.main(), changes: vec![change] }),
+                Some(open) if open.main == revision.main() => {
+                    is_cut = bytes - request_start > request_bytes_max as u64;
+                    open.changes.push(change);
+                }
+                _ if full => return false,
+                _ => {
+                    request_start = bytes;
+                    history.push(Changes { main: revision.main(), changes: vec![change] });
+                }
             }
-            bytes += value.len() as u64 + record.predecessor.map_or(0, |predecessor| predecessor.len);
-        }
-        drop(records);
-        self.check_compacted(from)?;
+            bytes += size;
+            !is_cut
+        })?;
+        history.truncate(history.len() - usize::from(is_cut));
         history.iter_mut().for_each(settle_previous);
-        Ok(history)
+        Ok((!is_cut || !history.is_empty()).then_some(history))
+    }
+
+    /// Returns about `max_bytes` of one committed request from the change `from` on, and the change after them.
+    pub(crate) fn part_of_request(
+        &self,
+        from: Revision,
+        max_bytes: usize,
+    ) -> Result<(Changes, Option<Revision>)> {
+        let (main, mut changes, mut bytes, mut next) = (from.main(), Vec::new(), 0, None);
+        self.for_each_change(from, main, |revision, change, size| {
+            next = (bytes > max_bytes as u64).then_some(revision);
+            changes.extend(next.is_none().then_some(change));
+            bytes += size;
+            next.is_none()
+        })?;
+        // The first change of the same key may be in another part.
+        for change in changes.iter_mut().filter(|change| change.previous.is_some_and(|at| at.main() == main))
+        {
+            change.previous = match self.keys_at(Span::One(&change.key), main - 1, 1) {
+                Err(Error::Compacted) => None,
+                found => found?.pop().map(|(_, meta)| meta.mod_revision),
+            };
+        }
+        Ok((Changes { main, changes }, next))
+    }
+
+    /// Visits the changes from `from` to request `last` with their sizes, until `visit` returns false.
+    fn for_each_change(
+        &self,
+        from: Revision,
+        last: i64,
+        mut visit: impl FnMut(Revision, Change, u64) -> bool,
+    ) -> Result<()> {
+        self.check_compacted(from.main())?;
+        compaction::scan(self, from, last, usize::MAX, |revision, record, place| {
+            let change = change(revision, record).ok_or_else(|| corrupt_record(place))?;
+            let size = record.kv.len() as u64 + record.predecessor.map_or(0, |predecessor| predecessor.len);
+            Ok(visit(revision, change, size))
+        })?;
+        self.check_compacted(from.main())
     }
 }
 
@@ -209,7 +253,7 @@ fn change(revision: Revision, record: &Record<'_>) -> Option<Change> {
 /// Sets `previous` of each change to the key's record before the request, also for later changes of the same
 /// key.
 pub(crate) fn settle_previous(request: &mut Changes) {
-    if request.changes.len() < 2 {
+    if request.changes.is_sorted_by(|a, b| a.key < b.key) {
         return;
     }
     let mut first: HashMap<Bytes, Option<Revision>> = HashMap::with_capacity(request.changes.len());

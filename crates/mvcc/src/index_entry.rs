@@ -34,7 +34,7 @@ const VERSION_MAX: i64 = i64::MAX / 2;
 /// Appends the common prefix of all entries of the key.
 pub(crate) fn encode_key(key: &[u8], out: &mut Vec<u8>) {
     let mut rest = key;
-    while let Some(zero) = rest.iter().position(|byte| *byte == 0) {
+    while let Some(zero) = memchr::memchr(0, rest) {
         out.extend_from_slice(&rest[..=zero]);
         out.push(ESCAPED_ZERO);
         rest = &rest[zero + 1..];
@@ -73,7 +73,7 @@ pub(crate) fn split(entry: &[u8]) -> Option<(&[u8], Revision)> {
 /// Appends the user key whose entries begin with `prefix`. Returns `None` if the prefix is invalid.
 pub(crate) fn decode_key(prefix: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut rest = prefix.strip_suffix(&END)?;
-    while let Some(zero) = rest.iter().position(|byte| *byte == 0) {
+    while let Some(zero) = memchr::memchr(0, rest) {
         out.extend_from_slice(&rest[..=zero]);
         rest = rest[zero + 1..].strip_prefix(&[ESCAPED_ZERO])?;
     }

@@ -74,6 +74,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod bulk_delete;
 mod commit;
 mod compaction;
 mod counts;
@@ -87,6 +88,7 @@ mod history;
 mod index_entry;
 mod key_value;
 mod list;
+mod memory;
 mod meta;
 mod options;
 mod pins;

@@ -76,8 +76,11 @@ impl Shared {
 impl<'a> List<'a> {
     fn new<E: Entry>((mut found, keys): (Vec<E>, usize), options: &RangeOptions, values: Values<'a>) -> Self {
         range::sort(&mut found, options.target, options.order);
-        let pair =
-            |entry: &E| (entry.meta().mod_revision, key_value::stored_len(&entry.key(), &entry.meta()));
+        let mut buffer = E::Buffer::default();
+        let pair = |entry: &E| {
+            let meta = entry.meta();
+            (meta.mod_revision, key_value::stored_len(entry.key(&mut buffer), &meta))
+        };
         let pairs = found.iter().take(options.limit()).map(pair).collect();
         Self { count: options::count(keys), more: found.len() > options.limit(), pairs, values }
     }

@@ -3,7 +3,7 @@
 //! A page is a limited range with more keys after it. The client reads the following pages at the same
 //! revision. Reading an old revision from disk scans the `index` table; keeping the root that served the
 //! first page costs only the nodes that have been replaced since. So a few such roots are kept for a while.
-//! There is no clock here: a root expires after a number of commits without a read.
+//! There is no clock here: a root expires after a number of commits without a read, or when the caller says so.
 
 use crate::tree::Tree;
 use crate::view::View;
@@ -16,6 +16,8 @@ const IDLE_COMMITS_MAX: u64 = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     commits: u64,
+    /// The memory that old roots may take.
+    pub(crate) bytes_max: Option<usize>,
     pins: Vec<Pin>,
 }
 
@@ -24,26 +26,51 @@ struct Pin {
     revision: i64,
     tree: Tree,
     used: u64,
+    /// Whether no client has read it since the last [expiry](Pins::expire).
+    is_idle: bool,
 }
 
 impl Pins {
     pub(crate) fn pin(&mut self, view: &View) {
         let commits = self.commits;
         if let Some(pin) = self.pins.iter_mut().find(|pin| pin.revision == view.revision) {
-            pin.used = commits;
+            (pin.used, pin.is_idle) = (commits, false);
             return;
         }
         if self.pins.len() == PINS_MAX {
-            let idlest = (0..PINS_MAX).min_by_key(|at| self.pins[*at].used).expect("the list is full");
-            self.pins.swap_remove(idlest);
+            self.evict();
         }
-        self.pins.push(Pin { revision: view.revision, tree: view.tree.clone(), used: commits });
+        self.pins.push(Pin {
+            revision: view.revision,
+            tree: view.tree.clone(),
+            used: commits,
+            is_idle: false,
+        });
     }
 
     pub(crate) fn find(&mut self, revision: i64) -> Option<Tree> {
         let pin = self.pins.iter_mut().find(|pin| pin.revision == revision)?;
-        pin.used = self.commits;
+        (pin.used, pin.is_idle) = (self.commits, false);
         Some(pin.tree.clone())
+    }
+
+    fn evict(&mut self) {
+        let idlest = (0..self.pins.len()).min_by_key(|at| self.pins[*at].used).expect("there are pins");
+        self.pins.swap_remove(idlest);
+    }
+
+    /// Drops roots until the rest fits beside the current tree.
+    pub(crate) fn trim(&mut self, current: &Tree) {
+        while !self.pins.is_empty()
+            && self.bytes_max.is_some_and(|max| current.memory_bytes_of_clones() > max)
+        {
+            self.evict();
+        }
+    }
+
+    /// Drops the roots that no client has read since the last call.
+    pub(crate) fn expire(&mut self) {
+        self.pins.retain_mut(|pin| !std::mem::replace(&mut pin.is_idle, true));
     }
 
     /// Counts a commit, after which revisions below `compact_revision` cannot be read.

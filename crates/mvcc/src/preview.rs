@@ -55,11 +55,7 @@ impl Preview {
 
     /// Deletes the keys of a range, which is given as in [`RangeOptions`](crate::RangeOptions).
     pub fn delete_range(&mut self, key: &[u8], range_end: &[u8]) {
-        let ranks = ranks(&self.tree, Span::new(key, range_end));
-        let keys: Vec<_> = self.tree.iter(ranks.start).take(ranks.len()).map(|item| item.key()).collect();
-        for key in keys {
-            self.tree.remove(&key);
-        }
+        self.tree.remove_ranks(ranks(&self.tree, Span::new(key, range_end)));
     }
 
     /// The size of a range, which is given as in [`RangeOptions`](crate::RangeOptions).

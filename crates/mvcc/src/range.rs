@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::key_value::{self, KeyValue};
 use crate::options::{Span, count};
-use crate::tree::{Item, Tree};
+use crate::tree::{Item, KeyBuffer, Tree};
 use crate::{Error, KeyMeta, Order, RangeOptions, RangeResult, Result, Revision, Target};
 
 /// Loads the messages of changes.
@@ -25,13 +25,18 @@ pub(crate) trait Messages {
 
 /// A key found by a range.
 pub(crate) trait Entry {
-    fn key(&self) -> Bytes;
+    /// What [`key`](Self::key) keeps from one entry to the next.
+    type Buffer: Default;
+
+    fn key<'b>(&'b self, buffer: &'b mut Self::Buffer) -> &'b [u8];
     fn meta(&self) -> KeyMeta;
 }
 
-impl Entry for Item<'_> {
-    fn key(&self) -> Bytes {
-        Item::key(self)
+impl<'a> Entry for Item<'a> {
+    type Buffer = KeyBuffer<'a>;
+
+    fn key<'b>(&'b self, buffer: &'b mut Self::Buffer) -> &'b [u8] {
+        Item::key(self, buffer)
     }
     fn meta(&self) -> KeyMeta {
         Item::meta(self)
@@ -39,12 +44,22 @@ impl Entry for Item<'_> {
 }
 
 impl Entry for crate::history::Past {
-    fn key(&self) -> Bytes {
-        self.0.clone()
+    type Buffer = ();
+
+    fn key<'b>(&'b self, (): &'b mut ()) -> &'b [u8] {
+        &self.0
     }
     fn meta(&self) -> KeyMeta {
         self.1
     }
+}
+
+/// The messages of these entries without values and leases.
+pub(crate) fn only_keys<E: Entry>(found: &[E]) -> Vec<Bytes> {
+    let mut buffer = E::Buffer::default();
+    let valueless =
+        |entry: &E| key_value::without_value(entry.key(&mut buffer), &entry.meta(), api::LeaseId::NONE);
+    found.iter().map(valueless).collect()
 }
 
 /// The ranks of a span's keys in the tree.
@@ -106,21 +121,16 @@ pub(crate) fn finish<E: Entry>(
     } else {
         sort(&mut found, options.target, options.order);
         found.truncate(options.limit());
-        if options.keys_only {
-            let none = api::LeaseId::NONE;
-            found.iter().map(|entry| key_value::without_value(&entry.key(), &entry.meta(), none)).collect()
-        } else {
-            fetch(&found, messages)?
-        }
+        if options.keys_only { only_keys(&found) } else { fetch(&found, messages)? }
     };
     Ok(RangeResult { revision: 0, count: count(keys), more, kvs })
 }
 
 /// A key without its value, but with its lease: etcd returns the lease here because it had to load the value
 /// to sort.
-fn valueless(entry: &impl Entry) -> Bytes {
+fn valueless<E: Entry>(entry: &E) -> Bytes {
     let meta = entry.meta();
-    key_value::without_value(&entry.key(), &meta, meta.lease)
+    key_value::without_value(entry.key(&mut E::Buffer::default()), &meta, meta.lease)
 }
 
 /// The sort is stable, so entries with equal fields stay in their order.

@@ -54,7 +54,7 @@ impl Reader {
         self.current.load().live_bytes()
     }
 
-    /// The memory used by the index of live keys. This walks the whole index.
+    /// The memory used by the index of live keys.
     #[must_use]
     pub fn index_bytes(&self) -> u64 {
         self.current.load().view.load().tree.memory_bytes() as u64
@@ -176,9 +176,29 @@ impl Reader {
     /// # Errors
     /// [`Error::Compacted`] if part of that history is compacted; otherwise the backend failed or is corrupt.
     pub fn changes(&self, from: i64, max_revisions: usize, max_bytes: usize) -> Result<Vec<Changes>> {
+        Ok(self.small_changes(from, max_revisions, max_bytes, usize::MAX)?.unwrap_or_default())
+    }
+
+    /// Like [`changes`](Self::changes), but ends before a request with more than `request_bytes_max`. The result is
+    /// `None` if that is the first request, which the caller can then read in [parts](Self::part_of_request).
+    #[doc(hidden)]
+    pub fn small_changes(
+        &self,
+        from: i64,
+        max_revisions: usize,
+        max_bytes: usize,
+        request_bytes_max: usize,
+    ) -> Result<Option<Vec<Changes>>> {
         let shared = self.current.load();
         let revision = shared.view.load().revision;
-        shared.changes(from.max(0), revision, max_revisions, max_bytes)
+        shared.changes((from.max(0), revision), max_revisions, max_bytes, request_bytes_max)
+    }
+
+    /// Returns about `max_bytes` of one committed request from the change `from` on, and the change after them. A put
+    /// that creates its key has no previous record here.
+    #[doc(hidden)]
+    pub fn part_of_request(&self, from: Revision, max_bytes: usize) -> Result<(Changes, Option<Revision>)> {
+        self.current.load().part_of_request(from, max_bytes)
     }
 
     /// Returns the encoded `mvccpb.KeyValue` that one change stored; for a delete it has only the key.

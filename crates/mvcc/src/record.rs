@@ -60,15 +60,26 @@ impl<'a> Record<'a> {
 pub(crate) fn encode(kv: &KeyValue<'_>, tombstone: bool, predecessor: Option<Predecessor>) -> (Bytes, usize) {
     const HEAD_BYTES_MAX: usize = 1 + 3 * 10;
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + kv.encoded_len());
+    let kv_at = append(kv, tombstone, predecessor, &mut out);
+    (out.into(), kv_at)
+}
+
+/// Like [`encode`], into the caller's buffer.
+pub(crate) fn append(
+    kv: &KeyValue<'_>,
+    tombstone: bool,
+    predecessor: Option<Predecessor>,
+    out: &mut Vec<u8>,
+) -> usize {
     out.push(u8::from(tombstone) * TOMBSTONE + u8::from(predecessor.is_some()) * SUPERSEDES);
     if let Some(Predecessor { revision, len }) = predecessor {
-        encode_varint(unsigned(revision.main()), &mut out);
-        encode_varint(unsigned(revision.sub()), &mut out);
-        encode_varint(len, &mut out);
+        encode_varint(unsigned(revision.main()), out);
+        encode_varint(unsigned(revision.sub()), out);
+        encode_varint(len, out);
     }
     let kv_at = out.len();
-    kv.encode(&mut out);
-    (out.into(), kv_at)
+    kv.encode(out);
+    kv_at
 }
 
 /// The size that a record adds to the store's size: its revision and its message.

@@ -1,20 +1,26 @@
 //! Rebuilds the in-memory index from disk when a store is opened.
 //!
 //! An `index` entry has everything that the tree needs, and the newest entry of a key comes first. So opening
-//! uses one entry per key, skips the others, and reads no values.
+//! uses one entry per key, skips the others, and reads no values. Each core reads a range of the keys.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use backend::{Backend, Cursor, Table};
 
 use crate::meta::State;
-use crate::tree::{Builder, Tree};
-use crate::{Error, Result, Revision, index_entry};
+use crate::tree::{Builder, Meter, Tree};
+use crate::{Error, Result, Revision, bulk_delete, index_entry};
 
 /// The number of older entries of a key that are stepped over before seeking to the next key.
 const STEPS_MAX: usize = 8;
+/// Each thread has buffers for the files of all levels.
+const THREADS_MAX: usize = 8;
 
 /// Loads the writer's state and checks it against the last record.
 pub(crate) fn state(backend: &dyn Backend) -> Result<State> {
     let state = State::load(backend)?;
+    bulk_delete::undo_unfinished(backend, state.revision)?;
     if let Some((key, _)) = backend.last(Table::Rev)? {
         let last = Revision::from_bytes(&key)
             .ok_or_else(|| Error::corrupt(Table::Rev, &key, "the key is not a revision"))?;
@@ -35,10 +41,43 @@ pub(crate) fn state(backend: &dyn Backend) -> Result<State> {
     Ok(state)
 }
 
-/// Builds the index of the live keys.
-pub(crate) fn tree(backend: &dyn Backend, revision: i64) -> Result<Tree> {
-    let mut entries = backend.scan(Table::Index, &[], None)?;
-    let mut builder = Builder::default();
+/// What the threads of a load share.
+struct IndexLoad<'a> {
+    backend: &'a dyn Backend,
+    revision: i64,
+    bytes_max: usize,
+    meter: Meter,
+    /// The memory of the leaves that did not fit.
+    discarded: AtomicUsize,
+}
+
+/// Builds the index of the live keys, if it fits into `bytes_max`.
+pub(crate) fn tree(backend: &dyn Backend, revision: i64, bytes_max: usize) -> Result<Tree> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let dividers = backend.dividers(Table::Index, threads)?;
+    // All entries of a key belong to one part.
+    let starts: Vec<_> = dividers.iter().filter_map(|entry| Some(index_entry::split(entry)?.0)).collect();
+    let load = &IndexLoad { backend, revision, bytes_max, meter: Meter::default(), discarded: 0.into() };
+    let tree = std::thread::scope(|scope| {
+        let starts = &starts;
+        let spawn = |at: usize| scope.spawn(move || part(load, starts[at], starts.get(at + 1).copied()));
+        let others: Vec<_> = (0..starts.len()).map(spawn).collect();
+        let mut builder = part(load, &[], starts.first().copied())?;
+        for other in others {
+            builder.append(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+        }
+        Ok::<_, Error>(builder.finish())
+    })?;
+    match load.discarded.load(Ordering::Relaxed) {
+        0 => Ok(tree),
+        discarded => Err(Error::OutOfMemory { bytes: discarded + tree.memory_bytes() }),
+    }
+}
+
+fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder> {
+    let IndexLoad { backend, revision, bytes_max, meter, discarded } = load;
+    let mut entries = backend.scan(Table::Index, from, to)?;
+    let mut builder = Builder::new(Arc::clone(meter));
     let (mut place, mut key) = (Vec::new(), Vec::new());
     let mut steps = 0;
     while let Some((entry, value)) = entries.next()? {
@@ -52,7 +91,7 @@ pub(crate) fn tree(backend: &dyn Backend, revision: i64) -> Result<Tree> {
             }
             continue;
         }
-        if at.main() > revision {
+        if at.main() > *revision {
             return Err(corrupt("the entry is newer than the store"));
         }
         steps = 0;
@@ -67,9 +106,13 @@ pub(crate) fn tree(backend: &dyn Backend, revision: i64) -> Result<Tree> {
                 return Err(corrupt("the key is not greater than the one before"));
             }
             builder.push(&key, &meta);
+            // From the limit on, the scan only measures.
+            if discarded.load(Ordering::Relaxed) > 0 || meter.load(Ordering::Relaxed) > *bytes_max {
+                discarded.fetch_add(builder.discard(), Ordering::Relaxed);
+            }
         }
     }
-    Ok(builder.finish())
+    Ok(builder)
 }
 
 fn skip(entries: &mut dyn Cursor, place: &[u8]) {
@@ -83,6 +126,35 @@ mod tests {
     use backend::MemBackend;
 
     use super::*;
+
+    #[test]
+    #[cfg(feature = "rocksdb")]
+    fn an_index_is_loaded_in_parts_and_only_if_it_fits() {
+        let dir = tempfile::tempdir().unwrap();
+        let backend =
+            Arc::new(backend::DiskBackend::open_paused(dir.path(), backend::Options::default()).unwrap());
+        let mut store = crate::Store::open(backend.clone()).unwrap();
+        let key = |n: u64| [n, n.wrapping_mul(0x9e37_79b9_7f4a_7c15)].map(u64::to_be_bytes).concat();
+        // The first key of each file has a newer entry in the next one.
+        for file in (0..4).rev() {
+            let mut txn = store.write();
+            for n in file * 10_000..=(file + 1) * 10_000 {
+                txn.put(key(n).into(), "".into(), api::LeaseId::NONE).unwrap();
+            }
+            txn.commit().unwrap();
+            backend.flush().unwrap();
+        }
+        assert_eq!(backend.dividers(Table::Index, 2).unwrap().len(), 1);
+        let loaded = tree(&*backend, 5, usize::MAX).unwrap();
+        loaded.check_invariants();
+        assert!(loaded.iter(0).map(|item| item.meta()).eq(store.tree.iter(0).map(|item| item.meta())));
+        let needed = loaded.memory_bytes();
+        assert_eq!(tree(&*backend, 5, needed).unwrap().len(), 40_001);
+        for bytes_max in [0, needed / 3, needed * 9 / 10] {
+            let refused = tree(&*backend, 5, bytes_max);
+            assert!(matches!(refused, Err(Error::OutOfMemory { bytes }) if bytes == needed), "{refused:?}");
+        }
+    }
 
     /// A store whose recorded revision is the greatest possible number opened, and the next request
     /// overflowed it.

@@ -11,7 +11,7 @@ use crate::hash::CompactionHashes;
 use crate::meta::{Saved, State};
 use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
-use crate::tree::Tree;
+use crate::tree::{KeyBuffer, Tree};
 use crate::value_cache::ValueCache;
 use crate::view::{Shared, View, lock};
 use crate::{Error, Reader, Result, WriteTxn, restore};
@@ -45,10 +45,22 @@ impl Store {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn open_with_cache(backend: Arc<dyn Backend>, cache_bytes: usize) -> Result<Self> {
+        Self::open_within(backend, cache_bytes, usize::MAX)
+    }
+
+    /// Like [`open_with_cache`](Self::open_with_cache), if the index fits into `index_bytes_max`.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), or [`Error::OutOfMemory`].
+    pub fn open_within(
+        backend: Arc<dyn Backend>,
+        cache_bytes: usize,
+        index_bytes_max: usize,
+    ) -> Result<Self> {
         let counter = backend.keyspace_counter().map_or(0, |counter| counter.load(Ordering::Acquire) & !1);
         let saved = Saved::load(&*backend)?;
         let state = restore::state(&*backend)?;
-        let tree = restore::tree(&*backend, state.revision)?;
+        let tree = restore::tree(&*backend, state.revision, index_bytes_max)?;
         let shared = Arc::new(Shared {
             backend,
             view: ArcSwap::from_pointee(View { tree: tree.clone(), revision: state.revision }),
@@ -119,11 +131,14 @@ impl Store {
 
     /// Visits every live key that has a lease, in ascending order.
     pub fn for_each_leased(&self, mut visit: impl FnMut(&[u8], LeaseId)) {
-        for item in self.tree.iter(0) {
-            let lease = item.meta().lease;
-            if !lease.is_none() {
-                visit(&item.key(), lease);
-            }
-        }
+        self.leased().for_each(|(lease, key)| visit(&key, lease));
+    }
+
+    /// The live keys that have a lease, in ascending order.
+    pub fn leased(&self) -> impl Iterator<Item = (LeaseId, Vec<u8>)> {
+        let mut buffer = KeyBuffer::default();
+        let leased =
+            self.tree.iter(0).map(|item| (item.meta().lease, item)).filter(|(lease, _)| !lease.is_none());
+        leased.map(move |(lease, item)| (lease, item.key(&mut buffer).to_vec()))
     }
 }

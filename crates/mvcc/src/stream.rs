@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::options::count;
 use crate::range::{self, Entry};
 use crate::read::{Committed, ReadTxn, Reader, asked_revision};
-use crate::{RangeOptions, Result, key_value};
+use crate::{RangeOptions, Result};
 
 const FIRST_CHUNK_KEYS: usize = 10;
 
@@ -120,11 +120,10 @@ impl RangeStream {
     }
 
     fn cut<E: Entry>(&self, txn: &ReadTxn, mut entries: Vec<E>, wanted: usize) -> Result<Taken> {
-        let next = if entries.len() > wanted { entries.pop().map(|entry| entry.key()) } else { None };
+        let next = if entries.len() > wanted { entries.pop() } else { None };
+        let next = next.map(|entry| Bytes::copy_from_slice(entry.key(&mut E::Buffer::default())));
         if self.options.keys_only {
-            let none = api::LeaseId::NONE;
-            let valueless = |entry: &E| key_value::without_value(&entry.key(), &entry.meta(), none);
-            return Ok((entries.iter().map(valueless).collect(), next));
+            return Ok((range::only_keys(&entries), next));
         }
         let messages = Committed { shared: &txn.shared, revision: self.options.revision };
         Ok((range::fetch(&entries, &messages)?, next))

@@ -89,7 +89,7 @@ impl ReadTxn {
         let mut next = start.max(tree.rank(from));
         std::iter::from_fn(move || {
             let item = tree.iter(next).next().filter(|_| next < end)?;
-            let mut key = item.key();
+            let mut key = Bytes::from(item.to_key());
             let level = (0..depth).try_fold(prefix.len(), |start, _| end_of_level(&key, start, separator));
             let ranks = match level {
                 None => next..next + 1,

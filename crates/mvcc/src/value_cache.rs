@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
@@ -40,7 +41,7 @@ pub struct CacheStats {
 }
 
 pub(crate) struct ValueCache {
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     shards: [Mutex<Shard>; SHARDS],
 }
 
@@ -92,7 +93,20 @@ impl Shard {
 impl ValueCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let shard = |_| Mutex::new(Shard { credit_bytes: FIRST_CREDIT_BYTES, ..Shard::default() });
-        Self { bytes_max, shards: std::array::from_fn(shard) }
+        Self { bytes_max: bytes_max.into(), shards: std::array::from_fn(shard) }
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn resize(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+        for mut shard in self.shards.iter().map(lock) {
+            while shard.bytes > bytes_max / SHARDS {
+                shard.evict();
+            }
+        }
     }
 
     fn shard(&self, revision: Revision) -> MutexGuard<'_, Shard> {
@@ -111,7 +125,7 @@ impl ValueCache {
 
     /// Adds the message of a committed put.
     pub(crate) fn put(&self, revision: Revision, message: &[u8], is_new_key: bool) {
-        let Some(room) = (self.bytes_max / SHARDS).checked_sub(cost(message)) else { return };
+        let Some(room) = (self.bytes_max() / SHARDS).checked_sub(cost(message)) else { return };
         if is_new_key && !self.shard(revision).spend_credit(cost(message)) {
             return;
         }
@@ -139,7 +153,7 @@ impl ValueCache {
     }
 
     pub(crate) fn stats(&self) -> CacheStats {
-        let mut stats = CacheStats { bytes_max: self.bytes_max, ..CacheStats::default() };
+        let mut stats = CacheStats { bytes_max: self.bytes_max(), ..CacheStats::default() };
         for shard in self.shards.iter().map(lock) {
             stats.bytes += shard.bytes;
             stats.hits += shard.hits;
@@ -159,7 +173,7 @@ impl Shared {
         load: impl FnOnce(&[Revision]) -> Result<Vec<Option<Bytes>>>,
     ) -> Result<Vec<Option<Bytes>>> {
         let cache = &self.values;
-        if cache.bytes_max == 0 {
+        if cache.bytes_max() == 0 {
             return load(revisions);
         }
         let mut found: Vec<_> = revisions.iter().map(|revision| cache.get(*revision)).collect();
@@ -174,7 +188,7 @@ impl Shared {
                 let mut shard = cache.shard(revision);
                 shard.credit_bytes = shard.credit_bytes.saturating_add(cost(message));
                 // A compaction that is published later takes this lock later, and removes the message.
-                if shard.bytes + cost(message) <= cache.bytes_max / SHARDS
+                if shard.bytes + cost(message) <= cache.bytes_max() / SHARDS
                     && live_at >= self.compact_revision()
                 {
                     shard.insert(revision, message[..].into());

@@ -1,5 +1,7 @@
 //! Changes to the keyspace.
 
+mod deletes;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,6 +10,7 @@ use backend::Table;
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::bulk_delete::{self, BulkDelete};
 use crate::commit::{Change, ChangeKind, Changes, Commit};
 use crate::compaction::{self, Compaction};
 use crate::key_value::{self, KeyValue};
@@ -25,6 +28,8 @@ use crate::{Error, KeyMeta, RangeOptions, RangeResult, Result, Revision, Usage, 
 /// The maximum length of a value. Other protobuf decoders accept no larger messages, and a record must stay
 /// below 4 GiB.
 const VALUE_BYTES_MAX: usize = 2 << 30;
+/// The memory of a change until watchers have it, besides the copies of its key and value.
+const CHANGE_BYTES: usize = 600;
 
 /// A transaction with the changes of any number of requests. They become visible atomically and
 /// [durable](crate#atomicity-and-durability) together.
@@ -38,6 +43,11 @@ pub struct WriteTxn<'a> {
     base: Arc<View>,
     tx: backend::WriteTx,
     edits: Vec<Edit>,
+    bulk_deletes: Vec<BulkDelete>,
+    /// See [`limit_memory`](Self::limit_memory).
+    bytes_max: usize,
+    /// The memory of old indexes when the transaction began.
+    old_index_bytes: usize,
     /// The number of changes made by the current request.
     open: i64,
     put_bytes: u64,
@@ -86,6 +96,9 @@ impl<'a> WriteTxn<'a> {
         let (tx, state) = (store.shared.backend.begin(), store.state);
         let (edits, scratch) = (Vec::new(), Scratch::default());
         Self {
+            bulk_deletes: Vec::new(),
+            bytes_max: usize::MAX,
+            old_index_bytes: store.tree.memory_bytes_of_clones(),
             store,
             base,
             tx,
@@ -208,8 +221,19 @@ impl<'a> WriteTxn<'a> {
         let compacted = self.state.scheduled;
         let scan = SpaceScan { compacted, revision: self.base.revision, entries_max: u64::MAX };
         scan.run(&*self.store.shared.backend, &mut SpaceCursor::new(prefix, b""), &mut visit, |_| true)?;
-        self.history_growth(compacted).filter(|growth| growth.key.starts_with(prefix)).for_each(visit);
+        self.for_each_growth(compacted, |growth| {
+            if growth.key.starts_with(prefix) {
+                visit(growth);
+            }
+        });
         Ok(())
+    }
+
+    /// An estimate of the memory that the changes so far take until they are committed and published.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let replaced = self.store.tree.memory_bytes_of_clones().saturating_sub(self.old_index_bytes);
+        replaced + 2 * self.tx.len_bytes() + self.edits.len() * CHANGE_BYTES
     }
 
     /// The index with this transaction's changes.
@@ -225,6 +249,14 @@ impl<'a> WriteTxn<'a> {
                 Some(meta) => drop(tree.upsert(&edit.key, |_| meta)),
                 None => drop(tree.remove(&edit.key)),
             }
+        }
+        for delete in self.bulk_deletes.iter().take_while(|delete| delete.first.main() <= revision) {
+            delete.for_each(|key, deleted| {
+                // A later put may have created the key again.
+                if tree.get(key) == Some(deleted) {
+                    tree.remove(key);
+                }
+            });
         }
         tree
     }
@@ -266,42 +298,6 @@ impl<'a> WriteTxn<'a> {
             history_bytes,
         });
         Ok(previous)
-    }
-
-    /// Deletes the keys of a range and returns them in ascending order, with their previous metadata.
-    ///
-    /// # Errors
-    /// [`Error::Failed`]: an earlier write failed.
-    pub fn delete_range(&mut self, key: &Bytes, range_end: &Bytes) -> Result<Vec<Deleted>> {
-        self.store.shared.check_failed()?;
-        let keys: Vec<Bytes> = match Span::new(key, range_end) {
-            Span::One(_) => self.lookup(key).map(|_| key.clone()).into_iter().collect(),
-            span => {
-                let ranks = range::ranks(&self.store.tree, span);
-                self.store.tree.iter(ranks.start).take(ranks.len()).map(|item| item.key()).collect()
-            }
-        };
-        Ok(keys.into_iter().map(|key| self.delete(key)).collect())
-    }
-
-    fn delete(&mut self, key: Bytes) -> Deleted {
-        let revision = self.next_revision();
-        let previous = self.store.tree.remove(&key).expect("the key has been found in the tree");
-        self.scratch.value.clear();
-        index_entry::encode_tombstone(&mut self.scratch.value);
-        let kv =
-            self.write(&key, revision, &KeyValue { key: &key, ..KeyValue::default() }, true, Some(previous));
-        let previous_revision = Some(previous.mod_revision);
-        let history_bytes = space::put_bytes(&key, &previous) + space::tombstone_bytes(&key);
-        self.edits.push(Edit {
-            revision,
-            key: key.clone(),
-            meta: None,
-            kv,
-            previous: previous_revision,
-            history_bytes,
-        });
-        Deleted { key, previous }
     }
 
     /// Stores a change of a compacted history as it is, at the revision `kv.mod_revision` and `sub`. The version 0 is a
@@ -362,13 +358,17 @@ impl<'a> WriteTxn<'a> {
         });
         let (record, kv_at) = record::encode(kv, tombstone, predecessor);
         let message = record.slice(kv_at..);
-        self.state.written = self.state.written.saturating_add(record::accounted(message.len()));
-        self.stored = crc32c::crc32c_append(self.stored, &message);
+        self.count_stored(&message);
         self.tx.put_shared(Table::Rev, &revision.to_bytes(), record);
         self.scratch.entry.clear();
         index_entry::encode_entry(key, revision, &mut self.scratch.entry);
         self.tx.put(Table::Index, &self.scratch.entry, &self.scratch.value);
         message
+    }
+
+    fn count_stored(&mut self, message: &[u8]) {
+        self.state.written = self.state.written.saturating_add(record::accounted(message.len()));
+        self.stored = crc32c::crc32c_append(self.stored, message);
     }
 
     /// Ends the current request. If it has changed something, the revision advances by one. Returns the
@@ -388,14 +388,15 @@ impl<'a> WriteTxn<'a> {
     /// The error of `work`.
     pub fn try_request<T, E>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
         self.end_request();
-        let (edits, changes) = (self.edits.len(), self.tx.len());
+        let (edits, bulk_deletes, changes) = (self.edits.len(), self.bulk_deletes.len(), self.tx.len());
         let before = (self.state, self.put_bytes, self.stored);
         let outcome = work(self);
         self.end_request();
         if outcome.is_err() {
             (self.state, self.put_bytes, self.stored) = before;
             self.tx.truncate(changes);
-            if self.edits.len() > edits {
+            if self.edits.len() > edits || self.bulk_deletes.len() > bulk_deletes {
+                self.bulk_deletes.truncate(bulk_deletes);
                 self.edits.truncate(edits);
                 self.store.tree = self.tree_at(self.state.revision);
             }
@@ -443,6 +444,9 @@ impl<'a> WriteTxn<'a> {
             self.state.store(&mut self.tx);
         }
         let shared = Arc::clone(&self.store.shared);
+        if !self.bulk_deletes.is_empty() {
+            bulk_delete::write(self.store, &self.bulk_deletes, self.bytes_max, &mut self.tx)?;
+        }
         if !self.tx.is_empty() {
             self.store.commit(std::mem::take(&mut self.tx))?;
         }
@@ -465,14 +469,20 @@ impl<'a> WriteTxn<'a> {
                 shared.values.put(edit.revision, &edit.kv, edit.previous.is_none());
             }
         }
+        for delete in self.bulk_deletes.drain(..) {
+            delete.keys.iter(0).for_each(|item| shared.values.supersede(item.meta().mod_revision));
+        }
         if self.has_gap {
             // No reader may see the revisions of the gap, not even for a moment.
             shared.compact_revision.store(self.state.scheduled, Ordering::Release);
         }
         shared.written.store(self.state.written, Ordering::Release);
-        shared.view.store(Arc::new(View { tree: self.store.tree.clone(), revision: self.state.revision }));
+        self.base = Arc::new(View { tree: self.store.tree.clone(), revision: self.state.revision });
+        shared.view.store(Arc::clone(&self.base));
         shared.compact_revision.store(self.state.scheduled, Ordering::Release);
-        lock(&shared.pins).commit(self.state.scheduled);
+        let mut pins = lock(&shared.pins);
+        pins.commit(self.state.scheduled);
+        pins.trim(&self.store.tree);
     }
 }
 

@@ -1,4 +1,4 @@
-//! A sorted list of keys in one allocation, which stores their common prefix once.
+//! The separators of an inner node: a sorted list of keys in one allocation, which stores their common prefix once.
 
 use std::ops::Range;
 
@@ -29,18 +29,13 @@ impl Keys {
         self.ends.len()
     }
 
-    pub(super) fn prefix(&self) -> &[u8] {
+    fn prefix(&self) -> &[u8] {
         &self.bytes[..self.prefix_len as usize]
     }
 
     /// The key without the common prefix.
-    pub(super) fn suffix(&self, at: usize) -> &[u8] {
+    fn suffix(&self, at: usize) -> &[u8] {
         &self.bytes[self.place(at)]
-    }
-
-    /// The total length of the first keys.
-    pub(super) fn bytes_before(&self, at: usize) -> u64 {
-        u64::from(self.prefix_len) * at as u64 + self.start(at) as u64
     }
 
     pub(super) fn to_vec(&self, at: usize) -> Vec<u8> {
@@ -98,31 +93,16 @@ impl Keys {
 
     /// Copies a part of the list into as little memory as possible.
     pub(super) fn slice(&self, range: Range<usize>) -> Self {
-        self.copy(range, 0, 0)
-    }
-
-    /// Clones the list with spare capacity for one more key of this length.
-    pub(super) fn clone_with_room(&self, key_len: usize) -> Self {
-        let suffix = key_len.saturating_sub(self.prefix_len as usize);
-        let mut bytes = Vec::with_capacity(self.bytes.len() + suffix);
-        bytes.extend_from_slice(&self.bytes);
-        let mut ends = Vec::with_capacity(self.ends.len() + 1);
-        ends.extend_from_slice(&self.ends);
-        Self { bytes, prefix_len: self.prefix_len, ends }
-    }
-
-    /// As [`slice`](Self::slice), with spare capacity for this many more bytes and keys.
-    fn copy(&self, range: Range<usize>, more_bytes: usize, more_keys: usize) -> Self {
         if range.is_empty() {
             return Self::default();
         }
         let more = common_len(self.suffix(range.start), self.suffix(range.end - 1));
         let prefix_len = self.prefix_len as usize + more;
         let kept = self.ends[range.end - 1] as usize - self.start(range.start) - more * range.len();
-        let mut bytes = Vec::with_capacity(prefix_len + kept + more_bytes);
+        let mut bytes = Vec::with_capacity(prefix_len + kept);
         bytes.extend_from_slice(self.prefix());
         bytes.extend_from_slice(&self.suffix(range.start)[..more]);
-        let mut ends = Vec::with_capacity(range.len() + more_keys);
+        let mut ends = Vec::with_capacity(range.len());
         for at in range {
             bytes.extend_from_slice(&self.suffix(at)[more..]);
             ends.push(small(bytes.len() - prefix_len));
@@ -154,10 +134,6 @@ impl Keys {
         prefix + self.start(at)..prefix + self.ends[at] as usize
     }
 
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.ends.capacity() * size_of::<u32>()
-    }
-
     /// # Panics
     /// The keys do not ascend, or the fields are inconsistent.
     pub(super) fn check_invariants(&self) {
@@ -172,7 +148,9 @@ impl Keys {
 
 /// The length of the longest common prefix.
 pub(super) fn common_len(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let equal = 8 * words.take_while(|(a, b)| a == b).count();
+    equal + a[equal..].iter().zip(&b[equal..]).take_while(|(a, b)| a == b).count()
 }
 
 fn insert_bytes(bytes: &mut Vec<u8>, at: usize, inserted: &[u8]) {

@@ -21,7 +21,9 @@ use prost::Message as _;
 
 use keyspace::{Answer, Keyspace};
 
-const KEYS: [&[u8]; 7] = [b"a", b"a\0", b"a\0\0", b"ab", b"b", b"b\xff", b"c"];
+const KEYS: [&[u8]; 8] = [b"a", b"a\0", b"a\0\0", b"ab", b"b", b"b\xff", b"c", &LONG_KEY];
+/// It ends a leaf of the index.
+static LONG_KEY: [u8; 16_400] = [b'b'; 16_400];
 const VALUES: [&[u8]; 4] = [b"", b"v", b"w", b"a longer value"];
 const ENDS: [&[u8]; 7] = [b"", b"", b"\0", b"a\0", b"b", b"c", b"zz"];
 
@@ -48,7 +50,8 @@ struct Asked {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Commit(Vec<Request>),
+    /// The number limits the memory of the transaction.
+    Commit(Vec<Request>, usize),
     Abandon(Vec<Request>),
     Chunk(usize),
     Finish,
@@ -115,7 +118,7 @@ fn requests() -> impl Strategy<Value = Vec<Request>> {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => requests().prop_map(Step::Commit),
+        8 => (requests(), select(&[0, 2000, usize::MAX][..])).prop_map(|(requests, limit)| Step::Commit(requests, limit)),
         1 => requests().prop_map(Step::Abandon),
         4 => (1..5usize).prop_map(Step::Chunk),
         2 => Just(Step::Finish),
@@ -168,7 +171,7 @@ impl Run {
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Commit(requests) => self.commit(&requests),
+            Step::Commit(requests, limit) => self.commit(&requests, limit),
             Step::Abandon(requests) => {
                 let mut model = self.model.clone();
                 let mut txn = self.store.write();
@@ -214,17 +217,22 @@ impl Run {
         Ok(RangeResult { revision: view.revision(), count: list.count, more: list.more, kvs })
     }
 
-    fn commit(&mut self, requests: &[Request]) {
+    fn commit(&mut self, requests: &[Request], limit: usize) {
         let before = self.model.changes.len();
         let mut txn = self.store.write();
+        txn.limit_memory(limit);
         for request in requests {
             self.compactions.extend(run(&mut txn, &mut self.model, request).map(Compaction::with_hash));
             assert_eq!(txn.revision(), self.model.revision);
         }
-        let commit = txn.commit().unwrap();
+        let (bulk_deleted, commit) = (txn.bulk_deleted(), txn.commit().unwrap());
         assert_eq!(commit.revision, self.model.revision);
         let changes: Vec<_> = self.model.changes[before..].iter().collect();
-        check_changes(&commit.changes, &changes, &self.model);
+        let listed: usize = commit.changes.iter().map(|request| request.changes.len()).sum();
+        assert_eq!(listed as u64 + bulk_deleted, changes.len() as u64);
+        if bulk_deleted == 0 {
+            check_changes(&commit.changes, &changes, &self.model);
+        }
         let puts = changes.iter().filter(|change| !change.tombstone);
         let put_bytes: usize = puts.map(|change| change.kv.key.len() + change.kv.value.len()).sum();
         assert_eq!(commit.put_bytes, put_bytes as u64);

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use mvcc::{Change, ChangeKind, Changes, Reader};
 
 use crate::outbox::Outbox;
-use crate::watcher::Variant;
+use crate::watcher::{Span, Variant};
 use crate::{Result, wire};
 
 /// Encoded events, in order.
@@ -58,16 +58,37 @@ impl<'a> Batch<'a> {
         batch
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.events.len()
+    /// All events, sorted by key.
+    pub(crate) fn by_key(&self) -> Vec<usize> {
+        let mut by_key: Vec<usize> = (0..self.events.len()).collect();
+        by_key.sort_by_key(|event| self.key(*event));
+        by_key
     }
 
-    pub(crate) fn key(&self, event: usize) -> &'a [u8] {
+    fn key(&self, event: usize) -> &'a [u8] {
         &self.events[event].change.key
     }
 
-    pub(crate) fn revision(&self, event: usize) -> i64 {
-        self.events[event].revision
+    /// Returns the events of a watcher from revision `next` on, in order, and loads the previous values that it wants.
+    pub(crate) fn select(
+        &mut self,
+        by_key: &[usize],
+        (span, variant): (&Span, Variant),
+        next: i64,
+        reader: &Reader,
+    ) -> Result<Vec<usize>> {
+        let mut events = span.within(by_key, |event| self.key(event)).to_vec();
+        events.retain(|event| self.events[*event].revision >= next && variant.passes(self.is_delete(*event)));
+        events.sort_unstable();
+        if variant.wants_prev_kv() {
+            events.iter().try_for_each(|event| self.load_prev(*event, reader))?;
+        }
+        Ok(events)
+    }
+
+    /// The encoded event. Its previous value must be loaded.
+    pub(crate) fn bytes(&self, event: usize, variant: Variant) -> &[u8] {
+        self.slice(self.place(event, variant))
     }
 
     pub(crate) fn is_delete(&self, event: usize) -> bool {

@@ -54,8 +54,13 @@ impl Hub {
     /// Serves all watchers whose next revision is in the chunk of history that starts at `from`.
     fn catch_up(&mut self, from: i64) -> Result<()> {
         let (revisions, bytes) = (self.options.history_revisions, self.options.history_bytes);
-        let mut history = match self.reader.changes(from, revisions, bytes) {
-            Ok(history) => history,
+        let mut history = match self.reader.small_changes(from, revisions, bytes, bytes) {
+            Ok(Some(history)) => history,
+            Ok(None) if from > self.revision => Vec::new(),
+            Ok(None) => {
+                self.sweep = (from + 1, usize::MAX);
+                return self.serve_large(from);
+            }
             Err(StoreError::Compacted) => {
                 self.cancel_compacted(self.reader.compact_revision().max(from + 1));
                 return Ok(());
@@ -72,8 +77,7 @@ impl Hub {
 
     fn serve(&mut self, history: &[Changes], from: i64, last: i64) -> Result<()> {
         let mut batch = Batch::new(history);
-        let mut by_key: Vec<usize> = (0..batch.len()).collect();
-        by_key.sort_by_key(|event| batch.key(*event));
+        let by_key = batch.by_key();
         let mut header = Vec::with_capacity(57);
         wire::header(&mut header, self.options.identity, self.revision, self.raft_term, self.leader_id);
 
@@ -86,13 +90,17 @@ impl Hub {
                 continue;
             }
             self.send_history(at, next, &mut batch, &by_key, &header)?;
-            if last >= self.revision {
-                self.join_group(at, last + 1);
-            } else {
-                self.make_ready(at, last + 1);
-            }
+            self.continue_after(at, last);
         }
         Ok(())
+    }
+
+    pub(crate) fn continue_after(&mut self, at: usize, last: i64) {
+        if last >= self.revision {
+            self.join_group(at, last + 1);
+        } else {
+            self.make_ready(at, last + 1);
+        }
     }
 
     /// Sends one watcher its events from a chunk of history in one response, or nothing if it has none.
@@ -107,14 +115,9 @@ impl Hub {
         let watcher = self.watcher(at);
         let (variant, fragment, stream, id) =
             (watcher.variant, watcher.fragment, watcher.stream, watcher.id_field);
-        let mut events: Vec<usize> = watcher.span.within(by_key, |event| batch.key(event)).to_vec();
-        events.retain(|event| batch.revision(*event) >= next && variant.passes(batch.is_delete(*event)));
+        let events = batch.select(by_key, (&watcher.span, variant), next, &self.reader)?;
         if events.is_empty() {
             return Ok(());
-        }
-        events.sort_unstable();
-        if variant.wants_prev_kv() {
-            events.iter().try_for_each(|event| batch.load_prev(*event, &self.reader))?;
         }
         let open = Stream::at(&mut self.streams, stream);
         let prefix = [header, id.as_slice()];
@@ -138,15 +141,20 @@ impl Hub {
             && next < compacted
         {
             self.ready.remove(&(next, at));
-            let (stream, id) = (self.watcher(at).stream, self.watcher(at).id);
+            let stream = self.watcher(at).stream;
             if Stream::at(&mut self.streams, stream).outbox.has_room() {
-                self.watcher_mut(at).state = State::Compacted;
-                let canceled = Control { canceled: true, compact_revision: compacted, ..Control::default() };
-                self.push_control(StreamId(stream), id, 0, canceled);
+                self.cancel_as_compacted(at, compacted);
             } else {
                 self.wait_for_room(at, next);
             }
         }
+    }
+
+    pub(crate) fn cancel_as_compacted(&mut self, at: usize, compact_revision: i64) {
+        let (stream, id) = (self.watcher(at).stream, self.watcher(at).id);
+        self.watcher_mut(at).state = State::Compacted;
+        let canceled = Control { canceled: true, compact_revision, ..Control::default() };
+        self.push_control(StreamId(stream), id, 0, canceled);
     }
 
     /// Suspends a watcher until its stream has room.
@@ -188,7 +196,7 @@ impl Hub {
 
 impl Span {
     /// The part of `events`, which are sorted by key, whose keys are in this span.
-    fn within<'a, 'k>(&self, events: &'a [usize], key: impl Fn(usize) -> &'k [u8]) -> &'a [usize] {
+    pub(crate) fn within<'a, 'k>(&self, events: &'a [usize], key: impl Fn(usize) -> &'k [u8]) -> &'a [usize] {
         let before = |bound: &[u8]| events.partition_point(|event| key(*event) < bound);
         let (start, end) = match self {
             Self::Key(only) => (before(only), events.partition_point(|event| key(*event) <= &only[..])),

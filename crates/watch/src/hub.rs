@@ -56,6 +56,8 @@ pub struct Stats {
     pub slow: usize,
     /// Events delivered since the hub was created.
     pub events_total: u64,
+    /// Watchers that were cancelled because of the [limit of responses](Hub::limit_responses).
+    pub oversized_total: u64,
 }
 
 /// All watch streams of a member.
@@ -92,6 +94,9 @@ pub struct Hub {
     /// A buffer that `publish` reuses: pairs of a group and a matching event.
     pub(crate) matches: Vec<(usize, usize)>,
     pub(crate) delivered: u64,
+    /// See [`limit_responses`](Self::limit_responses).
+    pub(crate) response_bytes_max: usize,
+    pub(crate) oversized: u64,
 }
 
 impl Hub {
@@ -116,6 +121,8 @@ impl Hub {
             touched: Vec::new(),
             matches: Vec::new(),
             delivered: 0,
+            response_bytes_max: usize::MAX,
+            oversized: 0,
         }
     }
 
@@ -240,6 +247,7 @@ impl Hub {
             unsynced: self.ready.len() + slow,
             slow,
             events_total: self.delivered,
+            oversized_total: self.oversized,
         }
     }
 

@@ -67,6 +67,7 @@ mod error;
 mod group;
 mod hub;
 mod interval_tree;
+mod large_revision;
 mod outbox;
 mod progress;
 mod publish;

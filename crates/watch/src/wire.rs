@@ -17,6 +17,8 @@ const LENGTH: u8 = 2;
 
 /// The encoding of `fragment = true`.
 pub(crate) const FRAGMENT: &[u8] = &[7 << 3, 1];
+/// The size of that field and of the longest watch id.
+pub(crate) const FRAGMENT_HEAD_BYTES_MAX: usize = FRAGMENT.len() + 11;
 
 /// The cluster and member ids in the header of every response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

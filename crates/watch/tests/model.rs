@@ -141,12 +141,8 @@ fn key(number: u8) -> Bytes {
 
 impl Play {
     fn new() -> Self {
-        let options = Options {
-            fragment_bytes: 90,
-            history_revisions: 3,
-            history_bytes: 200,
-            ..Options::new(IDENTITY)
-        };
+        let options =
+            Options { fragment_bytes: 90, history_revisions: 3, history_bytes: 60, ..Options::new(IDENTITY) };
         let mut world = World::with(options);
         let clients = (0..STREAMS)
             .map(|_| {

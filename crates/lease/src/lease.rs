@@ -70,10 +70,11 @@ impl Keys {
         Self::Few(Vec::new())
     }
 
-    pub(crate) fn insert(&mut self, key: &[u8]) {
+    /// Returns whether the key is new.
+    pub(crate) fn insert(&mut self, key: &[u8]) -> bool {
         match self {
             Self::Few(keys) => {
-                let Err(at) = keys.binary_search_by(|k| k.as_ref().cmp(key)) else { return };
+                let Err(at) = keys.binary_search_by(|k| k.as_ref().cmp(key)) else { return false };
                 if keys.len() < FEW {
                     keys.reserve_exact(1);
                     keys.insert(at, key.into());
@@ -82,25 +83,19 @@ impl Keys {
                     many.insert(key.into());
                     *self = Self::Many(many);
                 }
+                true
             }
-            Self::Many(keys) => {
-                if !keys.contains(key) {
-                    keys.insert(key.into());
-                }
-            }
+            Self::Many(keys) => keys.insert(key.into()),
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) {
+    /// Returns whether the key was there.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         match self {
             Self::Few(keys) => {
-                if let Ok(at) = keys.binary_search_by(|k| k.as_ref().cmp(key)) {
-                    keys.remove(at);
-                }
+                keys.binary_search_by(|k| k.as_ref().cmp(key)).map(|at| keys.remove(at)).is_ok()
             }
-            Self::Many(keys) => {
-                keys.remove(key);
-            }
+            Self::Many(keys) => keys.remove(key),
         }
     }
 

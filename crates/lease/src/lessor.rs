@@ -99,6 +99,8 @@ struct Inner {
     /// behind the caller's clock.
     behind: Duration,
     leases: HashMap<LeaseId, Lease>,
+    /// The [memory](Lessor::key_memory_bytes) of the attached keys.
+    key_bytes: usize,
     /// On the primary, every lease exactly once; on other members, empty.
     expiries: ExpiryQueue,
     /// On the primary, leases with much time left; on other members, empty.
@@ -192,7 +194,25 @@ impl Lessor {
         inner.checkpoints.remove(&mut lease.checkpoint_due, id);
         inner.check();
         tx.delete(Table::Lease, &Record::key(id));
-        Ok(lease.keys.into_vec())
+        let keys = lease.keys.into_vec();
+        inner.key_bytes -= keys.iter().map(|key| Self::key_memory_bytes(key)).sum::<usize>();
+        Ok(keys)
+    }
+
+    /// An estimate of the memory of all leases, and of their copies of the attached keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_bytes(&self) -> (usize, usize) {
+        let inner = self.lock();
+        // The map is half empty after it has grown, and a leader has each lease in two queues.
+        (inner.leases.len() * (2 * size_of::<Lease>() + 96), inner.key_bytes)
+    }
+
+    /// The memory of an attached key, with its places in the set and in the result of [`revoke`](Self::revoke).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn key_memory_bytes(key: &[u8]) -> usize {
+        key.len() + 64
     }
 
     /// Whether the lease exists; a put checks this.
@@ -208,7 +228,9 @@ impl Lessor {
     /// [`Error::NotFound`].
     pub fn attach(&self, id: LeaseId, key: &[u8]) -> Result<()> {
         let inner = &mut *self.lock();
-        inner.leases.get_mut(&id).ok_or(Error::NotFound(id))?.keys.insert(key);
+        if inner.leases.get_mut(&id).ok_or(Error::NotFound(id))?.keys.insert(key) {
+            inner.key_bytes += Self::key_memory_bytes(key);
+        }
         Ok(())
     }
 
@@ -220,8 +242,9 @@ impl Lessor {
 
     /// Detaches a key from a lease. Does nothing if there is no such lease or the key is not attached to it.
     pub fn detach(&self, id: LeaseId, key: &[u8]) {
-        if let Some(lease) = self.lock().leases.get_mut(&id) {
-            lease.keys.remove(key);
+        let inner = &mut *self.lock();
+        if inner.leases.get_mut(&id).is_some_and(|lease| lease.keys.remove(key)) {
+            inner.key_bytes -= Self::key_memory_bytes(key);
         }
     }
 
@@ -478,8 +501,8 @@ impl Inner {
 
     fn attach<K: AsRef<[u8]>>(&mut self, keys: impl IntoIterator<Item = (LeaseId, K)>) {
         for (id, key) in keys {
-            if let Some(lease) = self.leases.get_mut(&id) {
-                lease.keys.insert(key.as_ref());
+            if self.leases.get_mut(&id).is_some_and(|lease| lease.keys.insert(key.as_ref())) {
+                self.key_bytes += Lessor::key_memory_bytes(key.as_ref());
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::sync::{Mutex, MutexGuard};
 use crate::types::{LogEntry, TypeConfig};
 
 /// The size of queued entries above which openraft must wait.
-const WAITING_BYTES: usize = 32 << 20;
+const WAITING_BYTES: usize = 2 << 20;
 
 /// A job for the apply thread.
 pub(crate) enum Job {

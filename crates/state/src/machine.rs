@@ -36,10 +36,15 @@ pub struct Options {
     pub quota_bytes: Option<u64>,
     /// The budget of the [value cache](Store::open_with_cache).
     pub value_cache_bytes: usize,
+    /// A state is not loaded if its [keys](ReplicatedState::key_memory_bytes) and those of the state before it need more
+    /// memory than this.
+    pub key_bytes_max: usize,
+    /// A batch ends when it takes about this much memory. Larger deletes are [written in parts](Outcome::bulk_deleted).
+    pub batch_bytes_max: usize,
 }
 
 impl Options {
-    /// The settings of a replay: etcd's defaults for leases, no tokens, no quota and no cache.
+    /// The settings of a replay: etcd's defaults for leases, no tokens, no quota, no cache and no limits of memory.
     #[must_use]
     pub fn new(member_id: MemberId, cluster_id: ClusterId) -> Self {
         let tokens = Tokens::parse("", Duration::ZERO).expect("an empty specification disables tokens");
@@ -50,6 +55,8 @@ impl Options {
             tokens,
             quota_bytes: None,
             value_cache_bytes: 0,
+            key_bytes_max: usize::MAX,
+            batch_bytes_max: usize::MAX,
         }
     }
 }
@@ -70,6 +77,9 @@ pub struct Outcome {
     pub own_entries: usize,
     /// The changes of keys, for watchers.
     pub commit: Commit,
+    /// The number of deletes that `commit` lacks because of [`Options::batch_bytes_max`]. If there are any, watchers must
+    /// read this batch from the history.
+    pub bulk_deleted: u64,
     /// The results of the caller's requests, by request id.
     pub responses: Vec<(u64, ApplyResult)>,
     /// The compactions whose records the caller must delete.
@@ -86,6 +96,8 @@ pub struct StateMachine {
     store: Store,
     meta: AppliedMeta,
     state: Arc<ReplicatedState>,
+    key_bytes_max: usize,
+    batch_bytes_max: usize,
 }
 
 impl StateMachine {
@@ -101,7 +113,16 @@ impl StateMachine {
     }
 
     fn empty(options: Options) -> Result<Self, Fatal> {
-        let Options { member_id, cluster_id, lease, tokens, quota_bytes, value_cache_bytes } = options;
+        let Options {
+            member_id,
+            cluster_id,
+            lease,
+            tokens,
+            quota_bytes,
+            value_cache_bytes,
+            key_bytes_max,
+            batch_bytes_max,
+        } = options;
         let empty: Arc<dyn Backend> = Arc::new(MemBackend::new());
         let store = Store::open_with_cache(Arc::clone(&empty), value_cache_bytes)?;
         let state = ReplicatedState {
@@ -117,7 +138,13 @@ impl StateMachine {
             prefix_quotas: PrefixQuotas::default(),
             standby: Standby::default(),
         };
-        Ok(Self { store, meta: AppliedMeta::default(), state: Arc::new(state) })
+        Ok(Self {
+            store,
+            meta: AppliedMeta::default(),
+            state: Arc::new(state),
+            key_bytes_max,
+            batch_bytes_max,
+        })
     }
 
     /// Replaces all tables with those in `backend`, at startup and after a snapshot. Later batches are written to
@@ -128,16 +155,23 @@ impl StateMachine {
     pub fn load(&mut self, backend: Arc<dyn Backend>, observer: &dyn Observer) -> Result<(), Fatal> {
         let (state, tables) = (&self.state, &*backend);
         self.meta = AppliedMeta::open(tables)?;
-        let next = Store::open_with_cache(Arc::clone(&backend), state.reader.cache_stats().bytes_max)?;
+        let room = self.key_bytes_max.saturating_sub(state.key_memory_bytes());
+        let next = Store::open_within(Arc::clone(&backend), state.reader.cache_stats().bytes_max, room)?;
         // Load the rules first, then publish the keys they protect. Otherwise users could read data written
         // after they lost the right to read it.
         state.users.reload(tables)?;
         // Likewise, the role must show where a revision came from before that revision is visible.
         state.standby.reload(tables, observer)?;
         self.store.replace(next);
-        let mut attached = Vec::new();
-        self.store.for_each_leased(|key, lease| attached.push((lease, key.to_vec())));
-        state.lessor.reset(tables, attached)?;
+        let mut bytes = state.key_memory_bytes();
+        let fits = |(_, key): &(_, Vec<u8>)| {
+            bytes += Lessor::key_memory_bytes(key);
+            bytes <= self.key_bytes_max
+        };
+        state.lessor.reset(tables, self.store.leased().filter(fits))?;
+        if bytes > self.key_bytes_max {
+            return Err(mvcc::Error::OutOfMemory { bytes }.into());
+        }
         state.alarms.reload(tables)?;
         state.prefix_quotas.reload(tables, &self.store.write())?;
         state.life.reload(tables)?;
@@ -149,7 +183,8 @@ impl StateMachine {
     ///
     /// The batch ends before an entry that changes users or roles, unless that entry is the first. New rules take
     /// effect at once, so a user who gets the right to read could otherwise see the state before the preceding
-    /// writes. The caller publishes the outcome, and then passes the entries after [`Outcome::entries`] again.
+    /// writes. It also ends at [`Options::batch_bytes_max`]. The caller publishes the outcome, and then passes
+    /// the entries after [`Outcome::entries`] again.
     ///
     /// # Errors
     /// Fails if the backend does, or if an entry is damaged or from a newer version. The batch is not committed.
@@ -162,7 +197,12 @@ impl StateMachine {
         let cx = Context { state: &self.state, observer, now: &now };
         let mut outcome = Outcome::default();
         let mut txn = self.store.write();
+        txn.limit_memory(self.batch_bytes_max);
         for entry in entries {
+            // The other half is for the next entry, so that only large deletes are written in parts.
+            if outcome.entries > 0 && txn.memory_bytes() > self.batch_bytes_max / 2 {
+                break;
+            }
             let position = entry.position;
             let batch = Batch::decode(entry.data.clone()).map_err(|error| {
                 Fatal::Undecodable(format!("entry {position} cannot be decoded: {error}"))
@@ -200,6 +240,7 @@ impl StateMachine {
         self.meta.features = self.state.prefix_quotas.features() | self.state.standby.features();
         self.meta.record(txn.tx());
         observer.notify(Event::CommitStarted);
+        outcome.bulk_deleted = txn.bulk_deleted();
         outcome.commit = txn.commit()?;
         outcome.hashes = self.meta.take_passed();
         Ok(outcome)

@@ -68,13 +68,13 @@ impl PrefixQuotas {
         }
         let (revision, compacted) = before;
         let Quotas { by_prefix, histories } = &mut *self.write();
-        for growth in txn.history_growth(revision) {
+        txn.for_each_growth(revision, |growth| {
             for quota in around(by_prefix, growth.key) {
                 if let Some(history) = histories.get_mut(&quota.prefix) {
                     history.grow(growth.revision, growth.bytes);
                 }
             }
-        }
+        });
         if txn.compact_revision() != compacted {
             histories.values_mut().for_each(|history| history.compact(txn.compact_revision()));
         }

@@ -38,3 +38,12 @@ impl fmt::Debug for ReplicatedState {
         f.debug_struct("ReplicatedState").field("member_id", &self.member_id).finish_non_exhaustive()
     }
 }
+
+impl ReplicatedState {
+    /// The memory that grows with the live keys: the index, and the leases with their keys.
+    #[must_use]
+    pub fn key_memory_bytes(&self) -> usize {
+        let (leases, attached) = self.lessor.memory_bytes();
+        usize::try_from(self.reader.index_bytes()).unwrap_or(usize::MAX).saturating_add(leases + attached)
+    }
+}

@@ -97,22 +97,40 @@ impl History {
     /// Records what a member commits to its state.
     pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>, cluster: usize) {
         let (before, last) = (self.news, self.last());
-        let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
+        let mut revisions: BTreeMap<i64, BTreeMap<i64, KeyValue>> = BTreeMap::new();
+        let mut add = |mut key: &[u8], record: &[u8]| {
+            let change = KeyValue { mod_revision: key.get_i64(), ..decode_record(record) };
+            revisions.entry(change.mod_revision).or_default().insert(key.get_i64(), change);
+        };
+        // The parts of a large delete count with the batch that has their revision.
+        let puts = |name: &[u8]| {
+            tx.operations()
+                .any(|one| matches!(one, Operation::Put { table: Table::Meta, key, .. } if key == name))
+        };
+        if puts(b"mvcc_unfinished") {
+            return;
+        }
+        let mark = state.get(Table::Meta, b"mvcc_unfinished").expect("the state is in memory");
+        if let Some(first) = mark.filter(|_| puts(b"mvcc")) {
+            let mut records = state.scan(Table::Rev, &first, None).expect("the state is in memory");
+            while let Ok(Some((key, record))) = records.next() {
+                add(key, record);
+            }
+        }
         let mut ended = Vec::new();
         let role = |record: &[u8]| StandbyRecord::decode(record).expect("a record is valid");
         let stored = state.get(Table::Meta, b"standby").expect("the state is in memory");
         let mut phase = role(&stored.unwrap_or_default()).phase();
         for operation in tx.operations() {
             match operation {
-                Operation::Put { table: Table::Rev, mut key, value } => {
-                    let revision = key.get_i64();
+                Operation::Put { table: Table::Rev, key, value } => {
+                    let revision = { key }.get_i64();
                     // A standby that a compaction has overtaken gets only parts of revisions. Reads check the result.
                     if phase != Phase::Primary && revision <= self.compacted {
                         self.roles.reached(cluster, revision);
                         continue;
                     }
-                    let change = KeyValue { mod_revision: revision, ..decode_record(value.as_slice()) };
-                    revisions.entry(revision).or_default().push(change);
+                    add(key, value.as_slice());
                 }
                 Operation::Put { table: Table::Lease, mut key, .. } => {
                     self.news +=
@@ -135,7 +153,9 @@ impl History {
             }
         }
         revisions.keys().for_each(|revision| self.roles.reached(cluster, *revision));
-        revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
+        revisions
+            .into_iter()
+            .for_each(|(revision, changes)| self.applied(revision, changes.into_values().collect()));
         ended.into_iter().for_each(|id| self.lease_ends(id));
         if self.news != before {
             self.check_leased_keys(last + 1);

@@ -108,13 +108,14 @@ pub(super) fn delete(
     } else {
         Vec::new()
     };
-    let deleted = txn.delete_range(&request.key, &request.range_end)?;
-    for gone in &deleted {
-        if !gone.previous.lease.is_none() {
-            state.lessor.detach(gone.previous.lease, &gone.key);
+    let mut deleted = 0;
+    txn.delete_many(&request.key, &request.range_end, |key, previous| {
+        deleted += 1;
+        if !previous.lease.is_none() {
+            state.lessor.detach(previous.lease, key);
         }
-    }
-    Ok((i64::try_from(deleted.len()).expect("keys fit in memory"), prevs))
+    })?;
+    Ok((deleted, prevs))
 }
 
 pub(super) fn compact(txn: &mut WriteTxn<'_>, request: &CompactionRequest) -> Result<Output, Error> {

@@ -3,7 +3,6 @@
 use api::LeaseId;
 use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest};
 use api::status;
-use bytes::Bytes;
 use mvcc::WriteTxn;
 
 use super::Context;
@@ -29,7 +28,7 @@ pub(super) fn grant(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &LeaseGran
 pub(super) fn revoke(cx: Context<'_>, txn: &mut WriteTxn<'_>, id: i64) -> Result<Output, Error> {
     let keys = cx.state.lessor.revoke(txn.tx(), LeaseId::new(id)).map_err(|_| status::LEASE_NOT_FOUND)?;
     cx.observer.notify(Event::LeaseRevoked);
-    delete_keys(txn, keys)?;
+    txn.delete_keys(keys)?;
     Ok(Output::Revision(txn.end_request()))
 }
 
@@ -39,18 +38,11 @@ pub(super) fn expire(cx: Context<'_>, txn: &mut WriteTxn<'_>, ids: &[i64]) -> Re
         // The lease may have been revoked since the proposal.
         if let Ok(keys) = cx.state.lessor.revoke(txn.tx(), LeaseId::new(*id)) {
             cx.observer.notify(Event::LeaseExpired);
-            delete_keys(txn, keys)?;
+            txn.delete_keys(keys)?;
             txn.end_request();
         }
     }
     Ok(Output::Revision(txn.revision()))
-}
-
-fn delete_keys(txn: &mut WriteTxn<'_>, keys: Vec<Bytes>) -> mvcc::Result<()> {
-    for key in keys {
-        txn.delete_range(&key, &Bytes::new())?;
-    }
-    Ok(())
 }
 
 pub(super) fn checkpoint(

@@ -76,11 +76,11 @@ pub(crate) async fn send(
         application: handler.offer(),
         is_repeated: false,
     };
-    let transfer =
-        Transfer { links, to, checkpoint: &checkpoint, offer, received_bytes: 0, patience: STALLED };
+    let sender =
+        SnapshotSender { links, to, checkpoint: &checkpoint, offer, received_bytes: 0, patience: STALLED };
     let done = tokio::select! {
         biased;
-        done = transfer.run(|| kept_log.is_kept()) => done?,
+        done = sender.run(|| kept_log.is_kept()) => done?,
         never = log_progress(&checkpoint, to, total) => match never {},
     };
     kept_log.arrived();
@@ -96,7 +96,7 @@ async fn log_progress(checkpoint: &Checkpoint, to: u64, bytes: u64) -> Infallibl
     }
 }
 
-struct Transfer<'a> {
+struct SnapshotSender<'a> {
     links: &'a Links,
     to: u64,
     checkpoint: &'a Arc<Checkpoint>,
@@ -107,7 +107,7 @@ struct Transfer<'a> {
     patience: Duration,
 }
 
-impl Transfer<'_> {
+impl SnapshotSender<'_> {
     /// Repeats the attempts while they make progress and the log has the entries after the snapshot. After an error,
     /// openraft asks for a new snapshot. It drops this future when the leadership ends.
     async fn run(mut self, has_log: impl Fn() -> bool) -> Result<SnapshotDone, Status> {

@@ -161,6 +161,9 @@ impl Options {
     /// records are versions of one key and compress well, better still in larger blocks.
     fn index(&self, cache: &Cache) -> rocksdb::Options {
         let mut options = self.common(&partitioned_blocks(cache, 8 * KIB));
+        // A flushed file has about a megabyte and spans the table, so each few of them rewrite the first level.
+        options.set_max_bytes_for_level_base(FILE_BYTES / 4);
+        options.set_target_file_size_base(FILE_BYTES / 8);
         options.set_compression_type(DBCompressionType::Lz4);
         options
     }
@@ -173,7 +176,11 @@ impl Options {
     }
 
     fn common(&self, blocks: &BlockBasedOptions) -> rocksdb::Options {
-        let mut options = rocksdb::Options::default();
+        // After a start or a long read, RocksDB would rewrite each file that it has only moved, to clear its sequence
+        // numbers. Most files are replaced before they are 30 days old.
+        let options =
+            rocksdb::Options::default().get_options_from_string("bottommost_file_compaction_delay=2592000");
+        let mut options = options.expect("RocksDB knows this option");
         options.set_block_based_table_factory(blocks);
         // The memory budget of all tables together triggers a flush, not the size of a single table.
         options.set_write_buffer_size(self.write_buffer_bytes);

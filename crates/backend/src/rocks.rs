@@ -453,7 +453,9 @@ impl ReadTx for DiskReadTx<'_> {
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {
-        let records = self.snapshot.raw_iterator_cf_opt(self.backend.family(table), scanning(table, to));
+        let mut options = scanning(table, to);
+        options.fill_cache(false);
+        let records = self.snapshot.raw_iterator_cf_opt(self.backend.family(table), options);
         Ok(Box::new(DiskCursor::new(self.backend, records, from)))
     }
 }
@@ -474,14 +476,14 @@ impl<'a> DiskCursor<'a> {
 
 impl Cursor for DiskCursor<'_> {
     fn next(&mut self) -> Result<Option<Record<'_>>> {
-        if self.lent && self.records.valid() {
+        if std::mem::replace(&mut self.lent, true) {
+            // At the end, this does nothing.
             self.records.next();
         }
-        self.lent = true;
-        if !self.records.valid() {
-            self.records.status().map_err(|error| self.backend.reading(error))?;
+        match self.records.item() {
+            None => self.records.status().map(|()| None).map_err(|error| self.backend.reading(error)),
+            record => Ok(record),
         }
-        Ok(self.records.item())
     }
 
     fn seek(&mut self, key: &[u8]) {

@@ -76,7 +76,9 @@ pub(crate) fn tree(backend: &dyn Backend, revision: i64, bytes_max: usize) -> Re
 
 fn part(load: &IndexLoad<'_>, from: &[u8], to: Option<&[u8]>) -> Result<Builder> {
     let IndexLoad { backend, revision, bytes_max, meter, discarded } = load;
-    let mut entries = backend.scan(Table::Index, from, to)?;
+    // The scan of a snapshot leaves the block cache empty.
+    let snapshot = backend.read()?;
+    let mut entries = snapshot.scan(Table::Index, from, to)?;
     let mut builder = Builder::new(Arc::clone(meter));
     let (mut place, mut key) = (Vec::new(), Vec::new());
     let mut steps = 0;

@@ -79,6 +79,7 @@ struct Varints {
 }
 
 impl Varints {
+    #[inline]
     fn of(numbers: &[u64]) -> Self {
         let mut out = Self { bytes: [0; 60], len: 0 };
         for &(mut number) in numbers {
@@ -93,16 +94,25 @@ impl Varints {
         out
     }
 
+    #[inline]
     fn head(shared: usize, suffix: &[u8], meta: &[u8]) -> Self {
         Self::of(&[shared as u64, suffix.len() as u64, meta.len() as u64])
     }
 
+    #[inline]
     fn meta(meta: &KeyMeta) -> Self {
         let (main, sub) = (meta.mod_revision.main(), meta.mod_revision.sub());
         let [main, sub, age, version, lease] =
             [main, sub, main.wrapping_sub(meta.create_revision), meta.version, meta.lease.get()]
                 .map(i64::cast_unsigned);
         Self::of(&[meta.value_size as u64, main, sub, age, version, lease][..5 + usize::from(lease != 0)])
+    }
+
+    /// A copy of a fixed length needs no call.
+    #[inline]
+    fn append_to(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.bytes);
+        out.truncate(out.len() - self.bytes.len() + self.len);
     }
 
     fn get(&self) -> &[u8] {
@@ -145,6 +155,11 @@ impl<'a> Item<'a> {
         let mod_revision = Revision::new(next(), next());
         let create_revision = mod_revision.main().wrapping_sub(next());
         KeyMeta { create_revision, mod_revision, version: next(), lease: LeaseId::new(next()), value_size }
+    }
+
+    /// This is faster than decoding the metadata: the lease is its sixth number.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.leaf.entry(self.offset).meta.iter().filter(|byte| **byte < 0x80).count() > 5
     }
 
     pub(crate) fn key_len(&self) -> usize {
@@ -194,7 +209,7 @@ impl Leaf {
         self.keys > KEYS_MAX || self.keys > 1 && self.entries.len() - self.entry(0).end > BYTES_MAX
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self, offset: usize) -> LeafEntry<'_> {
         let mut rest = &self.entries[offset..];
         let (shared, suffix_len, meta_len) = match rest {
@@ -356,9 +371,9 @@ impl LeafWriter {
     pub(super) fn push(&mut self, key: &[u8], meta: &KeyMeta) {
         let shared = if self.keys == 0 { 0 } else { common_len(&self.last, key) };
         let (suffix, numbers) = (&key[shared..], Varints::meta(meta));
-        for part in [Varints::head(shared, suffix, numbers.get()).get(), suffix, numbers.get()] {
-            self.entries.extend_from_slice(part);
-        }
+        Varints::head(shared, suffix, numbers.get()).append_to(&mut self.entries);
+        self.entries.extend_from_slice(suffix);
+        numbers.append_to(&mut self.entries);
         if self.keys == 0 {
             self.first_end = self.entries.len();
         }

@@ -59,6 +59,7 @@ pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,
     pub(crate) confirm_timeout: Duration,
+    pub(crate) received_bytes_max: usize,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) contact: Arc<Contact>,
@@ -324,7 +325,8 @@ impl PeerHandler {
         });
         let requests = requests.take_while(|request| std::future::ready(request.is_some()));
         let requests = requests.filter_map(std::future::ready);
-        let responses = pipeline::append(self.log.host(), self.raft.clone(), requests.boxed());
+        let responses =
+            pipeline::append(self.log.host(), self.raft.clone(), requests.boxed(), self.received_bytes_max);
         let responses = responses.map(move |appended| {
             let appended = appended.map_err(internal)?;
             if !is_refused(&appended) {

@@ -16,6 +16,8 @@ pub struct Settings {
     /// The members that a joining member greets until its log has a membership that lists it. Only a member that cannot
     /// be called needs them.
     pub contacts: BTreeMap<u64, Member>,
+    /// The size of the entries from the leader that may wait for the disk. The default is 64 MiB.
+    pub received_bytes_max: usize,
     /// Whether [`check_log`](crate::check_log) has just accepted the log. The start then does not read all entries again.
     #[doc(hidden)]
     pub is_log_checked: bool,
@@ -23,6 +25,12 @@ pub struct Settings {
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, skip_url_verification: false, contacts: BTreeMap::new(), is_log_checked: false }
+        Self {
+            config,
+            skip_url_verification: false,
+            contacts: BTreeMap::new(),
+            received_bytes_max: 64 << 20,
+            is_log_checked: false,
+        }
     }
 }

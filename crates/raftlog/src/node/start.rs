@@ -62,7 +62,7 @@ pub(super) async fn start(
     sole_voter: Arc<SoleVoter>,
     queue: Arc<ApplyQueue>,
 ) -> Result<Inner> {
-    let Settings { config, skip_url_verification, contacts, .. } = settings;
+    let Settings { config, skip_url_verification, contacts, received_bytes_max, .. } = settings;
     let log = parts.log.clone();
     let state = application.applied();
     log.state_flushed(state.last);
@@ -122,7 +122,7 @@ pub(super) async fn start(
     parts.spawn("proposals", forwarding);
     let held = HeldEntries::new(raft.clone(), log.clone(), applied.clone());
     let callers = Callers::new(Arc::clone(&context.links), held, skip_url_verification);
-    let peers = context.peer_service(&config, &callers, failover, &read_index, &proposer);
+    let peers = context.peer_service(&config, &callers, failover, &read_index, &proposer, received_bytes_max);
     parts.spawn(
         "greetings",
         greetings::run(callers, peers.clone(), membership.clone(), config.election_timeout),
@@ -335,12 +335,14 @@ impl NodeContext {
         failover: Arc<Failover>,
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
+        received_bytes_max: usize,
     ) -> PeerService {
         let incoming = Incoming::new(self.host, self.snapshot_dir.join(INCOMING), failover.log.metrics());
         PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,
             confirm_timeout: config.confirm_timeout(),
+            received_bytes_max,
             raft: failover.raft.clone(),
             log: failover.log.clone(),
             contact: Arc::clone(&self.contact),

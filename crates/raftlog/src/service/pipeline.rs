@@ -3,13 +3,18 @@
 //! openraft reads only 64 requests of a stream ahead of their responses, and each response waits for a sync. So the stream
 //! is cut into parts, which openraft takes for separate streams. A part begins when openraft has queued the last request of
 //! the previous one. Requests and responses thus keep their order, and each response still waits for its sync.
+//!
+//! Requests hold their memory until their responses. Beyond a limit, the next request waits for an earlier response. That
+//! response needs only the disk, and to the leader the wait looks like a late message.
+
+use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use host::Host;
 use openraft::error::Fatal;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::raft::Raft;
 use crate::types::{LogEntry, TypeConfig};
@@ -26,8 +31,22 @@ type RequestStream = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
 pub(super) fn append(
     host: Host,
     raft: Raft,
-    mut requests: RequestStream,
+    requests: RequestStream,
+    bytes_max: usize,
 ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+    let bytes_max = host.limit("received KiB", (bytes_max >> 10).clamp(1, 1 << 18)) << 10;
+    let bytes_max = u32::try_from(bytes_max).expect("it is at most 256 MiB");
+    let (room, (hold, mut held)) = (Arc::new(Semaphore::new(bytes_max as usize)), mpsc::unbounded_channel());
+    let mut requests = requests
+        .then(move |request| {
+            let (bytes, hold) =
+                (u32::try_from(size(&request)).unwrap_or(u32::MAX).min(bytes_max), hold.clone());
+            Arc::clone(&room).acquire_many_owned(bytes).map(move |permit| {
+                drop(hold.send(permit));
+                request
+            })
+        })
+        .boxed();
     let (begun, mut parts) = mpsc::channel(PARTS);
     let length = host.limit("pipeline part requests", PART_REQUESTS);
     let cut = async move {
@@ -40,6 +59,7 @@ pub(super) fn append(
         stream::empty()
     };
     let responses = stream::poll_fn(move |context| parts.poll_recv(context)).flatten();
+    let responses = responses.inspect(move |_| drop(held.try_recv()));
     let responses = stream::select(responses, cut.flatten_stream()).boxed();
     stream::unfold(Some(responses), |responses| async move {
         let mut responses = responses?;
@@ -47,6 +67,10 @@ pub(super) fn append(
         let rest = matches!(response, Ok(Ok(_))).then_some(responses);
         Some((response, rest))
     })
+}
+
+fn size(request: &AppendEntriesRequest<TypeConfig>) -> usize {
+    request.entries.iter().map(LogEntry::size).sum()
 }
 
 /// The first requests. When its reader asks for one more, `pass_on` gets the others.
@@ -58,7 +82,7 @@ fn part(requests: RequestStream, length: usize, pass_on: oneshot::Sender<Request
                 return None;
             }
             let request = requests.next().await?;
-            let bytes = bytes + request.entries.iter().map(LogEntry::size).sum::<usize>();
+            let bytes = bytes + size(&request);
             Some((request, (requests, pass_on, count + 1, bytes)))
         });
     part.boxed()

@@ -89,6 +89,22 @@ tests:
     - {labels: '{alertname="EtcdDiskFull", instance="full"}', value: 1}
     - {labels: '{alertname="EtcdDiskFull", instance="waiting"}', value: 1}
 
+- name: many keys and refusals alert, but a full cache does not
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_memory_used_bytes{job="etcd", instance="low", part="keys"}', values: 70x30}
+  - {series: 'etcd_rs_memory_budget_bytes{job="etcd", instance="low", part="keys"}', values: 100x30}
+  - {series: 'etcd_rs_memory_used_bytes{job="etcd", instance="well", part="value_cache"}', values: 100x30}
+  - {series: 'etcd_rs_memory_budget_bytes{job="etcd", instance="well", part="value_cache"}', values: 100x30}
+  - {series: 'etcd_rs_memory_refusals_total{job="etcd", instance="well"}', values: 5x30}
+  - {series: 'etcd_rs_memory_refusals_total{job="etcd", instance="full"}', values: 0+1x30}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="EtcdMemoryLow", instance="low"}', value: 1}
+    - {labels: '{alertname="EtcdMemoryFull", instance="full"}', value: 1}
+
 - name: failing and slow calls alert for a member, but not for another program
   interval: 1m
   input_series:

@@ -139,6 +139,19 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to commit changes to the state."
+  - alert: EtcdMemoryLow
+    expr: etcd_rs_memory_used_bytes{part="keys"} / etcd_rs_memory_budget_bytes{part="keys"} > 0.6
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "The keys of {{ $labels.instance }} take {{ $value | humanizePercentage }} of the memory that they may."
+      description: Raise the memory limit of the member; see docs/limits.md.
+  - alert: EtcdMemoryFull
+    expr: increase(etcd_rs_memory_refusals_total[10m]) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.instance }} has refused new keys, a response or a watcher for lack of memory."
+      description: Raise the memory limit of the member; see docs/limits.md.
   - alert: EtcdDiskSpaceLow
     expr: etcd_rs_disk_missing_bytes > 0
     for: 10m

@@ -51,7 +51,7 @@ pub(crate) const SMALL_BYTES: usize = 64 * 1024;
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// New proposals are refused while more committed entries than this wait to be applied, as in etcd.
 pub(crate) const BACKLOG_MAX: u64 = 5000;
-/// The limit for the requests that are being received or handled, in bytes.
+/// The default limit for the requests that are being received or handled, in bytes.
 const REQUEST_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// The number of concurrent snapshots. Each blocks a thread until its client has read it.
 const SNAPSHOTS_MAX: usize = 4;
@@ -94,6 +94,10 @@ impl Admission {
         }
     }
 
+    pub(crate) fn with_request_bytes(self, bytes: usize) -> Self {
+        Self { requests: Pool::new(bytes), ..self }
+    }
+
     /// The class of a response; `None` if it is small.
     fn class(&self, bytes: usize) -> Option<&ResponseClass> {
         let is_medium = bytes <= self.response_bytes / 64;
@@ -127,7 +131,15 @@ impl Admission {
 
     /// The memory that requests and responses hold.
     pub(crate) fn used_bytes(&self) -> usize {
-        self.requests.used() + self.medium.memory.used() + self.large.memory.used()
+        self.request_bytes() + self.response_bytes()
+    }
+
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.requests.used()
+    }
+
+    pub(crate) fn response_bytes(&self) -> usize {
+        self.medium.memory.used() + self.large.memory.used()
     }
 
     /// The size to reserve for a response that cannot be estimated.

@@ -17,7 +17,7 @@ use ::state::{Event, Observer, Outcome, StateMachine};
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
 
-use crate::state::MemberState;
+use crate::state::{MemberState, memory};
 
 /// Connects the state machine to the proposals, tasks and counters of a running member.
 struct MemberObserver<'a> {
@@ -86,7 +86,7 @@ impl Applier {
         }
     }
 
-    /// Applies and publishes the entries up to the next change of auth rules. Returns their number.
+    /// Applies and publishes as many entries as make one batch. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
         let observer = MemberObserver::new(&self.member);
         let mut outcome =
@@ -95,7 +95,14 @@ impl Applier {
         counters.times.commits.add(ended.saturating_sub(observer.commit_began.get()));
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
-        if observer.has_skipped.get() {
+        self.count(&outcome.commit);
+        self.member.divide_memory(false);
+        if outcome.bulk_deleted > 0 {
+            counters.deletes.add(outcome.bulk_deleted);
+            // The files may have only some parts of the delete, which version 0.1.1 cannot open.
+            self.member.wants_flush.store(true, Ordering::Relaxed);
+        }
+        if observer.has_skipped.get() || outcome.bulk_deleted > 0 {
             // The hub reads what is left of these changes from the history.
             outcome.commit.changes.clear();
             self.member.watches.installed();
@@ -111,7 +118,6 @@ impl Applier {
             self.member.compactions.start(compaction);
         }
         self.member.applied.set(self.machine.meta(), hashes);
-        self.count(&commit);
         if commit.put_bytes > 0 && self.member.quota.exceeded() {
             self.member.signals.quota_exceeded.notify_one();
         }
@@ -136,12 +142,23 @@ impl Applier {
         self.member.counters.put_bytes.add(commit.put_bytes);
     }
 
+    fn load(&mut self, backend: &Arc<dyn backend::Backend>) -> Result<(), ApplicationError> {
+        // Both indexes are in memory for a moment.
+        self.member.reader.limit_caches(0, 0);
+        if let Err(fatal) = self.machine.load(Arc::clone(backend), &MemberObserver::new(&self.member)) {
+            return Err(memory::explain(&fatal, &self.member.memory.last().budget)
+                .map_or_else(|| fatal.into(), Into::into));
+        }
+        self.member.divide_memory(true);
+        Ok(())
+    }
+
     /// Replaces the state with a snapshot from another member. The files are replaced first, and the state in
     /// memory is then loaded from them. So a failure in between stops the member, and its next start loads
     /// the new state.
     fn take_over(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
         let backend = self.member.backend.get().install(dir)?;
-        self.machine.load(Arc::clone(&backend), &MemberObserver::new(&self.member))?;
+        self.load(&backend)?;
         self.member.backend.replace(backend);
         if let Some(interrupted) = self.machine.interrupted_compaction() {
             self.member.compactions.start(interrupted);

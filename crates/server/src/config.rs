@@ -6,6 +6,7 @@
 mod discovery;
 pub mod flags;
 pub mod logging;
+pub(crate) mod memory_budget;
 mod retention;
 mod security;
 mod settings;
@@ -150,7 +151,8 @@ pub struct Config {
     pub downgrade_check_time: Duration,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
-    /// The memory budget for all large responses in progress, in bytes. Further ones wait.
+    /// The memory budget for all large responses in progress, in bytes. Further ones wait. The default value shrinks
+    /// with the memory limit.
     pub answer_bytes_max: usize,
     /// The maximum number of comparisons, and of operations in each branch, of a transaction.
     pub max_txn_ops: usize,
@@ -171,7 +173,7 @@ pub struct Config {
     pub compaction_batch_limit: usize,
     /// The length of the pauses during a compaction.
     pub compaction_sleep_interval: Duration,
-    /// The size of the block cache of the state, in bytes.
+    /// The size of the block cache of the state, in bytes. The default value follows the state and the memory limit.
     pub cache_bytes: usize,
     /// Whether to refuse membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,

@@ -27,6 +27,7 @@ mod lock;
 mod loopback;
 mod maintenance;
 mod member_survey;
+mod memory;
 mod methods;
 pub(crate) mod peer_handler;
 mod prefix_quotas;

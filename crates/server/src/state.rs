@@ -8,6 +8,7 @@ pub(crate) mod counters;
 pub(crate) mod damage;
 pub(crate) mod disk;
 pub(crate) mod life;
+pub(crate) mod memory;
 pub(crate) mod parts;
 pub(crate) mod refusals;
 mod signals;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 pub(crate) use ::migrate::Identity;
@@ -33,6 +34,7 @@ use self::compactor::Compactions;
 use self::counters::Counters;
 use self::damage::Damage;
 use self::disk::Disk;
+use self::memory::Memory;
 use self::refusals::Refusals;
 use self::signals::Signals;
 use crate::clock::Clock;
@@ -53,6 +55,9 @@ pub(crate) struct MemberState {
     /// Held while a request raises the NOSPACE alarm, so that concurrent rejected requests raise it only once.
     pub(crate) raising_alarm: tokio::sync::Mutex<()>,
     pub(crate) disk: Disk,
+    pub(crate) memory: Memory,
+    /// Set when the flusher should not wait for a full write buffer.
+    pub(crate) wants_flush: AtomicBool,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) watches: Watches,
     pub(crate) compactions: Compactions,

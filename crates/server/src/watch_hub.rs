@@ -56,8 +56,13 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub(crate) fn new(host: Host) -> Self {
-        Self { hub_handle: Arc::new(HubHandle::new(host)), shared_events: Arc::default() }
+    pub(crate) fn new(host: Host, inbox_bytes: usize) -> Self {
+        Self { hub_handle: Arc::new(HubHandle::new(host, inbox_bytes)), shared_events: Arc::default() }
+    }
+
+    /// See [`watch::Hub::limit_responses`].
+    pub(crate) fn limit_responses(&self, bytes: usize) {
+        self.hub_handle.response_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Passes a commit to the hub. Readers must already see it.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use api::status::{self, Status};
 use tokio::time::Sleep;
 
-use super::{Admission, ConnectionId, Pool, REQUEST_BYTES_MAX};
+use super::{Admission, ConnectionId, Pool};
 
 /// The timeout from a message's first byte to its last. The largest request by default, 2 MiB, needs 280
 /// kbit/s.
@@ -57,7 +57,7 @@ impl<'a> Partial<'a> {
     /// Completes when the current message times out.
     pub(crate) fn poll_late<E: From<Status>>(&mut self, cx: &mut Context<'_>) -> Poll<E> {
         let late = self.late.get_or_insert_with(|| {
-            let is_scarce = self.pool.used() > REQUEST_BYTES_MAX / 2;
+            let is_scarce = self.pool.used() > self.pool.capacity / 2;
             Box::pin(tokio::time::sleep(if is_scarce { SCARCE_TIMEOUT } else { MESSAGE_TIMEOUT }))
         });
         late.as_mut().poll(cx).map(|()| status::TIMEOUT.into())
@@ -81,6 +81,7 @@ impl Drop for Partial<'_> {
 mod tests {
     use host::Host;
 
+    use super::super::REQUEST_BYTES_MAX;
     use super::*;
 
     #[test]

@@ -16,7 +16,7 @@ use super::fair_queue::{FairQueue, QueuePlace};
 /// A pool. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
-    capacity: usize,
+    pub(super) capacity: usize,
     /// Never held while blocking.
     state: Arc<Mutex<PoolState>>,
 }

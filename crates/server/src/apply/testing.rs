@@ -8,16 +8,21 @@ use bytes::Bytes;
 use raftlog::{Application as _, Entry};
 
 use super::Applier;
-use crate::config::Config;
+use crate::config::memory_budget::MemoryBudget;
+use crate::config::{Config, Settings};
 use crate::state::Identity;
 use crate::state::MemberState;
 use crate::state::parts::Parts;
+
+pub(crate) fn budget() -> MemoryBudget {
+    MemoryBudget::new(&Settings::default(), None, 0)
+}
 
 /// The components of member `id`, with the state in `backend`.
 pub(crate) fn parts(id: u64, backend: &Arc<MemBackend>) -> Parts {
     let identity = Identity::new(MemberId::new(id), ClusterId::new(2));
     let backend = Arc::clone(backend) as Arc<dyn Backend>;
-    Parts::open(host::Host::REAL, &Config::default(), backend, identity, 1 << 20).unwrap()
+    Parts::open(host::Host::REAL, &Config::default(), backend, identity, budget()).unwrap()
 }
 
 /// A member that applies entries from the test.

@@ -286,6 +286,8 @@ fn configure(
         }
     }
     derive(&mut settings.config, &given, &mut notices).map_err(Refusal::startup)?;
+    settings.has_cache_bytes = given.contains("backend-cache-bytes");
+    settings.has_answer_bytes = given.contains("max-answer-bytes");
     let beside_config = table::all().filter(|flag| !flag.is_in_config && given.contains(flag.name));
     notices.beside_config = beside_config.map(|flag| flag.name).collect();
     (notices.settings, notices.value_cache_bytes) = (given.settings, settings.value_cache_bytes);

@@ -14,10 +14,15 @@ use super::Config;
 pub struct Settings {
     /// Most settings, among them all of etcd's.
     pub config: Config,
-    /// The memory for current values. The default is a quarter of the cgroup's limit or of the machine's memory.
+    /// The memory for current values. The default is a quarter of the memory limit. Many keys leave less.
     pub value_cache_bytes: Option<usize>,
     /// Admits a member that cannot be called at its peer URLs, as etcd does. A copy of its data may then take its place.
     pub peer_skip_url_verification: bool,
+    /// The memory of the whole member. The default is the cgroup's limit, or the machine's memory.
+    pub memory_limit_bytes: Option<usize>,
+    /// Whether flags have set these fields of `config`, perhaps to their default values.
+    pub(crate) has_cache_bytes: bool,
+    pub(crate) has_answer_bytes: bool,
 }
 
 impl From<Config> for Settings {

@@ -18,7 +18,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Self {
         Self { code, text: text.into(), is_damage: false }
     }
 

@@ -54,6 +54,9 @@ async fn unhealthy(server: &Arc<GrpcServer>, query: &str) -> String {
     if let Some(obstacle) = server.member.disk.last().obstacle() {
         return obstacle;
     }
+    if let Some(obstacle) = server.member.memory.obstacle().filter(|_| !excluded("NOSPACE")) {
+        return obstacle;
+    }
     if !server.member.signals.is_ready() {
         return STARTING.to_owned();
     }

@@ -3,6 +3,7 @@
 //! `docs/compatibility.md` lists the missing metrics of etcd, with the reasons.
 
 mod calls;
+mod memory;
 mod page;
 mod process;
 mod quotas;
@@ -30,6 +31,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     applied(&mut page, server);
     health(&mut page, server);
     store(&mut page, server, watches);
+    memory::write(&mut page, server, watches);
     prefixes(&mut page, server);
     quotas::write(&mut page, server);
     standby::write(&mut page, server);

@@ -3,6 +3,7 @@
 //! Many writes need a large buffer. But a few fill it, too, in the end, and then it is most of the memory of a
 //! small installation.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use backend::Size;
@@ -30,7 +31,8 @@ pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>
         rewriter.step(member)?;
         let backend = member.backend.get();
         let size = backend.size()?;
-        if is_due(size, before) && member.disk.decide_for(size, member.reader.live_bytes()).can_flush {
+        let is_wanted = member.wants_flush.swap(false, Ordering::Relaxed) || is_due(size, before);
+        if is_wanted && member.disk.decide_for(size, member.reader.live_bytes()).can_flush {
             backend.flush()?;
         }
         before = size.unflushed_bytes;

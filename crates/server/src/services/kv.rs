@@ -14,7 +14,7 @@ use mvcc::RangeOptions;
 
 use super::caller::{Caller, ReadRight};
 use super::route::Written::{Applied, Forwarded};
-use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, route};
+use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, memory, route};
 use crate::admission::{SMALL_BYTES, Share};
 use crate::grpc::{Failure, Framed};
 use crate::state::MemberState;
@@ -86,6 +86,7 @@ pub(super) async fn answer_range(
         // The box keeps the future of small reads small.
         return Box::pin(request.begin()).await.map(GrpcResponse::Many);
     }
+    memory::admit_response(server, bytes, |reader| memory::least_of_range(reader, &options))?;
     loop {
         let share = server.reserve(caller, bytes).await;
         // A page takes milliseconds. On the threads of the connections, many pages would delay all other calls.
@@ -164,13 +165,16 @@ async fn reserve(
     request: &Arc<TxnRequest>,
 ) -> Result<(Share, usize), Failure> {
     let (reader, guess) = (server.member.reader.clone(), server.admission.guess());
+    let admit = |bytes| memory::admit_response(server, bytes, |reader| memory::least_of_txn(reader, request));
     if !walks_far(&reader, request, &mut 0) {
         let bytes = weigh_txn(&reader, request, guess);
+        admit(bytes)?;
         return Ok((server.reserve(caller, bytes).await, bytes));
     }
     let request = Arc::clone(request);
     let bytes =
         server.admission.compute(caller.connection, move || weigh_txn(&reader, &request, guess)).await?;
+    admit(bytes)?;
     Ok((server.reserve(caller, bytes).await, effort(bytes, true)))
 }
 
@@ -233,6 +237,7 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     check::put(request)?;
     let ask = |permit: Permit<'_>| permit.put(request);
     let command = server.authorize_write(caller, Command::put(raw.clone()), ask).await?;
+    memory::admit_write(server, |reader| memory::put_grows(reader, request))?;
     let mut share = Share::default();
     if request.prev_kv {
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
@@ -272,6 +277,7 @@ async fn answer_delete_range(
         } else {
             weigh(&reader, &deleted, 0)
         };
+        memory::admit_response(server, bytes, |_| bytes as u64 / 2)?;
         share = server.reserve(caller, bytes).await;
     }
     match server.write(caller, (Method::DeleteRange, &raw), 0, command, ask).await? {
@@ -307,6 +313,7 @@ async fn answer_txn(
     } else {
         let ask = |permit: Permit<'_>| permit.txn(&request);
         let command = server.authorize_write(caller, Command::txn(raw.clone()), ask).await?;
+        memory::admit_write(server, |reader| memory::txn_grows(reader, &request))?;
         let (share, _) = reserve(server, caller, &request).await?;
         (server.write(caller, (Method::Txn, &raw), cost, command, ask).await?, share)
     };

@@ -21,7 +21,7 @@ use prost::Message;
 use super::caller::Caller;
 use super::methods::Opened;
 use super::route::Written::{Applied, Forwarded};
-use super::{GrpcServer, ReadScope, decode, encode, kv, route, traced};
+use super::{GrpcServer, ReadScope, decode, encode, kv, memory, route, traced};
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, Frames};
 use crate::maintenance::leases;
@@ -41,6 +41,7 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     }
     let ask = |permit: Permit<'_>| permit.user();
     let command = server.authorize_write(caller, Command::lease_grant(&request), ask).await?;
+    memory::admit_write(server, |_| true)?;
     match server.write(caller, (Method::LeaseGrant, &raw), LEASE_COST, command, ask).await? {
         Forwarded(response) => Ok(response),
         Applied(Output::LeaseGrant { revision, id, ttl }) => {

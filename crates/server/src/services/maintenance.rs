@@ -35,6 +35,7 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
         errors.push(status::NO_LEADER.text().to_owned());
     }
     errors.extend(server.standby.alarms().iter().map(shown));
+    errors.extend(member.memory.obstacle());
     // Tools take any error for an unhealthy member, so the disk is named only beside an alarm.
     if member.alarms.is_raised(AlarmType::Nospace) {
         let check = member.disk.last();

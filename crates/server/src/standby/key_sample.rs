@@ -46,7 +46,7 @@ fn take(reader: &mvcc::Reader, revision: i64) -> Result<KeySample, mvcc::Error> 
     let first = read(RangeOptions::new("\0", "\0"))?;
     let mut kvs: Vec<_> = first.key_values()?.into_iter().map(hashed).collect();
     for changed in (revision - SAMPLED_KEYS + 1).max(reader.compact_revision()).max(1)..=revision {
-        let change = reader.changes(changed, 1, usize::MAX)?.into_iter().flat_map(|one| one.changes).next();
+        let change = reader.part_of_request(mvcc::Revision::new(changed, 0), 0)?.0.changes.pop();
         if let Some(change) = change.filter(|change| kvs.iter().all(|kv| kv.key != change.key)) {
             kvs.extend(read(RangeOptions::new(change.key, ""))?.key_values()?.into_iter().map(hashed));
         }

@@ -2,22 +2,21 @@
 
 use std::path::Path;
 
-/// The limit if `/proc` and `/sys` tell none.
-const UNKNOWN_BYTES: usize = 1 << 30;
-
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
-pub(super) fn of_process() -> usize {
+pub(super) fn of_process() -> Option<usize> {
     lowest(|path| std::fs::read_to_string(path).unwrap_or_default())
 }
 
-fn lowest(read: impl Fn(&Path) -> String) -> usize {
+fn lowest(read: impl Fn(&Path) -> String) -> Option<usize> {
     let (machine, groups) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
     let kib = machine.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1);
     let mut limits = vec![kib.and_then(|kib| kib.parse::<usize>().ok()?.checked_mul(1024))];
     for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
         let (mount, files) = match controllers {
             "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"].as_slice()),
-            "memory" => ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes"].as_slice()),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes"].as_slice())
+            }
             _ => continue,
         };
         // In a container, the mount itself may be the group.
@@ -25,7 +24,7 @@ fn lowest(read: impl Fn(&Path) -> String) -> usize {
             limits.extend(files.iter().map(|file| read(&dir.join(file)).trim().parse().ok()));
         }
     }
-    limits.into_iter().flatten().min().unwrap_or(UNKNOWN_BYTES)
+    limits.into_iter().flatten().min()
 }
 
 #[cfg(test)]
@@ -49,8 +48,8 @@ mod tests {
                 _ if path == Path::new("/sys/fs/cgroup").join(file) => text,
                 _ => "",
             };
-            assert_eq!(lowest(|path| read(path).to_owned()), expected, "{groups} {file}");
+            assert_eq!(lowest(|path| read(path).to_owned()), Some(expected), "{groups} {file}");
         }
-        assert_eq!(lowest(|_| String::new()), UNKNOWN_BYTES);
+        assert_eq!(lowest(|_| String::new()), None);
     }
 }

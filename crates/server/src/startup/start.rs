@@ -33,6 +33,7 @@ use crate::cluster::peer::{self, PeerPort};
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::versions;
+use crate::config::memory_budget::MemoryBudget;
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
@@ -59,10 +60,8 @@ use crate::watch_hub::{SharedLines, Watches};
 
 /// The size of the recent log entries kept in memory, from which they are applied.
 const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
-/// The maximum size of committed state that is not written to files yet. After a crash it is replayed from the
-/// log, so this also limits the time of a restart. With 12 MiB, loading a million keys and paging through them costs
-/// a fifth more CPU time.
-const WRITE_BUFFER_BYTES: usize = 32 * 1024 * 1024;
+/// An old index is dropped if no client has read a page from it for once or twice this time.
+const PAGE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often waiting requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// How many bytes a request may have on the wire beyond the limit, as in etcd: the limit applies to the
@@ -183,13 +182,13 @@ async fn open(
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
-    let (shared, cache_bytes) =
-        (Arc::clone(&config), settings.value_cache_bytes.or(environment.value_cache_bytes));
+    let limit = if host.is_simulated() { None } else { memory_limit::of_process() };
+    let (shared, mut budget) =
+        (Arc::clone(&config), MemoryBudget::new(settings, limit, state_size.total_bytes));
+    budget.value_cache = budget.value_cache.or(environment.value_cache_bytes);
     let opened = host.blocking(move || {
-        let backend = given_state.map_or_else(|| open_state(&shared, &data_dir, state_size), Ok)?;
-        let cache_bytes = cache_bytes.unwrap_or_else(|| memory_limit::of_process() / 4);
-        let parts =
-            Parts::open(host, &shared, backend, identity, cache_bytes).map_err(check_files::explain)?;
+        let backend = given_state.map_or_else(|| open_state(&shared, &data_dir, state_size, &budget), Ok)?;
+        let parts = Parts::open(host, &shared, backend, identity, budget).map_err(check_files::explain)?;
         Ok::<_, Error>((parts, data_dir))
     });
     let (parts, data_dir) = opened.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
@@ -199,6 +198,7 @@ async fn open(
     let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
     announce(&config, &data_dir, &parts.member);
+    parts.member.memory.last().log();
     let member = Arc::clone(&parts.member);
     let (mut server, starting) =
         open_log(settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
@@ -206,9 +206,14 @@ async fn open(
     Ok((server, starting))
 }
 
-fn open_state(config: &Config, data_dir: &DataDir, size: Size) -> Result<Arc<dyn Backend>> {
+fn open_state(
+    config: &Config,
+    data_dir: &DataDir,
+    size: Size,
+    budget: &MemoryBudget,
+) -> Result<Arc<dyn Backend>> {
     let options =
-        backend::Options { cache_bytes: config.cache_bytes, write_buffer_bytes: WRITE_BUFFER_BYTES };
+        backend::Options { cache_bytes: budget.block_cache, write_buffer_bytes: budget.write_buffer };
     let is_full = Disk::new(host::Host::REAL, config).pauses_compactions(size);
     let open = if is_full { DiskBackend::open_paused } else { DiskBackend::open };
     Ok(Arc::new(open(&data_dir.state, options)?))
@@ -258,6 +263,7 @@ async fn open_log(
     let mut log = raftlog::Settings::from(log);
     // `check_files` has read the log of each state that it has found.
     log.is_log_checked = member.applied.index() > 0;
+    log.received_bytes_max = member.memory.last().budget.received;
     log.skip_url_verification = settings.peer_skip_url_verification;
     if origin.joined {
         let contact = |peer_urls| raftlog::Member { peer_urls };
@@ -357,6 +363,7 @@ fn hub(config: &Config, member: &MemberState) -> ::watch::Hub {
     let identity = ::watch::Identity { cluster_id: member.cluster_id, member_id: member.member_id };
     let mut options = ::watch::Options::new(identity);
     options.fragment_bytes = config.max_request_bytes.saturating_add(RECEIVE_OVERHEAD_BYTES);
+    options.history_bytes = member.host.limit("history bytes", options.history_bytes / 16) * 16;
     ::watch::Hub::new(member.reader.clone(), options)
 }
 
@@ -542,6 +549,13 @@ impl Joined {
         let tasks = &mut server.tasks;
         let swept = Arc::clone(member);
         tasks.spawn("token expiry", async move { swept.authenticator.sweep(&swept.users.tokens).await });
+        let reader = member.reader.clone();
+        tasks.spawn("old indexes", async move {
+            loop {
+                tokio::time::sleep(PAGE_INTERVAL).await;
+                reader.expire_old_indexes();
+            }
+        });
         tasks.spawn_finite("publication", publish::repeat_after_upgrades(Arc::clone(member)));
         tasks
             .spawn("cluster version", versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
@@ -581,6 +595,7 @@ impl Joined {
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
+        let budget = member.memory.last().budget;
         Arc::new(GrpcServer {
             config: Arc::clone(config),
             metrics,
@@ -601,7 +616,9 @@ impl Joined {
             gateway_lines: SharedLines::default(),
             v2: config.enable_v2.then(v2::Service::default),
             access: Access::new(&config.cors, &config.host_whitelist),
-            admission: Arc::new(Admission::new(member.host, config.answer_bytes_max)),
+            admission: Arc::new(
+                Admission::new(member.host, budget.responses).with_request_bytes(budget.requests),
+            ),
             stopping,
             leaderless,
             health: watch::Sender::new(true),

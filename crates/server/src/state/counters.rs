@@ -24,6 +24,8 @@ pub(crate) struct Counters {
     pub(crate) ranges: Counter,
     /// Batches that took too long to apply.
     pub(crate) slow_applies: Counter,
+    /// Requests that the member had no memory for.
+    pub(crate) memory_refusals: Counter,
     /// Transactions answered or applied.
     pub(crate) txns: Counter,
     /// Leases granted.

@@ -11,7 +11,8 @@ use tokio::sync::{Notify, watch};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::config::flags;
-use crate::error::Result;
+use crate::config::memory_budget::MemoryBudget;
+use crate::error::{Error, Result};
 use crate::propose::Proposals;
 use crate::state::Identity;
 use crate::state::access_sampler::AccessSampler;
@@ -20,6 +21,7 @@ use crate::state::compactor::{self, Worker};
 use crate::state::counters::Counters;
 use crate::state::damage::Damage;
 use crate::state::disk::Disk;
+use crate::state::memory::{self, Memory};
 use crate::state::refusals::Refusals;
 use crate::state::signals::Signals;
 use crate::state::{AppliedPosition, CurrentBackend, MemberState};
@@ -45,7 +47,7 @@ impl Parts {
         config: &Config,
         backend: Arc<dyn Backend>,
         identity: Identity,
-        value_cache_bytes: usize,
+        mut budget: MemoryBudget,
     ) -> Result<Self> {
         let mut options = ::state::Options::new(identity.member_id, identity.cluster_id);
         options.lease.min_ttl = Duration::from_secs(config.min_lease_ttl().unsigned_abs());
@@ -55,10 +57,14 @@ impl Parts {
         options.lease.checkpoint_interval = Some(Duration::from_millis(millis as u64));
         options.tokens = authenticator::tokens(config)?;
         options.quota_bytes = config.quota_backend_bytes;
-        // A simulation needs room for a few values, not for a few bytes.
-        let simulated = host.limit("value cache bytes", usize::MAX).saturating_mul(256);
-        options.value_cache_bytes = value_cache_bytes.min(simulated);
-        let machine = StateMachine::open(Arc::clone(&backend), options)?;
+        if host.is_simulated() {
+            // A simulation needs room for a few values, not for a few bytes.
+            budget.value_cache = Some(host.limit("value cache bytes", 1 << 20) * 256);
+            budget.apply = host.limit("apply batch bytes", budget.apply / 32) * 32;
+        }
+        (options.key_bytes_max, options.batch_bytes_max) = (budget.loaded_keys_max(), budget.apply);
+        let machine = StateMachine::open(Arc::clone(&backend), options)
+            .map_err(|fatal| memory::explain(&fatal, &budget).map_or_else(|| fatal.into(), Error::config))?;
         let clock = Clock::start(host);
         let (compactions, compactor) = compactor::channel(config, clock);
         if let Some(interrupted) = machine.interrupted_compaction() {
@@ -79,8 +85,10 @@ impl Parts {
             authenticator: Authenticator::new(config, clock)?,
             raising_alarm: tokio::sync::Mutex::new(()),
             disk: Disk::new(host, config),
+            memory: Memory::new(budget),
+            wants_flush: false.into(),
             proposals,
-            watches: Watches::new(host),
+            watches: Watches::new(host, budget.watch_inbox),
             compactions,
             applied: AppliedPosition::new(machine.meta()),
             suspected: Notify::new(),
@@ -96,6 +104,7 @@ impl Parts {
             leader_priority: config.leader_priority,
             backend: CurrentBackend::new(backend),
         });
+        member.divide_memory(true);
         Ok(Self { machine, member, compactor })
     }
 }
@@ -125,7 +134,7 @@ mod tests {
     fn parts_on(backend: Arc<dyn Backend>) -> Parts {
         let config = Config::default();
         let identity = Identity::new(MemberId::new(1), ClusterId::new(2));
-        Parts::open(Host::REAL, &config, backend, identity, 1 << 20).unwrap()
+        Parts::open(Host::REAL, &config, backend, identity, crate::apply::testing::budget()).unwrap()
     }
 
     fn applier(parts: Parts) -> Applier {

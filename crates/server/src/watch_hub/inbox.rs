@@ -16,8 +16,6 @@ use super::outbox::StreamOutbox;
 
 /// Without streams, the hub is only woken after this many commits instead of for each.
 pub(super) const IDLE_COMMITS: usize = 64;
-/// The maximum size of queued commits.
-pub(super) const INBOX_BYTES: usize = 32 * 1024 * 1024;
 /// The memory of a queued event in addition to its encoded key-value pair.
 const EVENT_BYTES: usize = 160;
 /// The memory of a queued request in addition to its message.
@@ -81,19 +79,22 @@ pub(super) struct HubHandle {
     pub(super) streams: AtomicUsize,
     /// The id of the next stream.
     pub(super) next_stream: AtomicU64,
+    pub(super) response_bytes_max: AtomicUsize,
 }
 
 impl HubHandle {
-    pub(super) fn new(host: Host) -> Self {
+    /// `inbox_bytes` is the maximum size of queued commits.
+    pub(super) fn new(host: Host, inbox_bytes: usize) -> Self {
         Self {
             host,
             inbox: Mutex::new(Inbox {
-                bytes_max: host.limit("hub inbox bytes", INBOX_BYTES),
+                bytes_max: host.limit("hub inbox bytes", inbox_bytes),
                 ..Inbox::default()
             }),
             wake: Notify::new(),
             streams: AtomicUsize::new(0),
             next_stream: AtomicU64::new(1),
+            response_bytes_max: AtomicUsize::new(usize::MAX),
         }
     }
 

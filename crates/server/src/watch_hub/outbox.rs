@@ -291,7 +291,7 @@ mod tests {
     /// Regression: each paused watcher held its own copy of a large event.
     #[test]
     fn outboxes_share_large_events_and_send_the_same_bytes_as_without_sharing() {
-        let (watches, cx) = (Watches::new(Host::REAL), Context::from_waker(Waker::noop()));
+        let (watches, cx) = (Watches::new(Host::REAL, usize::MAX), Context::from_waker(Waker::noop()));
         for size in [SHARED_BYTES - 1, SHARED_BYTES, 2 * PIECE_BYTES, 3 * OUTBOX_BYTES] {
             let events: Vec<u8> = (0..=250).cycle().take(size).collect();
             let streams = [0, 1, 2].map(|id| {
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_too_large_response_ends_its_stream_after_the_previous_responses() {
-        let watches = Watches::new(Host::REAL);
+        let watches = Watches::new(Host::REAL, usize::MAX);
         let stream = watches.open();
         stream.outbox.push(&[b"small"]);
         let part = vec![0; 1024 * 1024];

@@ -97,6 +97,7 @@ impl<'a> Thread<'a> {
             let wave = WAVE_MAX.min(WAVE_PER_STREAM * u32::try_from(reached).unwrap_or(u32::MAX));
             self.next_wave = self.source.clock.now() + wave;
         }
+        self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
         let more = self.hub.sync(SYNC_STRETCHES)?;
         self.hub.flush();
         Ok(more)
@@ -206,10 +207,9 @@ mod tests {
     use mvcc::{Commit, Store};
     use prost::Message as _;
 
-    use super::super::inbox::INBOX_BYTES;
     use super::super::{Stream, Watches};
     use super::*;
-    use crate::apply::testing::parts;
+    use crate::apply::testing::{budget, parts};
     use crate::state::MemberState;
 
     const LONG: Duration = Duration::from_secs(600);
@@ -274,7 +274,7 @@ mod tests {
         let mut seen = Vec::new();
         for n in 0..50 {
             member.watches.publish(put(&mut store, value.clone()));
-            assert!(member.watches.hub_handle.inbox().commit_bytes <= INBOX_BYTES);
+            assert!(member.watches.hub_handle.inbox().commit_bytes <= budget().watch_inbox);
             assert!(!member.watches.hub_handle.inbox().is_idle(1));
             // The hub only gets a turn after 40 commits, and more arrive before the next one.
             if n % 40 == 39 {

@@ -7,6 +7,7 @@ mod bad_input;
 mod browsers;
 mod downgrade;
 mod limits;
+mod memory;
 mod metrics_urls;
 mod pings;
 mod quota;

@@ -14,7 +14,7 @@ use crate::common::{config, own_address, raw};
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Requests a path and returns the whole response.
-async fn get(address: SocketAddr, path: &str) -> String {
+pub(crate) async fn get(address: SocketAddr, path: &str) -> String {
     let mut socket = TcpStream::connect(address).await.expect("the server listens");
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.expect("the server reads the request");

@@ -3,6 +3,16 @@
 use super::table::{Flag, Kind, flag, flags};
 use super::value::{boolean, millis, number, path, put, text, unless_zero, urls, urls_or_none};
 
+fn memory_limit(value: &str) -> Result<Option<usize>, String> {
+    match if value.is_empty() { 0 } else { number(value)? } {
+        0 => Ok(None),
+        bytes if bytes < 32 << 20 => {
+            Err("expected at least 32MiB; a number without a unit means bytes".to_owned())
+        }
+        bytes => Ok(Some(bytes)),
+    }
+}
+
 pub(super) const FLAGS: &[Flag] = flags! {
     "name", Kind::Text, "default", [name: text],
         "Name of this member.";
@@ -29,10 +39,12 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "snapshot-catchup-entries", Kind::Number("ENTRIES"), "5000",
         [snapshot_catchup_entries: |v| unless_zero(number(v), 5000)],
         "Number of log entries kept after truncation, so that a slow follower needs no snapshot. A log of 512 MiB keeps fewer.";
+    "memory-limit-bytes", Kind::Size, "", [settings.memory_limit_bytes: memory_limit],
+        "Memory of the whole member, at least 32MiB. Default: the cgroup's limit, or the machine's memory (only in etcd-rs).";
     "backend-cache-bytes", Kind::Size, "33554432", [cache_bytes: number],
-        "Memory for the block cache of the database (only in etcd-rs).";
+        "Memory for the block cache of the database. Without the flag, it follows the data and the memory limit (only in etcd-rs).";
     "value-cache-bytes", Kind::Size, "", [settings.value_cache_bytes: |v| (!v.is_empty()).then(|| number(v)).transpose()],
-        "Memory for current values; 0 keeps none. Default: a quarter of the cgroup's limit or of the machine's memory (only in etcd-rs).";
+        "Memory for current values; 0 keeps none. Default: a quarter of the memory limit. Many keys leave less (only in etcd-rs).";
     "socket-reuse-port", Kind::Switch, "false", [socket_reuse_port: boolean],
         "Set SO_REUSEPORT on listeners, so that another process can listen on the same ports.";
 };

@@ -1,0 +1,169 @@
+//! Divides the memory limit of a member. `docs/limits.md` describes the parts.
+//!
+//! Buffers get their sizes at the start. The keys take what they need of the rest, and caches a share of what the keys leave:
+//!
+//! ```text
+//! program, buffers │ keys ─────► │ old indexes │ value cache │ clients
+//! ```
+
+use super::{Config, Settings};
+
+const MIB: usize = 1 << 20;
+/// A member that does not know its limit sizes its buffers for this one, and refuses nothing.
+const UNKNOWN_BYTES: usize = 1 << 30;
+/// The recent entries and the write buffers of the log.
+const LOG_BYTES: usize = 12 * MIB;
+
+/// The parts that are set at the start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBudget {
+    pub(crate) limit: Option<usize>,
+    /// Committed state that is not in files yet. A start after a crash replays it.
+    pub(crate) write_buffer: usize,
+    pub(crate) block_cache: usize,
+    /// The entries from the leader that wait for the disk.
+    pub(crate) received: usize,
+    /// One batch of entries.
+    pub(crate) apply: usize,
+    /// The commits that wait for the watch hub.
+    pub(crate) watch_inbox: usize,
+    /// These two are limits within [`Division::clients`], which they rarely reach together.
+    pub(crate) requests: usize,
+    pub(crate) responses: usize,
+    /// `--value-cache-bytes`.
+    pub(crate) value_cache: Option<usize>,
+}
+
+/// The parts that follow the keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Division {
+    pub(crate) old_indexes: usize,
+    pub(crate) value_cache: usize,
+    /// What remains for requests, responses, connections and watchers.
+    pub(crate) clients: usize,
+}
+
+impl MemoryBudget {
+    /// `limit` is that of the process, and `state_bytes` the size of the state's files.
+    pub(crate) fn new(settings: &Settings, limit: Option<usize>, state_bytes: u64) -> Self {
+        let (config, default) = (&settings.config, Config::default());
+        let limit = settings.memory_limit_bytes.or(limit);
+        let total = limit.unwrap_or(UNKNOWN_BYTES);
+        // The indexes and filters of the files are about this share of them.
+        let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(default.cache_bytes);
+        let has_blocks = settings.has_cache_bytes || config.cache_bytes != default.cache_bytes;
+        let has_responses = settings.has_answer_bytes || config.answer_bytes_max != default.answer_bytes_max;
+        Self {
+            limit,
+            // With 12 MiB, loading a million keys and paging through them costs a fifth more CPU time than with 32.
+            write_buffer: (total / 16).clamp(4 * MIB, 32 * MIB),
+            block_cache: if has_blocks { config.cache_bytes } else { blocks.min(total / 32) },
+            received: (total / 128).clamp(MIB, 64 * MIB),
+            apply: (total / 32).clamp(2 * MIB, 64 * MIB),
+            watch_inbox: (total / 32).clamp(4 * MIB, 32 * MIB),
+            requests: (total / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
+            responses: config.answer_bytes_max.min(if has_responses { usize::MAX } else { total / 4 }),
+            value_cache: settings.value_cache_bytes,
+        }
+    }
+
+    fn total(&self) -> usize {
+        self.limit.unwrap_or(UNKNOWN_BYTES)
+    }
+
+    /// The parts whose size does not depend on the keys, by the names of their metrics.
+    pub(crate) fn fixed(&self) -> [(&'static str, usize); 6] {
+        [
+            // Code and threads, and what the allocator and the kernel keep.
+            ("program", 20 * MIB + self.total() / 16),
+            ("log", LOG_BYTES + 2 * self.received),
+            // One buffer fills while the other is written.
+            ("write_buffers", 2 * self.write_buffer),
+            ("block_cache", self.block_cache),
+            ("apply", self.apply),
+            ("watch_inbox", self.watch_inbox),
+        ]
+    }
+
+    /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.
+    fn room(&self) -> usize {
+        let left = self.fixed().iter().fold(self.total(), |left, (_, bytes)| left.saturating_sub(*bytes));
+        left.max(self.total() / 3)
+    }
+
+    /// Beyond this, the member takes no new keys.
+    pub(crate) fn keys_max(&self) -> usize {
+        self.limit.map_or(usize::MAX, |limit| self.room() - limit / 8)
+    }
+
+    /// Beyond this, the member cannot load its keys. Up to here it starts, so that clients can delete keys.
+    pub(crate) fn loaded_keys_max(&self) -> usize {
+        self.limit.map_or(usize::MAX, |limit| (limit - limit / 16).saturating_sub(32 * MIB).max(self.room()))
+    }
+
+    /// A limit with which a member takes new keys beside these.
+    pub(crate) fn limit_for(keys: usize) -> usize {
+        (keys.saturating_mul(3).min(keys.saturating_add(keys / 2 + 256 * MIB)).saturating_add(64 * MIB) / MIB
+            + 1)
+        .saturating_mul(MIB)
+    }
+
+    /// Divides what keys of this size leave.
+    pub(crate) fn divide(&self, keys: usize) -> Division {
+        let spare = self.limit.map_or(usize::MAX, |_| self.room().saturating_sub(keys));
+        let old_indexes = (self.total() / 10).min(spare / 6);
+        let value_cache = match self.value_cache {
+            Some(bytes) => bytes.min(spare - spare / 3),
+            None => (self.total() / 4).min(spare / 3),
+        };
+        Division { old_indexes, value_cache, clients: spare - old_indexes - value_cache }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(limit: usize) -> MemoryBudget {
+        MemoryBudget::new(&Settings::default(), Some(limit), 100 << 30)
+    }
+
+    #[test]
+    fn all_parts_fit_into_any_limit_beside_any_number_of_keys() {
+        for limit in (7..18).flat_map(|shift| [MIB << shift, (3 * MIB / 2) << shift]) {
+            let budget = budget(limit);
+            let fixed: usize = budget.fixed().iter().map(|(_, bytes)| bytes).sum();
+            assert!(limit / 4 < budget.keys_max() && budget.keys_max() < budget.loaded_keys_max(), "{limit}");
+            for keys in (0..=10).map(|tenths| budget.keys_max() / 10 * tenths) {
+                let Division { old_indexes, value_cache, clients } = budget.divide(keys);
+                assert_eq!(fixed + keys + old_indexes + value_cache + clients, limit);
+                assert!(clients >= limit / 16);
+                assert!(self::budget(MemoryBudget::limit_for(keys)).keys_max() > keys, "{keys}");
+            }
+        }
+    }
+
+    #[test]
+    fn flags_keep_their_values_and_a_large_member_its_defaults() {
+        let large = MemoryBudget::new(&Settings::default(), Some(8 << 30), 0);
+        assert_eq!(
+            [large.block_cache, large.responses, large.divide(100 * MIB).value_cache],
+            [32, 256, 2048].map(|n| n * MIB)
+        );
+        let mut settings =
+            Settings { has_cache_bytes: true, value_cache_bytes: Some(70 * MIB), ..Settings::default() };
+        settings.config.answer_bytes_max = 300 * MIB;
+        let small = MemoryBudget::new(&settings, Some(256 * MIB), 0);
+        assert_eq!(
+            [small.block_cache, small.responses, small.divide(0).value_cache],
+            [32, 300, 70].map(|n| n * MIB)
+        );
+    }
+
+    #[test]
+    fn a_member_that_knows_no_limit_refuses_nothing() {
+        let unknown = MemoryBudget::new(&Settings::default(), None, 0);
+        assert_eq!((unknown.keys_max(), unknown.loaded_keys_max()), (usize::MAX, usize::MAX));
+        assert_eq!(unknown.divide(9 << 30).value_cache, 256 * MIB);
+    }
+}

@@ -143,8 +143,11 @@ impl Failover {
         let is_refused = async {
             let mut pause = RETRY_INTERVAL;
             loop {
-                let answer: Result<PingMessage, Status> =
-                    self.links.unary(member, Purpose::Control, wire::PING, PingMessage {}).await;
+                let answer: Result<PingMessage, Status> = tokio::select! {
+                    biased;
+                    answer = self.links.unary(member, Purpose::Control, wire::PING, PingMessage {}) => answer,
+                    () = self.links.tunnels_and_port_closed(member, self.heartbeat / 4) => return true,
+                };
                 match answer {
                     Ok(_) => return false,
                     Err(status) if links::is_refused(&status) => return true,

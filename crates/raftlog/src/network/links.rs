@@ -376,6 +376,23 @@ impl Links {
         Some(half.receive(stream::iter([Ok(first)]).chain(received)).io)
     }
 
+    /// Returns if a member that is called through tunnels has no spare one after `pause`, and its URLs refuse connections.
+    /// A call would wait for the next tunnel instead. A slow or paused process keeps its spare open.
+    pub(crate) async fn tunnels_and_port_closed(&self, member: u64, pause: Duration) {
+        loop {
+            tokio::time::sleep(pause).await;
+            let urls = self.known().get(&member).map(|entry| entry.tunnel_urls.clone());
+            let Some(urls) = urls.filter(|_| self.connector.tunnels.lack_spare(member)) else { continue };
+            let channel = self.connector.channel(member, urls, Route::Direct, Arc::default());
+            let pong = call::<_, PingMessage>(channel, wire::PING, self.request(member, PingMessage {}))
+                .boxed()
+                .await;
+            if pong.is_err_and(|status| is_refused(&status)) {
+                return;
+            }
+        }
+    }
+
     /// Ends the calls that carry tunnels, so that the port can close.
     pub(crate) fn close_tunnels(&self) {
         for member in self.connector.tunnels.members() {

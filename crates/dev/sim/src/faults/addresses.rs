@@ -18,15 +18,11 @@ impl Injector {
         }
         self.calm().await;
         note!("FAULT {fault:?} of {target}");
-        self.change.spawn(async move {
-            if fault == Fault::Move {
-                run_elsewhere(world, target).await;
-            } else {
-                run_one_way(world, target).await;
-            }
-            // The tunnels end with the next search. Until then a failover takes an election timeout, as in etcd.
-            sleep(3 * world.scenario.election).await;
-        });
+        if fault == Fault::Move {
+            self.change.spawn(run_elsewhere(world, target));
+        } else {
+            self.change.spawn(run_one_way(world, target));
+        }
         true
     }
 }

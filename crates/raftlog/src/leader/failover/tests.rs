@@ -110,3 +110,20 @@ async fn the_successor_of_a_removed_leader_is_replaced_at_once() {
     assert!(died.elapsed() <= ELECTION / 10, "{:?}", died.elapsed());
     members.close().await;
 }
+
+/// Regression: the follower waited for the next tunnel of the dead leader.
+#[tokio::test(start_paused = true)]
+async fn a_leader_behind_tunnels_is_replaced_early_only_when_it_ends() {
+    let members = Members::open(|_| {}).await;
+    let (old, term) = members.settled().await;
+    let follower = old % 3 + 1;
+    members.pipes.cut(Cuts { way: Some((follower, old)), attempts: Attempts::AreRefused, ..Cuts::default() });
+    tokio::time::sleep(20 * ELECTION).await;
+    members.nodes[&follower].propose("through a tunnel".into()).await.unwrap();
+    assert_eq!(members.settled().await, (old, term));
+    members.pipes.cut(Cuts::kill(old));
+    let died = Instant::now();
+    members.leader_but(old).await;
+    assert!(died.elapsed() < ELECTION / 2, "{:?}", died.elapsed());
+    members.close().await;
+}

@@ -80,5 +80,5 @@ pub use migrate::{
     LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
 };
 pub use net::listener::Network;
-pub use startup::{Environment, Server, main, notify_systemd};
+pub use startup::{Environment, Server, main, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};

@@ -23,6 +23,7 @@ use raftlog::{Dial, Io};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::environment::Environment;
+pub use self::memory_limit::of_process as process_memory_limit;
 pub use self::program::main;
 use self::running_member::GONE;
 use self::start::Ports;

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
-pub(super) fn of_process() -> Option<usize> {
+#[doc(hidden)]
+#[must_use]
+pub fn of_process() -> Option<usize> {
     lowest(|path| std::fs::read_to_string(path).unwrap_or_default())
 }
 

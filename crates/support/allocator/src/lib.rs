@@ -20,23 +20,36 @@ const QUIET_MILLIS: usize = 100;
 const QUIET_INTERVALS: u32 = 5;
 /// The free memory is about 50 MB. A process that has always been smaller than this cannot afford that.
 const PEAK_BYTES_MIN: usize = 384 << 20;
+/// Within one interval, the free memory of a busy process may grow by about half of this.
+const MARGIN_BYTES: usize = 128 << 20;
 
 /// Starts a thread that returns free memory to the system: rarely while the process is large and busy, and otherwise
 /// each second. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of its last peak.
-#[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
 pub fn release_free_memory() {
-    // SAFETY: This sets one aligned number, and each value of it is valid.
-    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, KEEP_MILLIS) };
-    let release = || {
+    release_free_memory_within(None);
+}
+
+/// Like [`release_free_memory`]. Once the process has come near its memory limit, it keeps no free memory at all.
+#[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
+pub fn release_free_memory_within(limit: Option<usize>) {
+    let keep_unless = |is_near| {
+        // SAFETY: This sets one aligned number, and each value of it is valid.
+        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, if is_near { 0 } else { KEEP_MILLIS }) };
+    };
+    keep_unless(Usage::of_process().was_near(limit));
+    let release = move || {
         let mut activity = Activity::default();
         loop {
             thread::sleep(INTERVAL);
-            let is_due = activity.is_release_due(Usage::of_process());
+            let usage = Usage::of_process();
+            let is_near = usage.was_near(limit);
+            let is_due = activity.is_release_due(usage) || is_near;
             // SAFETY: Any thread may call both functions at any time, and they touch no memory that is in use.
             unsafe {
                 libmimalloc_sys::mi_thread_init();
                 libmimalloc_sys::mi_collect(is_due);
             }
+            keep_unless(is_near);
         }
     };
     // Without the thread, the process only takes more memory.
@@ -66,6 +79,10 @@ struct Usage {
 }
 
 impl Usage {
+    fn was_near(&self, limit: Option<usize>) -> bool {
+        limit.is_some_and(|limit| self.peak_bytes + MARGIN_BYTES + limit / 4 > limit)
+    }
+
     #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
     fn of_process() -> Self {
         let (mut user, mut system, mut peak_bytes, none) = (0, 0, 0, std::ptr::null_mut());
@@ -104,6 +121,15 @@ mod tests {
     fn only_a_large_process_keeps_memory_and_only_between_bursts() {
         assert_eq!(releases(100 << 20, "##..#"), "rrrrr");
         assert_eq!(releases(1 << 30, "#..#......#"), "........rr.");
+    }
+
+    #[test]
+    fn only_a_process_near_its_limit_keeps_no_memory() {
+        let was_near = |peak: usize, limit: Option<usize>| {
+            Usage { cpu_millis: 0, peak_bytes: peak << 20 }.was_near(limit.map(|mib| mib << 20))
+        };
+        assert!(was_near(0, Some(128)) && was_near(700, Some(1024)));
+        assert!(!was_near(600, Some(1024)) && !was_near(3000, None));
     }
 
     #[test]

@@ -97,11 +97,7 @@ impl History {
     /// Records what a member commits to its state.
     pub(crate) fn committed(&mut self, tx: &WriteTx, state: &Arc<MemBackend>, cluster: usize) {
         let (before, last) = (self.news, self.last());
-        let mut revisions: BTreeMap<i64, BTreeMap<i64, KeyValue>> = BTreeMap::new();
-        let mut add = |mut key: &[u8], record: &[u8]| {
-            let change = KeyValue { mod_revision: key.get_i64(), ..decode_record(record) };
-            revisions.entry(change.mod_revision).or_default().insert(key.get_i64(), change);
-        };
+        let mut revisions: BTreeMap<i64, Vec<KeyValue>> = BTreeMap::new();
         // The parts of a large delete count with the batch that has their revision.
         let puts = |name: &[u8]| {
             tx.operations()
@@ -110,27 +106,35 @@ impl History {
         if puts(b"mvcc_unfinished") {
             return;
         }
+        let mut parts = WriteTx::new();
         let mark = state.get(Table::Meta, b"mvcc_unfinished").expect("the state is in memory");
         if let Some(first) = mark.filter(|_| puts(b"mvcc")) {
             let mut records = state.scan(Table::Rev, &first, None).expect("the state is in memory");
             while let Ok(Some((key, record))) = records.next() {
-                add(key, record);
+                parts.put(Table::Rev, key, record);
             }
         }
         let mut ended = Vec::new();
         let role = |record: &[u8]| StandbyRecord::decode(record).expect("a record is valid");
         let stored = state.get(Table::Meta, b"standby").expect("the state is in memory");
         let mut phase = role(&stored.unwrap_or_default()).phase();
-        for operation in tx.operations() {
+        // Other changes of the same revision may precede or follow them.
+        let mut operations: Vec<_> = tx.operations().collect();
+        for part in parts.operations() {
+            let later = operations.iter().position(|other| revision_key(other) > revision_key(&part));
+            operations.insert(later.unwrap_or(operations.len()), part);
+        }
+        for operation in operations {
             match operation {
-                Operation::Put { table: Table::Rev, key, value } => {
-                    let revision = { key }.get_i64();
+                Operation::Put { table: Table::Rev, mut key, value } => {
+                    let revision = key.get_i64();
                     // A standby that a compaction has overtaken gets only parts of revisions. Reads check the result.
                     if phase != Phase::Primary && revision <= self.compacted {
                         self.roles.reached(cluster, revision);
                         continue;
                     }
-                    add(key, value.as_slice());
+                    let change = KeyValue { mod_revision: revision, ..decode_record(value.as_slice()) };
+                    revisions.entry(revision).or_default().push(change);
                 }
                 Operation::Put { table: Table::Lease, mut key, .. } => {
                     self.news +=
@@ -153,9 +157,7 @@ impl History {
             }
         }
         revisions.keys().for_each(|revision| self.roles.reached(cluster, *revision));
-        revisions
-            .into_iter()
-            .for_each(|(revision, changes)| self.applied(revision, changes.into_values().collect()));
+        revisions.into_iter().for_each(|(revision, changes)| self.applied(revision, changes));
         ended.into_iter().for_each(|id| self.lease_ends(id));
         if self.news != before {
             self.check_leased_keys(last + 1);
@@ -339,4 +341,8 @@ fn decode_record(mut record: &[u8]) -> KeyValue {
         }
     }
     KeyValue::decode(record).expect("a record is valid")
+}
+
+const fn revision_key<'a>(operation: &Operation<'a>) -> Option<&'a [u8]> {
+    if let Operation::Put { table: Table::Rev, key, .. } = operation { Some(key) } else { None }
 }

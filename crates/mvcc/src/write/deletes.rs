@@ -81,6 +81,9 @@ impl WriteTxn<'_> {
     #[doc(hidden)]
     pub fn delete_keys(&mut self, keys: Vec<Bytes>) -> Result<()> {
         self.store.shared.check_failed()?;
+        if keys.len() <= 1 {
+            return keys.iter().try_for_each(|key| self.delete_many(key, &Bytes::new(), |_, _| {}));
+        }
         let mut deleted = Builder::default();
         for key in keys {
             if let Some(previous) = self.store.tree.remove(&key) {

@@ -78,10 +78,29 @@ impl HistorySpans {
             // A client has compacted, or this member was not the leader.
             *self = Self { start: compacted, last: compacted, changes: 0, bytes: 0, ..*self };
         }
-        let part = reader.changes(self.last + 1, PART.0, PART.1)?;
+        let part = history(reader, self.last + 1, PART)?;
         part.iter().for_each(|request| self.add(request));
         Ok(!part.is_empty())
     }
+}
+
+/// Like [`Reader::changes`], but keeps only the v2 keys of a large request.
+pub(crate) fn history(
+    reader: &Reader,
+    from: i64,
+    (revisions, bytes): (usize, usize),
+) -> mvcc::Result<Vec<Changes>> {
+    if let Some(requests) = reader.small_changes(from, revisions, bytes, bytes)? {
+        return Ok(requests);
+    }
+    let (mut changes, mut next) = (Vec::new(), Some(mvcc::Revision::new(from, 0)));
+    while let Some(first) = next {
+        let part;
+        (part, next) = reader.part_of_request(first, bytes)?;
+        changes
+            .extend(part.changes.into_iter().filter(|change| change.key.starts_with(v2::PREFIX.as_bytes())));
+    }
+    Ok(vec![Changes { main: from, changes }])
 }
 
 /// Compacts until the member stops.
@@ -155,6 +174,18 @@ mod tests {
             }
         }
         spans.expendable
+    }
+
+    #[test]
+    fn a_large_request_is_read_without_the_keys_of_v3() {
+        let mut store = mvcc::Store::open(Arc::new(backend::MemBackend::new())).unwrap();
+        let mut txn = store.write();
+        for key in (0..50).flat_map(|n| [format!("{}{n}", v2::PREFIX), format!("v3/{n}")]) {
+            txn.put(key.into(), "".into(), api::LeaseId::NONE).unwrap();
+        }
+        txn.commit().unwrap();
+        let read = history(&store.reader(), 2, (10, 100)).unwrap();
+        assert_eq!((read.len(), read[0].main, read[0].changes.len()), (1, 2, 50));
     }
 
     #[test]

@@ -184,7 +184,7 @@ fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
 /// Reads a part of the history. Returns the changes of v2 keys, and the revision of the next part.
 fn read_history(reader: &mvcc::Reader, from: i64) -> Result<(Vec<Event>, i64), Failure> {
     let current = reader.revision();
-    let part = reader.changes(from, HISTORY_PART.0, HISTORY_PART.1)?;
+    let part = crate::maintenance::v2_compaction::history(reader, from, HISTORY_PART)?;
     let next = part.last().map_or(current, |request| request.main) + 1;
     let changes = part.into_iter().flat_map(|request| request.changes);
     let events = changes.filter(|change| change.key.starts_with(v2::PREFIX.as_bytes())).map(|change| {

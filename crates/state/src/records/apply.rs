@@ -96,12 +96,19 @@ fn change_keys(txn: &mut WriteTxn<'_>, lessor: &Lessor, record: &Revision, now: 
     check(txn, lessor, record)
         .map_err(|detail| RecordError::Mismatch { revision: record.revision, detail })?;
     record.leases.iter().for_each(|lease| grant(txn, lessor, *lease, now));
+    // Ascending deletes are made together, which takes less memory.
+    let mut deleted: Vec<Bytes> = Vec::new();
     for (event, kv) in record.events.iter().filter_map(|event| Some((event, event.kv.as_ref()?))) {
-        let (previous, lease) = if event.r#type() == EventType::Put {
+        let is_put = event.r#type() == EventType::Put;
+        if deleted.last().is_some_and(|last| is_put || *last >= kv.key) {
+            txn.delete_keys(std::mem::take(&mut deleted))?;
+        }
+        let (previous, lease) = if is_put {
             let lease = LeaseId::new(kv.lease);
             (txn.put(kv.key.clone(), kv.value.clone(), lease)?, lease)
         } else {
-            (txn.delete_range(&kv.key, &Bytes::new())?.pop().map(|deleted| deleted.previous), LeaseId::NONE)
+            deleted.push(kv.key.clone());
+            (txn.lookup(&kv.key), LeaseId::NONE)
         };
         let old_lease = previous.map_or(LeaseId::NONE, |old| old.lease);
         if old_lease != lease {
@@ -109,6 +116,7 @@ fn change_keys(txn: &mut WriteTxn<'_>, lessor: &Lessor, record: &Revision, now: 
             lessor.attach_many([(lease, &kv.key)]);
         }
     }
+    txn.delete_keys(deleted)?;
     txn.end_request();
     Ok(())
 }

@@ -144,7 +144,8 @@ impl Node {
         // The start reads the whole log. It also must not be cancelled, because only a started node stops its threads.
         let open = move || {
             let config = &settings.config;
-            let mut disk = RocksDisk::open(config.log_dir.as_ref().unwrap_or(&config.dir))?;
+            let dir = config.log_dir.as_ref().unwrap_or(&config.dir);
+            let mut disk = RocksDisk::open_within(dir, settings.received_bytes_max.saturating_mul(4))?;
             disk.is_checked = settings.is_log_checked;
             runtime.block_on(Self::open_on(Host::REAL, Arc::new(disk), settings, application))
         };

@@ -16,7 +16,8 @@ pub struct Settings {
     /// The members that a joining member greets until its log has a membership that lists it. Only a member that cannot
     /// be called needs them.
     pub contacts: BTreeMap<u64, Member>,
-    /// The size of the entries from the leader that may wait for the disk. The default is 64 MiB.
+    /// The size of the entries from the leader that may wait for the disk. The default is 64 MiB. Below 16 MiB, the log
+    /// also has fewer write buffers.
     pub received_bytes_max: usize,
     /// Whether [`check_log`](crate::check_log) has just accepted the log. The start then does not read all entries again.
     #[doc(hidden)]

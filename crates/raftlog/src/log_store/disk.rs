@@ -142,7 +142,11 @@ fn inspect(dir: &Path) -> Result<Option<(DB, Imitations)>> {
 }
 
 fn families() -> impl Iterator<Item = ColumnFamilyDescriptor> {
-    [("default", meta_options()), ("log", log_options()), ("meta", meta_options())]
+    families_within(usize::MAX)
+}
+
+fn families_within(buffered_bytes_max: usize) -> impl Iterator<Item = ColumnFamilyDescriptor> {
+    [("default", meta_options()), ("log", log_options(buffered_bytes_max)), ("meta", meta_options())]
         .into_iter()
         .map(|(name, options)| ColumnFamilyDescriptor::new(name, options))
 }
@@ -194,6 +198,11 @@ struct OpenDisk {
 impl RocksDisk {
     /// Opens the log in `dir/log`, after checking for damage.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
+        Self::open_within(dir, usize::MAX)
+    }
+
+    /// Writes wait while the buffers that are not flushed yet hold about `buffered_bytes_max`.
+    pub(crate) fn open_within(dir: &Path, buffered_bytes_max: usize) -> Result<Self> {
         let path = dir.join("log");
         durable::create_dirs(&path, 0o777).map_err(failed("creating the directory", dir))?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
@@ -210,7 +219,7 @@ impl RocksDisk {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("syncing the names above", dir))?;
         // RocksDB syncs the name of this file with its own.
         let synced = Synced::open(&path).map_err(failed("opening", dir))?;
-        let db = DB::open_cf_descriptors(&db_options(), &path, families())
+        let db = DB::open_cf_descriptors(&db_options(), &path, families_within(buffered_bytes_max))
             .map_err(|error| convert("opening", &path, &error))?;
         // The recovery has moved all changes to table files.
         synced.record(db.latest_sequence_number()).map_err(failed("opening", dir))?;
@@ -431,10 +440,13 @@ fn db_options() -> Options {
     options
 }
 
-fn log_options() -> Options {
+fn log_options(buffered_bytes_max: usize) -> Options {
     let mut options = meta_options();
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(4 << 20);
+    options.set_max_write_buffer_number(
+        i32::try_from(buffered_bytes_max >> 22).unwrap_or(i32::MAX).clamp(3, 16),
+    );
     options.set_num_levels(2);
     options.set_level_zero_file_num_compaction_trigger(2);
     options

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use crate::range::{self, Entry, Messages};
 use crate::read::asked_revision;
 use crate::view::{Shared, View};
-use crate::{Error, RangeOptions, ReadTxn, Reader, Result, Revision, history, key_value, options};
+use crate::{
+    Error, Order, RangeOptions, ReadTxn, Reader, Result, Revision, Target, history, key_value, options,
+};
 
 /// The keys of a range, whose values are not loaded yet. Until it is dropped, the backend keeps compacted
 /// records on disk.
@@ -66,6 +68,21 @@ impl Shared {
         self.check_compacted(revision)?;
         let list = match self.tree_at(view, revision) {
             Some(tree) => List::new(range::select(&tree, options), options, values),
+            // The keys themselves would take several times the memory.
+            None if options.limit <= 0 && options.target == Target::Key => {
+                let mut list = List { count: 0, more: false, pairs: Vec::new(), values };
+                self.for_each_at(options.span(), revision, |key, meta| {
+                    list.count += 1;
+                    list.pairs.extend(
+                        options.passes(&meta).then(|| (meta.mod_revision, key_value::stored_len(key, &meta))),
+                    );
+                    true
+                })?;
+                if options.order == Order::Descend {
+                    list.pairs.reverse();
+                }
+                list
+            }
             None => List::new(self.range_at(options, revision)?, options, values),
         };
         self.keep_for_next_page(view, revision, list.more);

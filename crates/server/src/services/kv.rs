@@ -80,13 +80,14 @@ pub(super) async fn answer_range(
     if !many && !past && bytes < SMALL_BYTES {
         return read(&server.member, &options, &right).map(GrpcResponse::One);
     }
-    if in_parts && bytes > LIST_BYTES && list::is_possible(&options) {
+    let may_be_large = bytes > LIST_BYTES || walks && is_unlimited(&options) && bytes >= guess;
+    if in_parts && may_be_large && list::is_possible(&options) {
         let (server, connection) = (Arc::clone(server), caller.connection);
         let request = list::ListRequest { server, connection, options, right, bytes: raw.len() };
         // The box keeps the future of small reads small.
         return Box::pin(request.begin()).await.map(GrpcResponse::Many);
     }
-    memory::admit_response(server, bytes, |reader| memory::least_of_range(reader, &options))?;
+    memory::admit_response(server, bytes, |reader| memory::range_is_exact(reader, &options))?;
     loop {
         let share = server.reserve(caller, bytes).await;
         // A page takes milliseconds. On the threads of the connections, many pages would delay all other calls.
@@ -165,7 +166,7 @@ async fn reserve(
     request: &Arc<TxnRequest>,
 ) -> Result<(Share, usize), Failure> {
     let (reader, guess) = (server.member.reader.clone(), server.admission.guess());
-    let admit = |bytes| memory::admit_response(server, bytes, |reader| memory::least_of_txn(reader, request));
+    let admit = |bytes| memory::admit_response(server, bytes, |reader| memory::txn_is_exact(reader, request));
     if !walks_far(&reader, request, &mut 0) {
         let bytes = weigh_txn(&reader, request, guess);
         admit(bytes)?;
@@ -277,7 +278,7 @@ async fn answer_delete_range(
         } else {
             weigh(&reader, &deleted, 0)
         };
-        memory::admit_response(server, bytes, |_| bytes as u64 / 2)?;
+        memory::admit_response(server, bytes, |_| true)?;
         share = server.reserve(caller, bytes).await;
     }
     match server.write(caller, (Method::DeleteRange, &raw), 0, command, ask).await? {

@@ -2,16 +2,13 @@
 
 use ::state::range_options;
 use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use api::etcdserverpb::{PutRequest, TxnRequest};
 use api::status::Code;
 use mvcc::{RangeOptions, Reader};
 
 use super::GrpcServer;
 use crate::admission::SMALL_BYTES;
 use crate::grpc::Failure;
-
-/// What a key without its value takes in a response.
-const KEY_BYTES_MIN: u64 = 64;
 
 /// Refuses a write that `grows` the keys of a full member.
 pub(super) fn admit_write(server: &GrpcServer, grows: impl FnOnce(&Reader) -> bool) -> Result<(), Failure> {
@@ -34,27 +31,25 @@ pub(super) fn txn_grows(reader: &Reader, txn: &TxnRequest) -> bool {
     })
 }
 
-/// Refuses a response that is built whole, takes at most `bytes`, and cannot fit even if it takes only the `least`.
+/// Refuses a response that is built whole and cannot fit, if its estimate of `bytes` is exact.
 pub(super) fn admit_response(
     server: &GrpcServer,
     bytes: usize,
-    least: impl FnOnce(&Reader) -> u64,
+    is_exact: impl FnOnce(&Reader) -> bool,
 ) -> Result<(), Failure> {
     let bytes_max = if bytes < SMALL_BYTES { usize::MAX } else { server.member.memory.response_bytes_max() };
-    // The member holds what it has read, and the encoded copy.
-    let least = if bytes > bytes_max { least(&server.member.reader).saturating_mul(2) } else { 0 };
-    if least <= bytes_max as u64 {
+    if bytes <= bytes_max || !is_exact(&server.member.reader) {
         return Ok(());
     }
-    let (needed, left) = (least >> 20, bytes_max >> 20);
+    let (needed, left) = (bytes >> 20, bytes_max >> 20);
     let text = format!(
         "etcd-rs: the response needs {needed}MiB of memory, but the member's limit leaves {left}MiB; ask for fewer keys at a time"
     );
     Err(refuse(server, text))
 }
 
-/// The size of a range if it is certain, and otherwise zero.
-pub(super) fn least_of_range(reader: &Reader, options: &RangeOptions) -> u64 {
+/// Whether a range loads all the keys that it is weighed by.
+pub(super) fn range_is_exact(reader: &Reader, options: &RangeOptions) -> bool {
     let filters = [
         options.min_mod_revision,
         options.max_mod_revision,
@@ -62,31 +57,18 @@ pub(super) fn least_of_range(reader: &Reader, options: &RangeOptions) -> u64 {
         options.max_create_revision,
     ];
     let is_sorted_page = options.limit > 0 && options.looks_at_all() && options.target != mvcc::Target::Value;
-    if filters != [0; 4] || is_sorted_page || options.count_only || reader.walks(options) {
-        return 0;
-    }
-    // Weighing visits each key in the first two cases, which must not hold up a connection's thread.
-    let keys = reader.count(&options.key, &options.range_end);
-    match options.target {
-        mvcc::Target::Value => reader.usage(&options.key, &options.range_end).bytes / 2,
-        _ if options.keys_only => {
-            if options.limit > 0 { keys.min(options.limit) } else { keys }.unsigned_abs() * KEY_BYTES_MIN
-        }
-        _ => reader.weigh(options),
-    }
+    filters == [0; 4] && !is_sorted_page && !reader.walks(options)
 }
 
-/// The largest range of the smaller branch.
-pub(super) fn least_of_txn(reader: &Reader, txn: &TxnRequest) -> u64 {
-    let least = |op: &RequestOp| match &op.request {
-        Some(Op::RequestRange(range)) => least_of_range(reader, &range_options(range)),
-        Some(Op::RequestDeleteRange(delete)) if delete.prev_kv => {
-            reader.usage(&delete.key, &delete.range_end).bytes
-        }
-        _ => 0,
-    };
-    let [success, failure] = [&txn.success, &txn.failure].map(|ops| ops.iter().map(least).max().unwrap_or(0));
-    if txn.compare.is_empty() { success } else { success.min(failure) }
+/// A transaction with two branches may take the smaller one.
+pub(super) fn txn_is_exact(reader: &Reader, txn: &TxnRequest) -> bool {
+    txn.compare.is_empty()
+        && txn.failure.is_empty()
+        && txn.success.iter().all(|op| match &op.request {
+            Some(Op::RequestRange(range)) => range_is_exact(reader, &range_options(range)),
+            Some(Op::RequestTxn(nested)) => txn_is_exact(reader, nested),
+            _ => true,
+        })
 }
 
 fn refuse(server: &GrpcServer, text: String) -> Failure {

@@ -13,8 +13,8 @@ use crate::config::memory_budget::{Division, MemoryBudget};
 const LEAF_PER_LEASED_KEY: usize = 16;
 /// The caches follow the keys in steps of this size.
 const STEP_BYTES: usize = 256 << 10;
-/// A member with many keys still sends a revision of this size to its watchers.
-const WATCH_BYTES_MIN: usize = 8 << 20;
+/// A member with many keys still sends a response of this size.
+const RESPONSE_BYTES_MIN: usize = 8 << 20;
 
 /// The memory of a member.
 #[derive(Debug)]
@@ -61,21 +61,25 @@ impl Memory {
     /// A response that takes more memory than this would end the member.
     pub(crate) fn response_bytes_max(&self) -> usize {
         let MemoryCheck { budget, keys, .. } = self.last();
-        budget.loaded_keys_max().saturating_sub(keys).max(WATCH_BYTES_MIN)
+        budget.loaded_keys_max().saturating_sub(keys + 2 * budget.write_buffer).max(RESPONSE_BYTES_MIN)
     }
 }
 
 impl MemoryCheck {
-    /// Each part with its budget.
+    /// Each part that has a budget.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (&'static str, usize)> {
         let Self { budget, division, .. } = self;
-        budget.fixed().into_iter().chain([
-            ("keys", budget.keys_max()),
-            ("old_indexes", division.old_indexes),
-            ("value_cache", division.value_cache),
-            ("requests", budget.requests),
-            ("responses", budget.responses),
-        ])
+        budget
+            .fixed()
+            .into_iter()
+            .chain([
+                ("keys", budget.keys_max()),
+                ("old_indexes", division.old_indexes),
+                ("value_cache", division.value_cache),
+                ("requests", budget.requests),
+                ("responses", budget.responses),
+            ])
+            .filter(|(_, bytes)| *bytes < usize::MAX)
     }
 
     pub(crate) fn log(&self) {
@@ -106,7 +110,7 @@ impl MemberState {
         // The hub and the outbox each have a copy.
         self.watches.limit_responses(
             (last.budget.loaded_keys_max().saturating_sub(keys + last.division.value_cache) / 3)
-                .max(WATCH_BYTES_MIN),
+                .max(RESPONSE_BYTES_MIN),
         );
         // From about here on, the second index of a snapshot does not fit. The shipped alert has the same share.
         let is_short = keys > keys_max / 5 * 3;
@@ -114,7 +118,7 @@ impl MemberState {
             tracing::warn!(
                 key_bytes = keys,
                 key_bytes_max = keys_max,
-                "memory is low: the member takes no new keys beyond the maximum, and may have to restart after a snapshot; raise its memory limit"
+                "memory is low: the member refuses new keys while they take more than key-bytes-max, and may have to restart after a snapshot; raise its memory limit"
             );
         }
         last.has_warned = is_short || last.has_warned && keys > keys_max / 2;

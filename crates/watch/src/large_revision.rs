@@ -32,6 +32,12 @@ impl Hub {
         self.response_bytes_max = bytes;
     }
 
+    /// The number of watchers that were cancelled for that reason.
+    #[must_use]
+    pub const fn oversized_total(&self) -> u64 {
+        self.oversized
+    }
+
     /// Serves the ready watchers whose next revision is this one.
     pub(crate) fn serve_large(&mut self, revision: i64) -> Result<()> {
         let mut header = Vec::new();

@@ -67,6 +67,16 @@ impl MemoryBudget {
         }
     }
 
+    /// The flags whose values can get a process with this limit killed.
+    pub(crate) fn excessive_flags(&self, limit: usize) -> impl Iterator<Item = &'static str> {
+        let flags = [
+            ("--memory-limit-bytes", self.total() > limit),
+            ("--backend-cache-bytes", self.block_cache > self.total() / 2),
+            ("--max-answer-bytes", self.responses > self.total() / 2),
+        ];
+        flags.into_iter().filter_map(|(flag, is_excessive)| is_excessive.then_some(flag))
+    }
+
     fn total(&self) -> usize {
         self.limit.unwrap_or(UNKNOWN_BYTES)
     }
@@ -158,6 +168,19 @@ mod tests {
             [small.block_cache, small.responses, small.divide(0).value_cache],
             [32, 300, 70].map(|n| n * MIB)
         );
+    }
+
+    #[test]
+    fn only_flags_that_exceed_the_limit_are_named() {
+        let mut settings = Settings::default();
+        let named = |settings: &Settings| {
+            MemoryBudget::new(settings, Some(128 * MIB), 0).excessive_flags(128 * MIB).collect::<Vec<_>>()
+        };
+        assert!(named(&settings).is_empty());
+        settings.config.cache_bytes = 100 * MIB;
+        assert_eq!(named(&settings), ["--backend-cache-bytes"]);
+        settings.memory_limit_bytes = Some(1024 * MIB);
+        assert_eq!(named(&settings), ["--memory-limit-bytes"]);
     }
 
     #[test]

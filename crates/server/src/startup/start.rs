@@ -186,6 +186,14 @@ async fn open(
     let (shared, mut budget) =
         (Arc::clone(&config), MemoryBudget::new(settings, limit, state_size.total_bytes));
     budget.value_cache = budget.value_cache.or(environment.value_cache_bytes);
+    for flag in limit.iter().flat_map(|limit| budget.excessive_flags(*limit)) {
+        tracing::warn!(
+            flag,
+            limit_bytes = limit,
+            "a flag allows more memory than the member has, so the kernel may kill it; remove the flag"
+        );
+    }
+    tracing::info!(state_bytes = state_size.total_bytes, "loading the index of the keys");
     let opened = host.blocking(move || {
         let backend = given_state.map_or_else(|| open_state(&shared, &data_dir, state_size, &budget), Ok)?;
         let parts = Parts::open(host, &shared, backend, identity, budget).map_err(check_files::explain)?;

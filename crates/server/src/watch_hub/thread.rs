@@ -98,7 +98,14 @@ impl<'a> Thread<'a> {
             self.next_wave = self.source.clock.now() + wave;
         }
         self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
+        let oversized = self.hub.oversized_total();
         let more = self.hub.sync(SYNC_STRETCHES)?;
+        if let watchers @ 1.. = self.hub.oversized_total() - oversized {
+            tracing::warn!(
+                watchers,
+                "the events of a revision do not fit into the memory limit; cancelled their watchers as after a compaction"
+            );
+        }
         self.hub.flush();
         Ok(more)
     }

@@ -106,7 +106,7 @@ impl Tree {
     pub(crate) fn bytes_before(&self, rank: usize) -> u64 {
         let mut left = 0;
         let (leaf, rank) = self.descend(rank, |inner, at| {
-            left += inner.sizes()[..at].iter().map(|size| size.bytes).sum::<u64>()
+            left += inner.sizes()[..at].iter().map(|size| size.bytes).sum::<u64>();
         });
         left + leaf.bytes_before(rank)
     }

@@ -64,7 +64,7 @@ impl BulkClient {
         loop {
             match self.send(path, message.clone(), |_| ()).await {
                 Err(error) if TRANSIENT.iter().any(|start| error.to_string().starts_with(start)) => {
-                    sleep(BACKOFF).await
+                    sleep(BACKOFF).await;
                 }
                 result => return result,
             }

@@ -45,7 +45,7 @@ impl WriteTxn<'_> {
             let revision = delete.first.main();
             std::iter::from_fn(|| edits.next_if(|growth| growth.revision <= revision)).for_each(&mut visit);
             delete.for_each(|key, previous| {
-                visit(HistoryGrowth { key, revision, bytes: history_bytes(key, &previous) })
+                visit(HistoryGrowth { key, revision, bytes: history_bytes(key, &previous) });
             });
         }
         edits.for_each(visit);

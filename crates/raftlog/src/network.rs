@@ -213,9 +213,8 @@ impl Peer {
             let (durable, until) = (Arc::clone(&durable), sent.oldest().map(|sent| sent + patience));
             after_own_sync(response, durable, until)
         });
-        let mut known = link.known;
-        let forgotten = async move { known.changed().await.ok() };
-        Ok(answers::in_time(responses.take_until(forgotten.boxed()), unanswered, self.confirm_timeout, end))
+        let responses = answers::while_connected(responses, link.known);
+        Ok(answers::in_time(responses, unanswered, self.confirm_timeout, end))
     }
 
     async fn ask(

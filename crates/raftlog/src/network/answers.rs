@@ -1,4 +1,4 @@
-//! Timeouts for the responses on a stream of entries.
+//! Ends a stream of entries whose responses will not come.
 //!
 //! HTTP/2 pings detect a dead connection. They do not detect a member that receives entries but never
 //! confirms them, for which openraft would wait forever. So a stream ends when its oldest unanswered request
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -72,6 +73,21 @@ pub(crate) fn in_time<T: Send + 'static>(
     answers.boxed()
 }
 
+/// Passes on the responses until the sender of `connected` is dropped, and then fails like a broken connection.
+///
+/// After an end without an error, openraft would return to the entries that it last sent. If a snapshot has replaced them,
+/// their failure would cancel that snapshot.
+pub(crate) fn while_connected<T>(
+    answers: impl Stream<Item = Result<T, Status>>,
+    connected: watch::Receiver<()>,
+) -> impl Stream<Item = Result<T, Status>> {
+    let mut waiting = connected.clone();
+    let failure = stream::once(async move {
+        stream::iter(connected.has_changed().err().map(|_| Err(Status::aborted("the connection was closed"))))
+    });
+    answers.take_until(async move { waiting.changed().await }).chain(failure.flatten())
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::mpsc;
@@ -88,6 +104,17 @@ mod tests {
         let unanswered = Arc::<Unanswered>::default();
         let answers = UnboundedReceiverStream::new(receiver).map(Ok);
         (in_time(answers, Arc::clone(&unanswered), TIMEOUT, ()), sender, unanswered)
+    }
+
+    /// Regression: the return of a member cancelled its first snapshot.
+    #[tokio::test]
+    async fn a_stream_fails_if_its_connection_is_closed_but_not_if_it_ends() {
+        let (connection, connected) = watch::channel(());
+        let ended: Vec<_> = while_connected(stream::iter([Ok(1)]), connected.clone()).collect().await;
+        assert!(matches!(ended[..], [Ok(1)]), "{ended:?}");
+        drop(connection);
+        let closed: Vec<Result<u32, _>> = while_connected(stream::pending(), connected).collect().await;
+        assert!(matches!(closed[..], [Err(_)]), "{closed:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -132,13 +132,15 @@ async fn a_snapshot_that_is_not_read_times_out_and_is_sent_again() {
         soon("a proposal", node.propose(data.clone())).await.unwrap();
     }
     assert!(node.status().purged.is_some_and(|purged| purged.index > 50), "{:?}", node.status());
+    let term = node.leadership().borrow().term;
     cluster.at(slow).listener.deaf.store(1, Ordering::SeqCst);
     cluster.open(slow).await;
     let last = soon("a proposal", node.propose("last".into())).await.unwrap();
     applied(&cluster.node(slow), last.index).await;
     assert_eq!(cluster.at(slow).listener.deaf.load(Ordering::SeqCst), 0, "the first snapshot was read");
     let failures = node.metrics().peers[&slow].snapshots_sent.failures;
-    assert!(failures > 0 || cluster.leader().await != leader, "the first snapshot has not timed out");
+    let has_new_term = cluster.node(slow).leadership().borrow().term > term;
+    assert!(failures > 0 || has_new_term, "the first snapshot has not timed out");
     assert_eq!(cluster.data(slow).len(), cluster.data(leader).len());
     cluster.shutdown().await;
 }

@@ -84,6 +84,14 @@ impl Monitor {
         page.text
     }
 
+    /// Whether the store has a state that the source had after the start of this process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_saved(&self) -> bool {
+        let status = self.lock();
+        status.saved_revision > 0 && status.saved_time >= self.started
+    }
+
     fn lock(&self) -> MutexGuard<'_, Status> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,5 +1,7 @@
 //! `member list`, `add`, `remove`, `update` and `promote`.
 
+mod shrink;
+
 use api::MemberId;
 use api::etcdserverpb::MemberAddResponse;
 
@@ -13,7 +15,7 @@ pub(super) static COMMAND: Command = Command::new(
     "member",
     "<subcommand>",
     "Lists and changes the members of the cluster",
-    Action::Parent(&[&ADD, &LIST, &PROMOTE, &REMOVE, &UPDATE]),
+    Action::Parent(&[&ADD, &LIST, &PROMOTE, &REMOVE, &shrink::COMMAND, &UPDATE]),
 );
 
 const PEER_URLS: Flag = Flag::string("peer-urls", "", "peer URLs of the member, separated by commas");

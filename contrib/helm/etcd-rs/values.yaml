@@ -76,7 +76,7 @@ tls:
   rootSecret: ""
 
 auth:
-  # A secret with the password of root. A job sets that password and enables authentication, at each install and upgrade.
+  # A secret with the password of root. The members enable authentication before they serve, and each upgrade sets the password.
   rootPasswordSecret: ""
   rootPasswordKey: password
 
@@ -99,7 +99,7 @@ monitoring:
   # The labels by which your Prometheus selects both objects.
   labels: {}
 
-# Continuous backup: docs/backup.md.
+# Continuous backup: docs/backup.md. The voters get the key and the access to the bucket, too, because they restore it.
 backup:
   # Such as s3://bucket/prod. No backup runs without it.
   url: ""
@@ -119,12 +119,20 @@ backup:
   extraVolumes: []
   extraVolumeMounts: []
 
+# docs/disaster.md has the steps.
+restore:
+  # Replaces the data of the cluster: 1 with the newest point, 1@2026-12-24T09:15:00Z with that time, 1@empty with nothing.
+  # Each number runs once, so leave the value in place, and give the next request a higher number.
+  request: ""
+  # The backup of another cluster, which a request reads instead of backup.url. Nothing is written there.
+  from: ""
+  # Restores the newest point of backup.url without a request, if every voter is empty.
+  automatic: false
+
 repair:
   # Stops all members, and runs this one, such as NAME-voter-0, as a cluster of its own.
   member: ""
-  # Creates the volume of that member from the backup.
+  # The earlier form of restore.request=1, with its options.
   fromBackup: false
-  # Flags of `etcd-rs-ctl backup export`, such as --to-time=10m.
   exportFlags: []
-  # Is added to the restored revision. It must lead beyond every revision that a client has seen.
   bumpRevision: 1000000000

@@ -8,6 +8,17 @@ storageClassName: {{ quote . }}
 {{- end }}
 {{- end }}
 
+{{/* The bytes of a quantity. Kubernetes stores 1024Mi as 1Gi. */}}
+{{- define "etcd-rs.bytes" -}}
+{{- $unit := regexFind "[kKMGTP]i?$" . }}
+{{- $bytes := trimSuffix $unit . | float64 }}
+{{- range until (get (dict "K" 1 "M" 2 "G" 3 "T" 4 "P" 5) (trunc 1 $unit | upper) | int) }}
+{{- $bytes = mulf $bytes (ternary 1024 1000 (hasSuffix "i" $unit)) }}
+{{- end }}
+{{- if hasSuffix "m" . }}{{ $bytes = divf (trimSuffix "m" .) 1000 }}{{ end }}
+{{- int64 $bytes }}
+{{- end }}
+
 {{/*
 The pod of a member. Takes `root` and `group`, and `alone`: the name of a member that is repaired. The list of volumes is
 last, so that the caller can add to it.
@@ -20,6 +31,7 @@ last, so that the caller can add to it.
 {{- $scheme := include "etcd-rs.clientScheme" $root }}
 {{- $clientUrl := printf "%s://%s:2379" $scheme (include "etcd-rs.ownHost" $root) }}
 {{- $role := include "etcd-rs.ctlRole" $root }}
+{{- $password := ($values.auth).rootPasswordSecret }}
 {{- $certificates := ternary (list "peer") list $values.tls.enabled }}
 {{- if $role }}{{ $certificates = list "peer" "server" "client" $role | uniq }}{{ end -}}
 {{ include "etcd-rs.pod" $root }}
@@ -33,7 +45,7 @@ affinity:
           {{- include "etcd-rs.selector" $root | nindent 10 }}
           app.kubernetes.io/component: voter
 {{- end }}
-{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "serviceAccountName" }}
 {{- with get $group $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
@@ -54,6 +66,11 @@ containers:
   - --auto-join
   {{- if .alone }}
   - --force-new-cluster
+  {{- else if not $group.observer }}
+  {{- include "etcd-rs.restoreFlags" $root | indent 2 }}
+  {{- end }}
+  {{- if $password }}
+  - --auth-root-password-file=/etc/etcd-rs/root-password/{{ include "etcd-rs.passwordKey" $root }}
   {{- end }}
   {{- if $group.observer }}
   - --observer
@@ -118,12 +135,21 @@ containers:
   resources: {{ toJson $group.resources }}
   volumeMounts:
   - {name: data, mountPath: /var/lib/etcd-rs}
+  {{- if $password }}
+  - {name: root-password, mountPath: /etc/etcd-rs/root-password, readOnly: true}
+  {{- end }}
   {{- range $certificates }}
   - {name: {{ . }}, mountPath: /etc/etcd-rs/{{ . }}, readOnly: true}
   {{- end }}
   {{- include "etcd-rs.items" $group.extraVolumeMounts | nindent 2 }}
 volumes:
 {{- include "etcd-rs.items" $group.extraVolumes | nindent 0 }}
+{{- with $password }}
+- name: root-password
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 288 # 0440
+{{- end }}
 {{- range $certificates }}
 {{ include "etcd-rs.certificate" (list $root .) }}
 {{- end }}

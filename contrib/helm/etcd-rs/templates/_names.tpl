@@ -84,19 +84,29 @@ $(MEMBER).{{ include "etcd-rs.name" . }}-members.{{ include "etcd-rs.domain" . }
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $set) }}
 {{- fail (printf "%s cannot name a StatefulSet: choose a release name or a fullnameOverride that begins with a letter, has only lowercase letters, digits and hyphens, and has at most 51 characters together with the group" $set) }}
 {{- end }}
+{{- if and (not $group.observer) (or $.Values.backup.url ($.Values.restore).from) }}{{ include "etcd-rs.addBucket" (list $ $group) }}{{ end }}
 {{- $_ := set $groups $set $group }}
 {{- end }}
 {{- toYaml $groups }}
 {{- end }}
 
-{{/* The voters, in the format of --initial-cluster. */}}
 {{- define "etcd-rs.voters" -}}
-{{- $voters := list }}
-{{- range $set, $group := include "etcd-rs.groups" . | fromYaml }}
-{{- range $number := until (ternary 0 (int $group.replicas) $group.observer) }}
+{{ include "etcd-rs.memberList" (list . false) }}
+{{- end }}
+
+{{- define "etcd-rs.observers" -}}
+{{ include "etcd-rs.memberList" (list . true) }}
+{{- end }}
+
+{{/* Members in the format of --initial-cluster. Takes the root context, and whether they are the observers. */}}
+{{- define "etcd-rs.memberList" -}}
+{{- $root := first . }}
+{{- $members := list }}
+{{- range $set, $group := include "etcd-rs.groups" $root | fromYaml }}
+{{- range $number := until (ternary (int $group.replicas) 0 (eq $group.observer (last $))) }}
 {{- $name := printf "%s-%d" $set $number }}
-{{- $voters = append $voters (printf "%s=%s:2380" $name (include "etcd-rs.ownUrl" $ | replace "$(MEMBER)" $name)) }}
+{{- $members = append $members (printf "%s=%s:2380" $name (include "etcd-rs.ownUrl" $root | replace "$(MEMBER)" $name)) }}
 {{- end }}
 {{- end }}
-{{- join "," $voters }}
+{{- join "," $members }}
 {{- end }}

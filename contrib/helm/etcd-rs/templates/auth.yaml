@@ -35,8 +35,9 @@ spec:
   {{- end }}
 {{- end }}
 
-{{- if and (.Values.auth).rootPasswordSecret (not .Values.repair.member) }}
+{{- if and (.Values.auth).rootPasswordSecret (not (include "etcd-rs.repaired" .)) }}
 {{- $pod := include "etcd-rs.authPod" . }}
+# The members enable authentication. This job applies a changed password.
 # A hook would wait for the pods of a parent chart, which may wait for their login.
 apiVersion: batch/v1
 kind: Job

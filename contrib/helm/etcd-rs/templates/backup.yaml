@@ -1,6 +1,6 @@
 {{- $backup := .Values.backup }}
 {{- $role := include "etcd-rs.ctlRole" . }}
-{{- if and $backup.url (not .Values.repair.member) }}
+{{- if and $backup.url (not (include "etcd-rs.repaired" .)) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -16,6 +16,13 @@ spec:
   template:
     metadata:
       labels: {{ include "etcd-rs.podLabels" (list . (dict "app.kubernetes.io/component" "backup") $backup.podLabels) }}
+      annotations:
+        # A new pod makes `helm upgrade --wait` wait until the restored cluster is saved.
+        etcd-rs/request: {{ include "etcd-rs.requestNumber" . | quote }}
+        {{- if and (not $role) (.Values.auth).rootPasswordSecret }}
+        # A pod reads the password at its start, and any upgrade may come with a new one.
+        etcd-rs/revision: {{ quote .Release.Revision }}
+        {{- end }}
     spec:
       {{- include "etcd-rs.pod" . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
@@ -33,6 +40,10 @@ spec:
         - --key-file=/etc/etcd-rs/key/backup.key
         - --retention={{ $backup.retention }}
         - --listen-metrics=0.0.0.0:2381
+        {{- if and (not $role) (.Values.auth).rootPasswordSecret }}
+        # The first login waits for members that are starting.
+        - --dial-timeout=30s
+        {{- end }}
         {{- range $backup.flags }}
         - {{ quote . }}
         {{- end }}
@@ -43,6 +54,10 @@ spec:
         {{- end }}
         ports:
         - {name: metrics, containerPort: 2381}
+        readinessProbe:
+          httpGet: {path: /readyz, port: metrics}
+          periodSeconds: 5
+          timeoutSeconds: 15
         resources: {{ toJson $backup.resources }}
         volumeMounts:
         - {name: tmp, mountPath: /tmp}

@@ -11,6 +11,7 @@ metadata:
   labels: {{- include "etcd-rs.labels" . | nindent 4 }}
 data:
   voters: {{ include "etcd-rs.voters" . | required "a cluster needs a voter: set groups.voter.replicas" | quote }}
+  observers: {{ include "etcd-rs.observers" . | quote }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -25,15 +26,24 @@ spec:
       app.kubernetes.io/component: voter
 {{- range $set, $group := $groups }}
 {{- if $group.replicas }}
+{{- range lookup "apps/v1" "StatefulSet" $.Release.Namespace $set | dig "spec" "volumeClaimTemplates" list }}
+{{- $size := .spec.resources.requests.storage }}
+{{- if ne (include "etcd-rs.bytes" $size) (include "etcd-rs.bytes" $group.volumeSize) }}
+{{- fail (printf "Kubernetes cannot change volumeSize of %[1]s from %[2]s to %[3]s. Enlarge each claim with `kubectl --namespace %[4]s patch pvc data-%[1]s-0 --patch '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"%[3]s\"}}}}'`, run `kubectl --namespace %[4]s delete statefulset %[1]s --cascade=orphan`, and repeat this upgrade. The pods keep running" $set $size $group.volumeSize $.Release.Namespace) }}
+{{- end }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $set }}
   labels: {{- include "etcd-rs.labels" $ | nindent 4 }}
+  annotations:
+    etcd-rs/request: {{ include "etcd-rs.requestNumber" $ | quote }}
+    etcd-rs/checksum: {{ include "etcd-rs.checksum" $ | quote }}
 spec:
   serviceName: {{ include "etcd-rs.name" $ }}-members
-  replicas: {{ if $.Values.repair.member }}0{{ else }}{{ int $group.replicas }}{{ end }}
+  replicas: {{ if include "etcd-rs.repaired" $ }}0{{ else }}{{ int $group.replicas }}{{ end }}
   # A new cluster is founded only when all of its members run.
   podManagementPolicy: Parallel
   # Several StatefulSets of voters would restart a member each, at the same time.

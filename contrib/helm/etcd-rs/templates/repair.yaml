@@ -1,87 +1,38 @@
 {{/* A pod outside the StatefulSets, so that --force-new-cluster reaches one member and ends with the repair. */}}
 {{- $repair := .Values.repair }}
-{{- if $repair.member }}
+{{- if include "etcd-rs.repaired" . }}
 {{- if not (contains (print "," $repair.member "=") (print "," (include "etcd-rs.voters" .))) }}
 {{- fail (printf "repair.member is %q, which is not the pod of a voter, such as %s" $repair.member (include "etcd-rs.voters" . | splitList "=" | first)) }}
 {{- end }}
 {{- $group := get (include "etcd-rs.groups" . | fromYaml) (regexReplaceAll "-[0-9]+$" $repair.member "") }}
+{{- $name := print (include "etcd-rs.name" .) "-repair" }}
+{{- $checksum := include "etcd-rs.checksum" . }}
+{{- /* A pod cannot be changed, so a corrected repair takes the other one of two names. */}}
+{{- range $installed, $other := dict $name (print $name "-again") (print $name "-again") $name }}
+{{- with $pod := lookup "v1" "Pod" $.Release.Namespace $installed }}
+{{- if not .metadata.deletionTimestamp }}
+{{- $name = ternary $installed $other (eq $checksum (dig "metadata" "annotations" "etcd-rs/checksum" "" .)) }}
+{{- range .status.containerStatuses }}
+{{- if and .ready (eq .name "etcd-rs") (ne $pod.spec.hostname $repair.member) }}
+{{- fail (printf "%[1]s is a cluster of its own already, and %[2]s would become a second one. Continue with %[1]s, or first give %[1]s a new volume as docs/deployment.md says; its pod is %[3]s" $pod.spec.hostname $repair.member $installed) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ include "etcd-rs.name" . }}-repair
-  {{- $labels := merge dict ($group.podLabels | default dict) (.Values.backup.podLabels | default dict) }}
-  labels: {{ include "etcd-rs.podLabels" (list . (dict "app.kubernetes.io/component" "repair") $labels) }}
+  name: {{ $name }}
+  labels: {{ include "etcd-rs.podLabels" (list . (dict "app.kubernetes.io/component" "repair") $group.podLabels) }}
+  annotations:
+    etcd-rs/checksum: {{ quote $checksum }}
 spec:
   hostname: {{ $repair.member }}
   subdomain: {{ include "etcd-rs.name" . }}-members
   {{- include "etcd-rs.member" (dict "root" . "group" $group "alone" $repair.member) | nindent 2 }}
   - name: data
     persistentVolumeClaim: {claimName: data-{{ $repair.member }}}
-  {{- if $repair.fromBackup }}
-  - {name: tmp, emptyDir: {}}
-  {{- include "etcd-rs.backupKey" . | nindent 2 }}
-  {{- range .Values.backup.extraVolumes }}
-  {{- if not (has . ($group.extraVolumes | default list)) }}
-  - {{ toJson . }}
-  {{- end }}
-  {{- end }}
-  {{- with .Values.backup.serviceAccountName }}
-  serviceAccountName: {{ quote . }}
-  {{- end }}
-  initContainers:
-  - name: export
-    {{- include "etcd-rs.container" . | nindent 4 }}
-    command:
-    - etcd-rs-ctl
-    - backup
-    - export
-    - {{ include "etcd-rs.backupUrl" . }}
-    - /tmp/backup.db
-    - --key-file=/etc/etcd-rs/key/backup.key
-    {{- range $repair.exportFlags }}
-    - {{ quote . }}
-    {{- end }}
-    {{- with .Values.backup.extraEnv }}
-    env: {{ toJson . }}
-    {{- end }}
-    {{- with .Values.backup.envSecret }}
-    envFrom: [{secretRef: {name: {{ quote . }}}}]
-    {{- end }}
-    resources: {{ toJson $group.resources }}
-    volumeMounts:
-    - {name: tmp, mountPath: /tmp}
-    - {name: key, mountPath: /etc/etcd-rs/key, readOnly: true}
-    {{- include "etcd-rs.items" .Values.backup.extraVolumeMounts | nindent 4 }}
-  - name: restore
-    {{- include "etcd-rs.container" . | nindent 4 }}
-    {{- $url := include "etcd-rs.ownUrl" . | replace "$(MEMBER)" $repair.member }}
-    command:
-    - etcd-rs-utl
-    - snapshot
-    - restore
-    - /tmp/backup.db
-    - --data-dir=/var/lib/etcd-rs/data
-    - --name={{ $repair.member }}
-    - --initial-cluster={{ $repair.member }}={{ $url }}:2380
-    - --initial-advertise-peer-urls={{ $url }}:2380
-    # Clients must not see a revision twice.
-    - --bump-revision={{ int64 $repair.bumpRevision }}
-    - --mark-compacted
-    resources: {{ toJson $group.resources }}
-    volumeMounts:
-    - {name: tmp, mountPath: /tmp}
-    - {name: data, mountPath: /var/lib/etcd-rs}
----
-# The StatefulSet adopts this claim by its name. Helm refuses to create it if it exists, so no data is replaced.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: data-{{ $repair.member }}
-  labels: {{- include "etcd-rs.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
-spec: {{- include "etcd-rs.claim" $group | nindent 2 }}
-  {{- end }}
-{{- else if $repair.fromBackup }}
+{{- else if and $repair.fromBackup (not $repair.member) }}
 {{- fail "repair.fromBackup needs repair.member" }}
 {{- end }}

@@ -1,6 +1,7 @@
 //! The Helm chart: its pods run as processes through the procedures of docs/deployment.md.
 
 mod dependency;
+mod disaster;
 mod release;
 
 use std::collections::BTreeMap;
@@ -66,14 +67,7 @@ fn a_cluster_replaces_a_lost_volume_grows_and_shrinks() {
         let grown = members(&mut release).await;
         assert_eq!(grown.len(), 6);
 
-        for pod in added {
-            eventually("a removed member", async || {
-                // The member may have been removed although the command fails.
-                release.ctl(VOTERS[0], &format!("member remove {}", grown[pod]));
-                (!ctl(&release, VOTERS[0], "member list").await.contains(pod)).then_some(())
-            })
-            .await;
-        }
+        release.run_rollback_hook(&[observer]).await;
         assert!(release.upgrade(&[observer]).is_empty(), "no pod restarts");
         assert_eq!(members(&mut release).await, repaired);
     });
@@ -103,32 +97,6 @@ fn two_lost_volumes_wait_for_the_repair() {
 }
 
 #[test]
-fn a_release_is_restored_from_its_backup() {
-    run_alone(async {
-        let mut release = install(&["groups.voter.replicas=1"]).await;
-        let key = release.path("backup-key");
-        fs::create_dir(&key).unwrap();
-        ctl(&release, VOTERS[0], &format!("backup new-key {}/backup.key", key.display())).await;
-        let backup = "groups.voter.replicas=1,backup.url=s3://bucket,backup.keySecret=backup-key";
-        assert_eq!(release.upgrade(&[backup]), ["etcd-backup"]);
-        let location = release.path("bucket");
-        let verify = format!("backup verify {} --key-file={}/backup.key", location.display(), key.display());
-        ctl(&release, VOTERS[0], &verify).await;
-        assert!(release.get("etcd-backup", "/metrics").await.is_some());
-
-        release.uninstall();
-        fs::remove_dir_all(release.path("data-etcd-voter-0")).unwrap();
-        assert_eq!(
-            release.upgrade(&[backup, "repair.member=etcd-voter-0,repair.fromBackup=true"]),
-            VOTERS[..1]
-        );
-        release.ready().await;
-        release.upgrade(&[backup]);
-        assert_eq!(members(&mut release).await.len(), 1);
-    });
-}
-
-#[test]
 fn values_that_cannot_work_are_refused_with_the_reason() {
     for (value, reason) in [
         ("image.repository=", "set image.repository"),
@@ -137,8 +105,14 @@ fn values_that_cannot_work_are_refused_with_the_reason() {
         ("tls.enabled=true,tls.peerSecret=own", "set all of tls.peerSecret"),
         ("backup.url=s3://bucket", "set backup.keySecret"),
         ("backup.url=/backup,backup.keySecret=key", "a directory would end with its pod"),
+        ("restore.request=1", "a restore needs backup.url"),
+        ("restore.request=10m", "request"),
+        (
+            "backup.url=s3://prod,backup.keySecret=key,restore.from=s3://prod/",
+            "would write into restore.from",
+        ),
         ("repair.member=voter-1", "such as etcd-voter-0"),
-        ("repair.fromBackup=true", "needs repair.member"),
+        ("repair.fromBackup=true,backup.url=s3://prod,backup.keySecret=key", "needs repair.member"),
     ] {
         let error = render(&["tls.enabled=false", value]).unwrap_err();
         assert!(error.contains(reason), "{value}: {error}");

@@ -5,10 +5,10 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use e2e::run_alone;
+use e2e::{eventually, run_alone};
 use serde_json::{Value, json};
 
-use super::release::{Release, render, render_chart};
+use super::release::{Release, is_hook, render, render_chart};
 use super::{VOTERS, ctl, members};
 use crate::{contrib_file, e2e};
 
@@ -30,8 +30,11 @@ fn a_dependency_leaves_its_parent_the_name_and_keeps_its_volumes() {
         ("shop", "fullnameOverride=store", "store", "store"),
     ] {
         let objects = render_chart(parent.path(), release, &[common, &format!("etcd-rs.{value}")]).unwrap();
-        let names: BTreeSet<_> =
-            objects.iter().map(|object| object["metadata"]["name"].as_str().unwrap()).collect();
+        let names: BTreeSet<_> = objects
+            .iter()
+            .filter(|object| !is_hook(object))
+            .map(|object| object["metadata"]["name"].as_str().unwrap())
+            .collect();
         let others = ["members", "observers", "voter"].map(|suffix| format!("{name}-{suffix}"));
         assert_eq!(names, others.iter().map(String::as_str).chain([service]).collect(), "{release} {value}");
     }
@@ -55,7 +58,7 @@ fn further_labels_variables_and_volumes_change_nothing_immutable() {
         for field in ["selector", "volumeClaimTemplates"] {
             assert_eq!(new["spec"][field], old["spec"][field]);
         }
-        let Some(pod) = new["spec"].get("template") else { continue };
+        let Some(pod) = new["spec"].get("template").filter(|_| !is_hook(&new)) else { continue };
         let (labels, container) = (&pod["metadata"]["labels"], &pod["spec"]["containers"][0]);
         assert_eq!([&labels["team"], &labels["tier"]], ["a", "db"]);
         for list in [&container["env"], &container["volumeMounts"], &pod["spec"]["volumes"]] {
@@ -100,7 +103,11 @@ fn log_in(release: &Release, scheme: &str, password: &str) -> Option<String> {
 fn a_json_client_logs_in_with_the_password_of_the_secret() {
     run_alone(async {
         let (mut release, values) = (Release::new(), "groups.voter.replicas=1");
-        upgrade_with_password(&mut release, values, "first").await;
+        fs::create_dir(release.path("login")).unwrap();
+        fs::write(release.path("login/password"), "first").unwrap();
+        release.upgrade(&["auth.rootPasswordSecret=login", values]);
+        // The member needs no job to enable authentication.
+        eventually("a ready member", async || release.get(VOTERS[0], "/readyz").await).await;
         let token = log_in(&release, "https", "first").unwrap();
         upgrade_with_password(&mut release, values, "first").await;
         let users = |token| call(&release, "https", "user/list", token, &json!({}))["users"].clone();

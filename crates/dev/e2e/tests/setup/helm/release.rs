@@ -45,6 +45,17 @@ pub(super) fn render_chart(chart: &Path, release: &str, values: &[&str]) -> Resu
     Ok(serde_saphyr::from_multiple(&String::from_utf8(output.stdout).unwrap()).unwrap())
 }
 
+pub(super) fn is_hook(object: &Value) -> bool {
+    object["metadata"]["annotations"]["helm.sh/hook"].is_string()
+}
+
+/// The spec of a pod with its annotations, whose change restarts the pod, too.
+fn annotated(template: &Value) -> Value {
+    let mut spec = template["spec"].clone();
+    spec["annotations"] = template["metadata"]["annotations"].clone();
+    spec
+}
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
@@ -102,6 +113,11 @@ impl Release {
 
     /// `helm upgrade --install`. Returns the pods that it has started or restarted.
     pub(super) fn upgrade(&mut self, values: &[&str]) -> Vec<String> {
+        self.upgrade_except(values, &[])
+    }
+
+    /// An upgrade that has not reached the pods `late` yet.
+    pub(super) fn upgrade_except(&mut self, values: &[&str], late: &[&str]) -> Vec<String> {
         // `helm template` cannot look up the secrets of the first installation.
         let kept = [
             "tls.peerSecret=etcd-peer,tls.serverSecret=etcd-server,tls.clientSecret=etcd-client",
@@ -124,22 +140,34 @@ impl Release {
                     let numbers = 0..spec["replicas"].as_u64().unwrap();
                     wanted.extend(numbers.map(|number| (format!("{name}-{number}"), template.clone())));
                 }
-                "Deployment" => _ = wanted.insert(name.to_owned(), template.clone()),
-                "Job" => self.job = Some(template.clone()),
+                "Deployment" => _ = wanted.insert(name.to_owned(), annotated(&spec["template"])),
+                "Job" if !is_hook(&object) => self.job = Some(template.clone()),
                 "Pod" => _ = wanted.insert(text(&spec["hostname"]).to_owned(), spec.clone()),
                 _ => {}
             }
         }
-        self.pods.retain(|name, pod| wanted.get(name) == Some(&pod.spec));
-        wanted.retain(|name, _| !self.pods.contains_key(name));
+        self.pods.retain(|name, pod| late.contains(&&**name) || wanted.get(name) == Some(&pod.spec));
+        wanted.retain(|name, _| !late.contains(&&**name) && !self.pods.contains_key(name));
         for (name, spec) in &wanted {
-            for container in items(&spec["initContainers"]) {
-                let output = self.command(name, spec, container, &container["command"]).output().unwrap();
-                assert!(output.status.success(), "{output:?}");
-            }
             self.start(name, spec.clone());
         }
         wanted.into_keys().collect()
+    }
+
+    /// What `helm rollback` does before it applies a revision with these values.
+    pub(super) async fn run_rollback_hook(&self, values: &[&str]) {
+        let hook = render(values).unwrap().into_iter().find(is_hook).unwrap();
+        self.run_job(&hook["spec"]["template"]["spec"]).await;
+    }
+
+    async fn run_job(&self, spec: &Value) {
+        let container = &spec["containers"][0];
+        let mut job = self.command("etcd-auth", spec, container, &container["command"]);
+        eventually("the job", async || job.output().unwrap().status.success().then_some(())).await;
+    }
+
+    pub(super) fn stop(&mut self, pod: &str) {
+        self.pods.remove(pod);
     }
 
     /// `helm uninstall`, which keeps volumes and secrets.
@@ -233,10 +261,16 @@ impl Release {
         if response.status == 200 { Some(response.body().await) } else { None }
     }
 
-    /// Whether a probe of a pod succeeds. The pod must not have ended.
+    /// Whether a probe of a pod succeeds. A member must not have ended.
     pub(super) async fn probe(&mut self, name: &str, probe: &str) -> bool {
         let pod = self.pods.get_mut(name).unwrap();
-        assert_eq!(pod.process.try_wait().unwrap(), None, "{name} has ended");
+        if let Some(status) = pod.process.try_wait().unwrap() {
+            // The backup ends if its first login fails, and Kubernetes restarts it.
+            assert_eq!(name, "etcd-backup", "the pod has ended with {status}");
+            let spec = pod.spec.clone();
+            self.start(name, spec);
+            return false;
+        }
         let Some(path) = pod.spec["containers"][0][probe]["httpGet"]["path"].as_str() else { return true };
         let path = path.to_owned();
         self.get(name, &path).await.is_some()
@@ -248,9 +282,7 @@ impl Release {
             eventually(&name, async || self.probe(&name, "readinessProbe").await.then_some(())).await;
         }
         if let Some(spec) = self.job.take() {
-            let container = &spec["containers"][0];
-            let mut job = self.command("etcd-auth", &spec, container, &container["command"]);
-            eventually("the job", async || job.output().unwrap().status.success().then_some(())).await;
+            self.run_job(&spec).await;
         }
     }
 

@@ -1,0 +1,179 @@
+//! The members restore their backup as docs/disaster.md says, and leave it alone in the harmless situations.
+
+use std::fs;
+use std::process::Command;
+
+use e2e::{eventually, programs, run_alone};
+use serde_json::Value;
+
+use super::release::Release;
+use super::{VOTERS, ctl, members};
+use crate::e2e;
+
+const BACKUP: &str = "backup.url=s3://bucket,backup.keySecret=backup-key,backup.flags={--interval=200ms}";
+/// A sole voter holds no election, so a short timeout only shortens the founding.
+const SINGLE: &str =
+    "tls.enabled=false,groups.voter.replicas=1,member.flags={--heartbeat-interval=20,--election-timeout=200}";
+
+/// Installs a release with an empty bucket, and waits until `color` is saved as `blue`.
+async fn install(values: &str) -> Release {
+    let mut release = Release::new();
+    for directory in ["backup-key", "bucket", "login"] {
+        fs::create_dir(release.path(directory)).unwrap();
+    }
+    fs::write(release.path("login/password"), "first").unwrap();
+    let key = release.path("backup-key/backup.key");
+    assert!(
+        Command::new(&programs().ctl).args(["backup", "new-key"]).arg(key).output().unwrap().status.success()
+    );
+    release.upgrade(&[BACKUP, values]);
+    release.ready().await;
+    save(&release, "blue").await;
+    release
+}
+
+/// The cluster id and the revision.
+async fn position(release: &Release) -> [u64; 2] {
+    let response: Value = serde_json::from_str(&ctl(release, VOTERS[0], "get color -w json").await).unwrap();
+    ["cluster_id", "revision"].map(|field| response["header"][field].as_u64().unwrap())
+}
+
+/// Writes `color`, and returns its revision once the backup has it.
+async fn save(release: &Release, color: &str) -> u64 {
+    ctl(release, VOTERS[0], &format!("put color {color}")).await;
+    let [_, revision] = position(release).await;
+    let line = format!("etcd_rs_backup_revision {revision}\n");
+    eventually(&line, async || {
+        release.get("etcd-backup", "/metrics").await.filter(|page| page.contains(&line))
+    })
+    .await;
+    revision
+}
+
+async fn color(release: &mut Release) -> String {
+    release.ready().await;
+    ctl(release, VOTERS[0], "get color --print-value-only").await.trim_end().to_owned()
+}
+
+async fn waits(release: &mut Release, pod: &str, reason: &str) {
+    eventually(reason, async || release.log(pod).contains(reason).then_some(())).await;
+    assert!(release.probe(pod, "livenessProbe").await);
+    assert!(!release.probe(pod, "readinessProbe").await);
+}
+
+/// Regression: the members founded an empty cluster without a password.
+#[test]
+fn empty_members_wait_for_a_request_and_come_back_with_their_users() {
+    run_alone(async {
+        // Without TLS, a cluster with authentication admits only its founders.
+        let values = "tls.enabled=false,auth.rootPasswordSecret=login";
+        let mut release = install(values).await;
+        release.lose_volumes(&VOTERS);
+        for pod in VOTERS {
+            waits(&mut release, pod, "--set restore.request=1@empty").await;
+        }
+        fs::write(release.path("login/password"), "second").unwrap();
+        release.upgrade(&[BACKUP, values, "restore.request=1"]);
+        assert_eq!(members(&mut release).await.len(), 3);
+        assert!(save(&release, "green").await > 1_000_000_000);
+    });
+}
+
+/// Regression: two old volumes formed a second cluster beside the restored one.
+#[test]
+fn a_restore_waits_for_every_old_member_and_a_new_volume_needs_no_bucket() {
+    run_alone(async {
+        let mut release = install("groups.voter.replicas=3").await;
+        let request = format!("restore.request=1@to-revision={}", position(&release).await[1]);
+        save(&release, "red").await;
+        release.upgrade_except(&[BACKUP, &request], &VOTERS[1..]);
+        waits(&mut release, VOTERS[0], "still runs with the old data").await;
+        release.upgrade(&[BACKUP, &request]);
+        assert_eq!(members(&mut release).await.len(), 3);
+        for pod in VOTERS {
+            assert!(release.path(&format!("data-{pod}/data/member.before-restore-1/state")).exists());
+        }
+
+        let restored = position(&release).await;
+        release.stop("etcd-backup");
+        fs::rename(release.path("bucket"), release.path("unreachable")).unwrap();
+        release.lose_volumes(&VOTERS[..1]);
+        release.ready().await;
+        release.uninstall();
+        release.upgrade_except(&[BACKUP, &request], &["etcd-backup"]);
+        release.ready().await;
+        assert_eq!(position(&release).await, restored);
+        release.lose_volumes(&VOTERS);
+        waits(&mut release, VOTERS[0], "cannot list the backup").await;
+    });
+}
+
+#[test]
+fn a_request_can_be_taken_back_or_corrected_and_runs_once() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        let request = |release: &mut Release, request: &str| {
+            release.upgrade(&[BACKUP, SINGLE, &format!("restore.request={request}")]);
+        };
+        let [old, blue] = position(&release).await;
+        request(&mut release, "1@2001-01-01T00:00:00Z");
+        waits(&mut release, VOTERS[0], "The data of this member is unchanged").await;
+        request(&mut release, "");
+        release.ready().await;
+        assert_eq!(position(&release).await[0], old);
+
+        save(&release, "red").await;
+        request(&mut release, "1");
+        assert_eq!(color(&mut release).await, "red");
+        let seen = save(&release, "green").await;
+        let earlier = format!("2@to-revision={blue}");
+        request(&mut release, &earlier);
+        assert_eq!(color(&mut release).await, "blue");
+        assert!(position(&release).await[1] > seen);
+
+        save(&release, "white").await;
+        let restored = position(&release).await;
+        for rolled_back in ["1", &earlier] {
+            request(&mut release, rolled_back);
+            release.ready().await;
+            assert_eq!(position(&release).await, restored);
+        }
+        release.lose_volumes(&VOTERS[..1]);
+        waits(&mut release, VOTERS[0], "request 2 is done already").await;
+        request(&mut release, &format!("{earlier},restore.automatic=true"));
+        assert_eq!(color(&mut release).await, "white");
+        request(&mut release, "3@empty");
+        assert_eq!(color(&mut release).await, "");
+    });
+}
+
+#[test]
+fn a_copy_does_not_write_into_the_backup_that_it_restores() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        release.stop("etcd-backup");
+        let list = format!("backup list {} -w json", release.path("bucket").display());
+        let before = ctl(&release, VOTERS[0], &list).await;
+        release.lose_volumes(&VOTERS[..1]);
+        release.upgrade(&[
+            BACKUP,
+            SINGLE,
+            "backup.url=s3://staging,restore.from=s3://bucket,restore.request=1",
+        ]);
+        assert_eq!(color(&mut release).await, "blue");
+        save(&release, "green").await;
+        assert_eq!(ctl(&release, VOTERS[0], &list).await, before);
+    });
+}
+
+#[test]
+fn the_earlier_values_for_a_restore_still_work() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        let flags = format!("repair.exportFlags={{--to-revision={}}}", position(&release).await[1]);
+        save(&release, "red").await;
+        release.lose_volumes(&VOTERS[..1]);
+        release.upgrade(&[BACKUP, SINGLE, "repair.member=etcd-voter-0,repair.fromBackup=true", &flags]);
+        assert_eq!(color(&mut release).await, "blue");
+    });
+}

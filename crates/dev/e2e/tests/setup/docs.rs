@@ -233,6 +233,7 @@ pages! {
     configuration_commands_work: "docs/configuration.md"
     console_commands_work: "docs/console.md"
     deployment_commands_work: "docs/deployment.md"
+    disaster_commands_work: "docs/disaster.md"
     embedding_commands_work: "docs/embedding.md"
     extensions_commands_work: "docs/extensions.md"
     formats_commands_work: "docs/formats.md"

@@ -5,6 +5,7 @@ mod environment;
 mod memory_limit;
 mod peer_log;
 mod program;
+mod root_password;
 mod running_member;
 mod start;
 pub(crate) mod systemd;

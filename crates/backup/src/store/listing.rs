@@ -52,6 +52,15 @@ impl Store {
         Ok(builder.finish())
     }
 
+    /// The cluster id of each chain.
+    ///
+    /// # Errors
+    /// The store cannot be listed.
+    #[doc(hidden)]
+    pub async fn clusters(&self) -> Result<Vec<u64>> {
+        Ok(self.chains().await?.iter().map(|chain| chain.cluster).collect())
+    }
+
     /// The chains, without a look at their objects.
     pub(crate) async fn chains(&self) -> Result<Vec<ChainId>> {
         if let Some(directory) = self.directory.clone() {

@@ -70,19 +70,23 @@ pub struct Origin {
     pub joined: bool,
     /// The members according to the flags or the running cluster.
     pub members: Vec<MemberRecord>,
+    /// The ids of the empty members that wait to join, if this member has restored the cluster for them.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invited: Vec<u64>,
 }
 
 impl Origin {
     /// The origin of an initial member of a new cluster.
     #[must_use]
     pub const fn founded(members: Vec<MemberRecord>) -> Self {
-        Self { joined: false, members }
+        Self { joined: false, members, invited: Vec::new() }
     }
 
     /// The origin of a member that joins a running cluster.
     #[must_use]
     pub const fn joined(members: Vec<MemberRecord>) -> Self {
-        Self { joined: true, members }
+        Self { joined: true, members, invited: Vec::new() }
     }
 
     /// The initial members for the log; none if this member joined an existing cluster.
@@ -407,7 +411,7 @@ mod tests {
         assert_eq!(data_dir.identity().unwrap(), None);
         let identity = Identity { member_id: MemberId::new(1), cluster_id: ClusterId::new(0xab) };
         let member = MemberRecord { id: 1, name: "a".to_owned(), ..MemberRecord::default() };
-        let origin = Origin { joined: true, members: vec![member] };
+        let origin = Origin::joined(vec![member]);
         data_dir.remember(identity, &origin).unwrap();
         assert_eq!(data_dir.identity().unwrap(), Some(identity));
         assert_eq!(data_dir.origin().unwrap(), origin);

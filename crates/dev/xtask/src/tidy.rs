@@ -78,6 +78,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "api",
             "auth",
             "backend",
+            "backup",
             "boltdb",
             "changes",
             "client",

@@ -6,6 +6,7 @@
 //!                                  └► srv, registry: members from DNS, or from a discovery cluster
 //! no data, state "existing" ─► initial_cluster ─► join ─────► ids from the running cluster
 //! no data, --auto-join ──────► initial_cluster ─► auto_join ► a random id, in a new or a running cluster
+//!                                                   └► restorer: the new cluster has the data of the backup
 //! ```
 //!
 //! A new cluster is refused if the other initial members already know this member: then it has lost its data.
@@ -19,6 +20,7 @@ mod join;
 mod registry;
 mod remote;
 mod resolve;
+mod restorer;
 mod srv;
 
 use ::migrate::{DataDir, MemberRecord, Origin};
@@ -27,6 +29,7 @@ use host::Host;
 use raftlog::Dial;
 
 pub(crate) use initial_cluster::InitialCluster;
+pub(crate) use restorer::Restorer;
 
 use crate::cluster::peer::PeerPort;
 use crate::config::{ClusterState, Config};
@@ -44,6 +47,7 @@ pub(crate) async fn identity(
     host: Host,
     dial: &dyn Dial,
     peers: &PeerPort,
+    restorer: Restorer<'_>,
 ) -> Result<(Identity, Origin)> {
     if let Some(identity) = data_dir.identity()? {
         if config.discovery.registry.is_set() {
@@ -52,10 +56,13 @@ pub(crate) async fn identity(
             );
         }
         auto_join::JoiningFile::remove(data_dir)?;
+        restorer::place_state(data_dir, identity.cluster_id)?;
         return Ok((identity, data_dir.origin()?));
     }
     let (identity, origin) = match config.initial_cluster_state {
-        _ if config.auto_join => auto_join::identity(config, data_dir, host, dial, peers.empty()).await?,
+        _ if config.auto_join => {
+            auto_join::identity(config, data_dir, host, dial, peers.empty(), restorer).await?
+        }
         ClusterState::New if config.observer => {
             return Err(Error::config(
                 "an observer cannot found a cluster: start it with --auto-join, or with \
@@ -70,6 +77,7 @@ pub(crate) async fn identity(
     }
     data_dir.remember(identity, &origin)?;
     auto_join::JoiningFile::remove(data_dir)?;
+    restorer::place_state(data_dir, identity.cluster_id)?;
     Ok((identity, origin))
 }
 

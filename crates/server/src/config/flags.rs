@@ -24,6 +24,7 @@ mod monitoring;
 mod notices;
 #[cfg(test)]
 mod reference;
+mod restore;
 mod standby;
 mod startup;
 mod table;

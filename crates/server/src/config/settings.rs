@@ -1,5 +1,7 @@
 //! All settings of a member. The released [`Config`] can get no further field, so new settings go here.
 
+use std::path::PathBuf;
+
 use super::Config;
 
 /// A field for each flag, for [`Server::start_with`](crate::Server::start_with).
@@ -20,6 +22,20 @@ pub struct Settings {
     pub peer_skip_url_verification: bool,
     /// The memory of the whole member. The default is the cgroup's limit, or the machine's memory.
     pub memory_limit_bytes: Option<usize>,
+    /// A file with the password of root, with which the member enables authentication before it serves clients.
+    pub auth_root_password_file: Option<PathBuf>,
+    /// The location of the continuous backup of this cluster. Reading a backup needs the feature `program`.
+    pub backup_location: String,
+    /// The file with the keys of the backup.
+    pub backup_key_file: Option<PathBuf>,
+    /// Asks once for a restore, as `--restore-request` does.
+    pub restore_request: String,
+    /// The backup that a request reads instead of `backup_location`.
+    pub restore_from: String,
+    /// Whether the listed members restore the backup without a request if all of them are empty.
+    pub auto_restore: bool,
+    /// The command that a waiting member logs. `{}` stands for the request.
+    pub restore_hint: String,
     /// Whether flags have set these fields of `config`, perhaps to their default values.
     pub(crate) has_cache_bytes: bool,
     pub(crate) has_answer_bytes: bool,

@@ -16,6 +16,7 @@ use backend::{Backend, DiskBackend, Size};
 use raftlog::{Dial, MemoryLog, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::root_password::RootPassword;
 use super::running_member::{GONE, RunningMember, Threads, first_failure, reason};
 use super::tasks::Tasks;
 use super::{Environment, Server, check_files, memory_limit};
@@ -158,6 +159,8 @@ async fn open(
 ) -> Result<(RunningMember, Starting)> {
     let config = Arc::new(settings.config.clone());
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
+    let mut restorer = bootstrap::Restorer::new(settings, host)?;
+    Box::pin(restorer.retire_old_data(&*dial)).await?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let mut data_dir = open_dir(&config.data_dir)?;
     let mut state_size = Size::default();
@@ -179,7 +182,7 @@ async fn open(
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
     let (identity, origin) =
-        Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers)).await?;
+        Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers, restorer)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
     let limit = if host.is_simulated() { None } else { memory_limit::of_process() };
@@ -263,6 +266,9 @@ async fn open_log(
     let peer_handler = PeerHandler::new(Arc::clone(&member));
     let mut log = log_config(&config, &data_dir, &member);
     log.bootstrap = origin.founders();
+    let is_founding = log.bootstrap.len() == 1 && !data_dir.has_had_log();
+    let root_password =
+        settings.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
     if !log.bootstrap.is_empty() {
         member.life.found();
     }
@@ -310,7 +316,7 @@ async fn open_log(
         member: Arc::clone(&member),
         node: node.clone(),
         log: node.peer_service(),
-        join_handler: JoinHandler::new(&config, Arc::clone(&membership), dial),
+        join_handler: JoinHandler::new(&config, Arc::clone(&membership), dial, origin.invited),
         replayed: node.status().committed.map(|committed| committed.index),
         initial: origin.members,
         request_timeout: config.request_timeout(),
@@ -344,7 +350,7 @@ async fn open_log(
     let joined = Joined { config, member, node, membership, peer_client, memory };
     let serving =
         Serving { clients, in_process: Listener::in_process(accepted), connections_max, stop, alive };
-    Ok((server, Starting { joined, founders, initialized, hub, compactor, serving }))
+    Ok((server, Starting { joined, founders, initialized, root_password, hub, compactor, serving }))
 }
 
 fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raftlog::Config {
@@ -404,6 +410,7 @@ pub(super) struct Starting {
     founders: Vec<Member>,
     /// Whether the data directory was used before.
     initialized: bool,
+    root_password: Option<RootPassword>,
     hub: ::watch::Hub,
     compactor: Worker,
     serving: Serving,
@@ -441,7 +448,7 @@ impl Starting {
         metrics: oneshot::Receiver<Vec<Listener>>,
         source_dialer: SourceDialer,
     ) -> Result<()> {
-        let Self { joined, founders, initialized, hub, compactor, serving } = self;
+        let Self { joined, founders, initialized, root_password, hub, compactor, serving } = self;
         joined.start_threads(server, hub, compactor)?;
         let Serving { clients, in_process, connections_max, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
@@ -455,6 +462,9 @@ impl Starting {
         }
         joined.get_ready(server, founders, initialized).await?;
         joined.check_role().await?;
+        if let Some(root_password) = root_password {
+            Box::pin(root_password.enforce(&joined.member)).await?;
+        }
         joined.start_tasks(server)?;
         server.tasks.spawn_finite("standby", Arc::clone(&grpc_server.standby).run());
         server.tasks.spawn_finite("v2 expiry", services::expire_directories(Arc::clone(&grpc_server)));

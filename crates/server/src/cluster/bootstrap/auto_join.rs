@@ -51,7 +51,7 @@ use raftlog::Dial;
 pub(super) use self::joining_file::JoiningFile;
 use super::initial_cluster::cluster_id;
 use super::remote::{self, RemoteCluster};
-use super::{InitialCluster, join, served_by_etcd};
+use super::{InitialCluster, Restorer, join, served_by_etcd};
 use crate::cluster::ids::id_of;
 use crate::cluster::join_call::{self, EmptyMember, JoinRequest};
 use crate::cluster::peer::EmptyPort;
@@ -99,6 +99,7 @@ struct Newcomer<'a> {
     listed: InitialCluster,
     urls: Vec<Url>,
     stored: JoiningFile,
+    restorer: Restorer<'a>,
 }
 
 /// Waits until this member has a place in a cluster.
@@ -111,13 +112,17 @@ pub(super) async fn identity(
     host: Host,
     dial: &dyn Dial,
     port: &EmptyPort,
+    restorer: Restorer<'_>,
 ) -> Result<(Identity, Origin)> {
     let listed = InitialCluster::listed(config).await?;
     let urls = own_urls(config, &listed).await?;
-    let drawn = || JoiningFile { id: life::random(host), unlisted: BTreeSet::new() };
-    let stored = JoiningFile::read(data_dir)?.unwrap_or_else(drawn);
+    let drawn = || JoiningFile { id: life::random(host), unlisted: BTreeSet::new(), request: 0 };
+    let mut stored = JoiningFile::read(data_dir)?.unwrap_or_else(drawn);
+    if stored.request < restorer.number() {
+        (stored.request, stored.unlisted) = (restorer.number(), BTreeSet::new());
+    }
     stored.write(data_dir)?;
-    let mut newcomer = Newcomer { config, data_dir, host, dial, port, listed, urls, stored };
+    let mut newcomer = Newcomer { config, data_dir, host, dial, port, listed, urls, stored, restorer };
     newcomer.report(None);
     let (mut logged, mut repeats) = (String::new(), 0);
     loop {
@@ -196,9 +201,17 @@ impl Newcomer<'_> {
             })
             .collect();
         if clusters.is_empty() {
-            return Ok(self.found(&listed));
+            return Ok(Box::pin(self.found(&listed)).await);
         }
         self.report(None);
+        let (replaced, clusters): (Vec<_>, Vec<_>) =
+            clusters.into_iter().partition(|(_, cluster)| self.restorer.replaces(cluster.id));
+        if clusters.is_empty() {
+            return Ok(Round::Refused(format!(
+                "the member at {} still runs with the old data; restart it with the same restore request",
+                replaced[0].0
+            )));
+        }
         self.join(&clusters).await
     }
 
@@ -224,23 +237,39 @@ impl Newcomer<'_> {
     }
 
     /// Takes a step towards a new cluster, after a round that found none.
-    fn found(&self, others: &[(String, Responder)]) -> Round {
-        let members = self.founders(others);
-        let view = members.as_ref().ok().map(|members| view(members, &self.config.initial_cluster_token));
+    async fn found(&mut self, others: &[(String, Responder)]) -> Round {
+        let founding = match self.founders(others) {
+            Ok(members) => self.restorer.plan().await.map(|plan| (members, plan)),
+            Err(reason) => Err(reason),
+        };
+        let mut token = self.config.initial_cluster_token.clone();
+        if let Ok((_, Some(_))) = founding {
+            token.extend([" restore ", self.restorer.request_text()]);
+        }
+        let view = founding.as_ref().ok().map(|(members, _)| view(members, &token));
         self.report(view);
-        let members = match members {
-            Ok(members) => members,
+        let (members, plan) = match founding {
+            Ok(founding) => founding,
             Err(reason) => return Round::Waiting(reason),
         };
         let differs = |found: &Responder| !matches!(found, Responder::Empty(empty) if empty.view == view);
         if let Some((name, _)) = others.iter().find(|(_, found)| differs(found)) {
             return Round::Waiting(format!(
                 "{name} is not ready to found a cluster; its log says why. All listed members need the same \
-                 --initial-cluster and --initial-cluster-token"
+                 --initial-cluster and --initial-cluster-token, and the same flags for a restore"
             ));
         }
         if let Some((first, _)) = others.first().filter(|(first, _)| *first < self.config.name) {
             return Round::Waiting(format!("{first} is about to found the cluster"));
+        }
+        if let Some(plan) = plan {
+            return match self.restorer.found(&plan, self.data_dir, self.stored.id, members).await {
+                Ok((identity, origin)) => Round::Done(identity, origin),
+                Err(error) => {
+                    self.restorer.back_off(&error.to_string()).await;
+                    Round::Waiting("the restore has failed".to_owned())
+                }
+            };
         }
         tracing::info!("all listed members are new; founding a cluster");
         Round::Done(
@@ -379,7 +408,8 @@ impl Newcomer<'_> {
             members.iter().map(|urls| join_call::ask_to_join(dial, urls, &request, timeout)).collect();
         let mut reason = format!(
             "cluster {cluster} has no leader that responds. A majority of its voters must run with their data; see \
-             docs/recovery.md"
+             docs/recovery.md{}",
+            self.restorer.advice(cluster)
         );
         while let Some(response) = responses.next().await {
             match response {

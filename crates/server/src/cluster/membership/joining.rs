@@ -56,14 +56,21 @@ pub(crate) struct JoinHandler {
     token: String,
     /// Whether every caller of the peer port has shown a certificate.
     verifies_peers: bool,
+    /// The ids of the members that have founded a restored cluster with this one. They need no `member add`.
+    invited: Vec<u64>,
 }
 
 impl JoinHandler {
-    pub(crate) fn new(config: &Config, membership: Arc<Membership>, dial: Arc<dyn Dial>) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        membership: Arc<Membership>,
+        dial: Arc<dyn Dial>,
+        invited: Vec<u64>,
+    ) -> Self {
         let is_tls = |url: &String| Url::parse(url).is_ok_and(|url| url.scheme().is_tls());
         let verifies_peers =
             config.peer_tls.settings.verifies_clients() && config.listen_peer_urls.iter().all(is_tls);
-        Self { membership, dial, token: config.initial_cluster_token.clone(), verifies_peers }
+        Self { membership, dial, token: config.initial_cluster_token.clone(), verifies_peers, invited }
     }
 
     /// Returns when the cluster has the member.
@@ -87,7 +94,7 @@ impl JoinHandler {
         if cluster.members.contains_key(&new.id) {
             return Ok(());
         }
-        let needs_root = member.users.enabled() && !self.verifies_peers;
+        let needs_root = member.users.enabled() && !self.verifies_peers && !self.invited.contains(&new.id);
         let old = predecessor(&cluster, &new, &request.name, needs_root)?;
         // Only a response at a URL of the old member shows that it is gone.
         let old_urls = old.and_then(|old| cluster.members.get(&old)).map(|old| peer_urls(&old.peer_ur_ls));

@@ -141,6 +141,7 @@ pub(super) const SECTIONS: &[(&str, &[Flag])] = &[
     ("Member", super::member::FLAGS),
     ("Clustering", super::clustering::FLAGS),
     ("Discovery of the initial members", super::discovery::FLAGS),
+    ("Restore from a continuous backup", super::restore::FLAGS),
     ("Standby", super::standby::FLAGS),
     ("Security", super::tls::FLAGS),
     ("Authentication", super::auth::FLAGS),

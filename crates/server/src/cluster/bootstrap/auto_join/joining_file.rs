@@ -17,6 +17,9 @@ pub(crate) struct JoiningFile {
     pub(super) id: u64,
     /// The peer URLs of a cluster that the member has seen, as far as `--initial-cluster` lacks them.
     pub(super) unlisted: BTreeSet<String>,
+    /// The number of the last restore request. A new request gives up the cluster of `unlisted`.
+    #[serde(default)]
+    pub(super) request: u64,
 }
 
 fn path(data_dir: &DataDir) -> PathBuf {

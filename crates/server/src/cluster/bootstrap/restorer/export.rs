@@ -1,0 +1,95 @@
+//! Reads a continuous backup. The clients of the clouds are large, so only the feature `program` includes them.
+
+#![cfg_attr(not(feature = "program"), allow(unused, clippy::unused_async, reason = "each call only fails"))]
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[cfg(feature = "program")]
+use backup::{Backup, Keys, RestoreOptions, Store, Target, times};
+
+use super::RestorePlan;
+use crate::config::Settings;
+
+#[cfg(not(feature = "program"))]
+const UNSUPPORTED: &str = "reading a backup needs the feature `program` of etcd-rs-server";
+
+/// A point of a backup, as a snapshot.
+pub(super) struct Exported {
+    pub(super) snapshot: PathBuf,
+    /// The point in words.
+    pub(super) point: String,
+    /// The distance to the highest revision that clients are known to have seen.
+    pub(super) revisions_behind: i64,
+}
+
+/// The ids of the clusters that were saved to a location.
+pub(super) async fn clusters(location: &str) -> Result<Vec<u64>, String> {
+    #[cfg(feature = "program")]
+    let clusters = async { Store::open(location)?.clusters().await }.await;
+    #[cfg(not(feature = "program"))]
+    let clusters = Err(UNSUPPORTED);
+    clusters.map_err(|error| error.to_string())
+}
+
+/// Writes the point of a plan into `directory`. A relative time refers to `now`.
+pub(super) async fn export(
+    settings: &Settings,
+    plan: &RestorePlan,
+    now: Duration,
+    directory: &Path,
+) -> Result<Exported, String> {
+    #[cfg(feature = "program")]
+    let exported = write_snapshot(settings, plan, now, directory).await;
+    #[cfg(not(feature = "program"))]
+    let exported = Err(UNSUPPORTED);
+    exported.map_err(|error| error.to_string().replace("with --chain", "with @chain=CHAIN in the request"))
+}
+
+#[cfg(feature = "program")]
+async fn write_snapshot(
+    settings: &Settings,
+    plan: &RestorePlan,
+    now: Duration,
+    directory: &Path,
+) -> backup::Result<Exported> {
+    let (request, now) = (&plan.request, i64::try_from(now.as_millis()).unwrap_or_default());
+    let mut options = RestoreOptions::default();
+    options.chain.clone_from(&request.chain);
+    options.skip_hash_check = request.skip_hash_check;
+    options.target = match request.time.as_deref().map(|text| times::parse(text, now)).transpose()? {
+        Some(time) if time > now + times::SKEW_MILLIS => {
+            let time = times::format(time);
+            return Err(backup::Error::Invalid(format!(
+                "{time} is in the future; a time without a zone is UTC"
+            )));
+        }
+        Some(time) => Target::Time(time),
+        None => request.revision.map_or(Target::Latest, Target::Revision),
+    };
+    let keys = settings.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)?;
+    let backup = Backup::new(Store::open(&plan.location)?, keys, directory.to_owned());
+    let restored = Box::pin(backup.restore(&options)).await?;
+    let (point, mut highest) = (restored.point(), restored.highest_revision());
+    if options.target == Target::Latest && highest > point.revision {
+        tracing::warn!(%point, highest, "an earlier chain has a higher revision; if the cluster had lost its data, request a time before that");
+    }
+    if let Some(time) = restored.stale_users().map(times::format) {
+        tracing::warn!(
+            time,
+            "users and roles are those of an earlier time, because no snapshot has their next change"
+        );
+    }
+    if plan.saved_number.is_some() && plan.location != settings.backup_location {
+        let own = Store::open(&settings.backup_location)?.catalog().await?;
+        highest = own.ranges().iter().map(|range| range.to.revision).fold(highest, i64::max);
+    }
+    let snapshot = directory.join("snapshot.db");
+    let failed = |source| backup::Error::Io { what: format!("cannot create {}", snapshot.display()), source };
+    restored.write(std::fs::File::create_new(&snapshot).map_err(failed)?).await?;
+    Ok(Exported {
+        snapshot,
+        point: point.to_string(),
+        revisions_behind: highest.saturating_sub(point.revision),
+    })
+}

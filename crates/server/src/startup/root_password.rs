@@ -1,0 +1,83 @@
+//! `--auth-root-password-file`: a member enables authentication before it serves its first client.
+//!
+//! Several members may do so at the same time. Their changes name no user, so those that come after the first `Enable`
+//! are refused, however late they arrive. Each step can be repeated, so any member completes what another has begun.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ::serve::ConnectionId;
+use ::state::Command;
+use api::etcdserverpb as pb;
+use api::internal::auth_change::Change;
+use api::status;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use crate::error::{Error, Result};
+use crate::grpc::Failure;
+use crate::state::MemberState;
+
+/// The name of the user and of its role.
+const ROOT: &str = "root";
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) struct RootPassword {
+    pub(super) file: PathBuf,
+    /// Whether this start founds the cluster alone. A restored state may have a password that nobody knows any more.
+    pub(super) is_founding: bool,
+}
+
+impl RootPassword {
+    /// Returns when authentication is enabled. The member must have caught up.
+    pub(super) async fn enforce(&self, member: &MemberState) -> Result<()> {
+        // A standby has the users of its source.
+        while !member.standby.is_active() && (self.is_founding || !member.users.enabled()) {
+            match set(member, &self.read()?, self.is_founding).await {
+                Ok(()) => break,
+                Err(failure) if failure == Failure::from(status::STOPPED) => {
+                    return Err(Error::DataDir("the member stopped during its start".to_owned()));
+                }
+                Err(_) if member.users.enabled() && !self.is_founding => break,
+                Err(failure) => {
+                    tracing::warn!(error = &*failure.text, "cannot enable authentication; trying again")
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn read(&self) -> Result<String> {
+        let name = self.file.display();
+        let text = std::fs::read_to_string(&self.file).map_err(Error::io(format!("read {name}")))?;
+        match text.trim_end_matches(['\r', '\n']) {
+            "" => Err(Error::config(format!("{name} contains no password"))),
+            password => Ok(password.to_owned()),
+        }
+    }
+}
+
+async fn set(member: &MemberState, password: &str, acts_as_root: bool) -> std::result::Result<(), Failure> {
+    let hash = BASE64.encode(member.authenticator.hash(ConnectionId::default(), password).await?);
+    let root = || ROOT.to_owned();
+    let user = pb::AuthUserAddRequest { name: root(), hashed_password: hash.clone(), ..Default::default() };
+    let password =
+        pb::AuthUserChangePasswordRequest { name: root(), hashed_password: hash, ..Default::default() };
+    for change in [
+        Change::UserAdd(user),
+        Change::UserChangePassword(password),
+        Change::RoleAdd(pb::AuthRoleAddRequest { name: root() }),
+        Change::UserGrantRole(pb::AuthUserGrantRoleRequest { user: root(), role: root() }),
+        Change::Enable(pb::AuthEnableRequest {}),
+    ] {
+        let identity = (acts_as_root && member.users.enabled())
+            .then(|| ::auth::Identity { username: ROOT.into(), revision: member.users.rules().revision() });
+        match member.proposals.propose(Command::auth_change(change).by(identity)).await {
+            Ok(_) | Err(status::USER_ALREADY_EXIST | status::ROLE_ALREADY_EXIST) => {}
+            Err(status) => return Err(status.into()),
+        }
+    }
+    tracing::info!("set the password of root, and enabled authentication");
+    Ok(())
+}

@@ -30,7 +30,8 @@ pub(super) fn main_package(input: &Input) -> Result<Vec<u8>, String> {
     let settings = data.files().filter(|(path, ..)| path.starts_with("etc/"));
     control.file("conffiles", 0o644, settings.map(|(path, ..)| format!("/{path}\n")).collect::<String>());
     let fields = format!(
-        "Architecture: {}\nDepends: passwd\nSuggests: etcd-rs-as-etcd, openssl\nDescription: {SUMMARY}\n {}\n",
+        "Architecture: {}\nDepends: ca-certificates, passwd\nSuggests: etcd-rs-as-etcd, openssl\n\
+         Description: {SUMMARY}\n {}\n",
         input.program.debian_arch,
         DESCRIPTION.join("\n "),
     );

@@ -28,6 +28,7 @@ pub(super) fn package(input: &Input) -> Result<Vec<u8>, String> {
         .release(RELEASE)
         .description(DESCRIPTION.join("\n"))
         .requires(Dependency::script_pre("/usr/sbin/useradd"))
+        .requires(Dependency::any("ca-certificates"))
         .pre_install_script(script("pre")?)
         .post_install_script(script("post")?)
         .pre_uninstall_script(script("preun")?);

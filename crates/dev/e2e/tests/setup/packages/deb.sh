@@ -1,6 +1,7 @@
 # Installs, upgrades and purges the Debian packages. host.sh runs this script.
 rm -rf /var/lib/etcd
 before=$(traces)
+dpkg-deb --field etcd-rs_*.deb Depends | grep ca-certificates
 
 # Small systems leave out documentation.
 dpkg --install --path-include='/usr/share/doc/*' etcd-rs_*.deb

@@ -3,6 +3,7 @@
 rpm() { command rpm --dbpath /mnt/database "$@"; }
 
 rpm --checksig etcd-rs-*.rpm
+rpm --query --requires --package etcd-rs-*.rpm | grep -x ca-certificates
 rpm --install --nodeps etcd-rs-*.rpm
 rpm --verify --nodeps etcd-rs
 bash common_files.sh /usr

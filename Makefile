@@ -10,7 +10,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.4)
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
-.PHONY: test-upgrade check-dependencies check-advisories check-macos check-oldest-rust record-release
+.PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 20
@@ -60,6 +60,9 @@ test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make
 test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=COMMIT, or FROM=PROGRAM for an older etcd-rs.
 	@old=$$(CARGO="$(CARGO)" scripts/build-commit "$(FROM)") && \
 		UPGRADE_FROM="$$old" $(CARGO) test --locked --workspace --test cluster upgrade::
+
+test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT of the last release; both need `make dist`.
+	@$(CARGO) xtask hosts "$(or $(FROM),$(error set FROM to a checkout of the last release))" "$(or $(TO),.)"
 
 lint: ## Check formatting, lints, the console's types, generated code and house rules.
 	@scripts/prepare lint

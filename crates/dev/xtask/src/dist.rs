@@ -19,7 +19,8 @@ use std::process::Command;
 use ring::digest::{SHA256, digest};
 
 use program::Program;
-use tree::{Tree, gzip};
+pub(crate) use tree::Tree;
+use tree::gzip;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMMARY: &str = "etcd v3 server in Rust, with its command line tools";
@@ -167,7 +168,7 @@ fn time(root: &Path) -> Result<u64, String> {
 }
 
 /// Runs a command and returns its standard output.
-fn text(command: &mut Command) -> Result<String, String> {
+pub(crate) fn text(command: &mut Command) -> Result<String, String> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{name}: {error}"))?;
     if !output.status.success() {
@@ -177,21 +178,21 @@ fn text(command: &mut Command) -> Result<String, String> {
 }
 
 /// The paths in a directory, sorted.
-fn list(directory: &Path) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = paths.map_err(|error| format!("{}: {error}", directory.display()))?;
     paths.sort();
     Ok(paths)
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
     fs::write(path, bytes).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn sha256(bytes: &[u8]) -> String {
+pub(crate) fn sha256(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,10 +1,11 @@
-//! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy`, `cargo xtask record-api CHECKOUT` and
-//! `cargo xtask dist PROGRAM OUT`.
+//! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy`, `cargo xtask record-api CHECKOUT`,
+//! `cargo xtask dist PROGRAM OUT` and `cargo xtask hosts OLD_CHECKOUT NEW_CHECKOUT`.
 
 #![expect(clippy::print_stderr, reason = "a task reports errors to the terminal")]
 
 mod codegen;
 mod dist;
+mod hosts;
 mod layers;
 mod public_api;
 mod tidy;
@@ -17,16 +18,19 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-    let outcome =
-        match args.as_slice() {
-            ["codegen"] => codegen::run(&root, false),
-            ["codegen", "--check"] => codegen::run(&root, true),
-            ["tidy"] => tidy::run(),
-            ["record-api", checkout] => public_api::record(&root, Path::new(checkout)),
-            ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
-            _ => Err("usage: cargo xtask codegen [--check] | tidy | record-api CHECKOUT | dist PROGRAM OUT"
-                .to_owned()),
-        };
+    let outcome = match args.as_slice() {
+        ["codegen"] => codegen::run(&root, false),
+        ["codegen", "--check"] => codegen::run(&root, true),
+        ["tidy"] => tidy::run(),
+        ["record-api", checkout] => public_api::record(&root, Path::new(checkout)),
+        ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
+        ["hosts", old, new] => hosts::run(&root, Path::new(old), Path::new(new)),
+        ["hosts-sandbox", only, keep] => hosts::run_in_sandbox(only, !keep.is_empty()),
+        ["hosts-init", root] => hosts::init(root),
+        _ => Err("usage: cargo xtask codegen [--check] | tidy | record-api CHECKOUT | dist PROGRAM OUT \
+                  | hosts OLD_CHECKOUT NEW_CHECKOUT"
+            .to_owned()),
+    };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {

@@ -9,7 +9,7 @@ use tar::{EntryType, Header};
 
 /// The files of a package by path, without the leading slash.
 #[derive(Default)]
-pub(super) struct Tree {
+pub(crate) struct Tree {
     entries: BTreeMap<String, Entry>,
 }
 
@@ -24,7 +24,7 @@ struct Entry {
 }
 
 impl Tree {
-    pub(super) fn file(&mut self, path: &str, mode: u16, content: impl Into<Vec<u8>>) {
+    pub(crate) fn file(&mut self, path: &str, mode: u16, content: impl Into<Vec<u8>>) {
         let content = content.into();
         self.add(path, Entry { kind: EntryType::Regular, mode, owner: 0, target: String::new(), content });
     }
@@ -57,7 +57,7 @@ impl Tree {
     }
 
     /// A tar archive with `prefix` before each path, and with the directories above each file.
-    pub(super) fn tar(&self, prefix: &str, time: u64) -> Result<Vec<u8>, String> {
+    pub(crate) fn tar(&self, prefix: &str, time: u64) -> Result<Vec<u8>, String> {
         let mut archive = tar::Builder::new(Vec::new());
         let mut known = BTreeSet::new();
         for (path, entry) in &self.entries {

@@ -35,10 +35,12 @@ impl Unanswered {
         self.sent().front().copied()
     }
 
-    /// Waits until the oldest request has timed out.
+    /// Waits until the oldest request has timed out. On a slow link it has waited behind the earlier ones, so its time
+    /// begins no earlier than this call, which follows their last response.
     async fn overdue(&self, timeout: Duration) {
+        let answered = Instant::now();
         loop {
-            match self.oldest() {
+            match self.oldest().map(|sent| sent.max(answered)) {
                 Some(oldest) if oldest.elapsed() >= timeout => return,
                 Some(oldest) => tokio::time::sleep_until(oldest + timeout).await,
                 // A request that is sent meanwhile is not due before that, so it need not wake this task.
@@ -130,6 +132,18 @@ mod tests {
         }
         drop(answer);
         assert!(stream.next().await.is_none());
+    }
+
+    /// Regression: a member behind a slow link received its entries five times.
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_lasts_while_its_responses_keep_coming() {
+        let (mut stream, answer, unanswered) = open();
+        (0..10).for_each(|_| unanswered.push());
+        for n in 0..10 {
+            tokio::time::timeout(TIMEOUT / 2, stream.next()).await.expect_err("the response is on its way");
+            answer.send(n).unwrap();
+            assert_eq!(stream.next().await.unwrap().unwrap(), n);
+        }
     }
 
     #[tokio::test(start_paused = true)]

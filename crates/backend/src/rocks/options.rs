@@ -153,6 +153,8 @@ impl Options {
         blocks.set_optimize_filters_for_memory(true);
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         let mut options = self.common(&blocks);
+        // The index names only records that exist, so the last level needs no filter.
+        options.set_optimize_filters_for_hits(true);
         options.set_compression_type(DBCompressionType::Lz4);
         options
     }

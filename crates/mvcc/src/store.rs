@@ -11,7 +11,7 @@ use crate::hash::CompactionHashes;
 use crate::meta::{Saved, State};
 use crate::pins::Pins;
 use crate::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex};
-use crate::tree::{Item, KeyBuffer, Tree};
+use crate::tree::{KeyBuffer, Tree};
 use crate::value_cache::ValueCache;
 use crate::view::{Shared, View, lock};
 use crate::{Error, Reader, Result, WriteTxn, restore};
@@ -137,9 +137,6 @@ impl Store {
     /// The live keys that have a lease, in ascending order.
     pub fn leased(&self) -> impl Iterator<Item = (LeaseId, Vec<u8>)> {
         let mut buffer = KeyBuffer::default();
-        self.tree
-            .iter(0)
-            .filter(Item::has_lease)
-            .map(move |item| (item.meta().lease, item.key(&mut buffer).to_vec()))
+        self.tree.leased().map(move |item| (item.meta().lease, item.key(&mut buffer).to_vec()))
     }
 }

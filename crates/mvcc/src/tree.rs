@@ -118,6 +118,13 @@ impl Tree {
         Iter { above, next: leaf.items().nth(rank) }
     }
 
+    /// Iterates over the keys that have a lease.
+    pub(crate) fn leased(&self) -> impl Iterator<Item = Item<'_>> {
+        let (first, mut rest) = (self.descend(0, |_, _| {}).0, self.iter(0));
+        let leaves = std::iter::successors(Some(first), move |_| rest.next_leaf());
+        leaves.filter(|leaf| leaf.may_have_leases).flat_map(Leaf::items).filter(Item::has_lease)
+    }
+
     /// Returns the leaf of a rank, and the rank within it. `pass` gets each inner node with the child taken.
     fn descend<'a>(&'a self, mut rank: usize, mut pass: impl FnMut(&'a Inner, usize)) -> (&'a Leaf, usize) {
         let mut node = &self.root;

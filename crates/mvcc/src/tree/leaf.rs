@@ -35,6 +35,8 @@ pub(super) struct Leaf {
     keys: usize,
     /// The size of the keys and their values.
     bytes: u64,
+    /// If not, no key has a lease. A start then skips the leaf when it attaches keys to their leases.
+    pub(super) may_have_leases: bool,
     meter: Meter,
 }
 
@@ -194,7 +196,13 @@ impl<'a> Item<'a> {
 
 impl Leaf {
     fn new(parts: &[&[u8]], keys: usize, bytes: u64, meter: &Meter) -> Self {
-        let leaf = Self { entries: parts.concat().into(), keys, bytes, meter: Arc::clone(meter) };
+        let leaf = Self {
+            entries: parts.concat().into(),
+            keys,
+            bytes,
+            may_have_leases: true,
+            meter: Arc::clone(meter),
+        };
         meter.fetch_add(leaf.size().memory, Ordering::Relaxed);
         leaf
     }
@@ -337,6 +345,7 @@ impl Leaf {
             writer.push(key, &item.meta());
         }
         assert!(self.keys <= KEYS_MAX && *writer.entries == *self.entries);
+        assert!(self.may_have_leases || !writer.has_leases);
         assert_eq!((self.keys, self.bytes), (writer.keys, writer.bytes));
     }
 }
@@ -356,6 +365,7 @@ pub(super) struct LeafWriter {
     pub(super) keys: usize,
     bytes: u64,
     last: Vec<u8>,
+    has_leases: bool,
 }
 
 impl LeafWriter {
@@ -380,12 +390,14 @@ impl LeafWriter {
         self.last.truncate(shared);
         self.last.extend_from_slice(suffix);
         self.keys += 1;
+        self.has_leases |= meta.lease != LeaseId::NONE;
         self.bytes += (key.len() + meta.value_size) as u64;
     }
 
     /// Returns the leaf, and begins the next one.
     pub(super) fn take(&mut self, meter: &Meter) -> Leaf {
-        let leaf = Leaf::new(&[&self.entries], self.keys, self.bytes, meter);
+        let mut leaf = Leaf::new(&[&self.entries], self.keys, self.bytes, meter);
+        leaf.may_have_leases = std::mem::take(&mut self.has_leases);
         self.entries.clear();
         (self.keys, self.bytes) = (0, 0);
         leaf

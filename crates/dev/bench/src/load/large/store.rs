@@ -54,7 +54,12 @@ impl<'a> LargeStore<'a> {
             LargeStep::Snapshot => Box::pin(self.snapshot(client)).await,
             LargeStep::Backup => Box::pin(self.backup(client)).await,
             LargeStep::Delete => {
-                self.measure_growth("delete a fifth", client.delete(FIFTH)).await?;
+                // One program flushes the tombstones before its response, and another one after it.
+                let settled = async {
+                    client.delete(FIFTH).await?;
+                    self.process.settle().await
+                };
+                self.measure_growth("delete a fifth", settled).await?;
                 expect_keys(client, self.run.set.keys - self.run.set.keys / 5).await
             }
         }

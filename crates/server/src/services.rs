@@ -10,6 +10,7 @@
 pub(crate) mod activity;
 mod auth;
 mod builds;
+mod call_log;
 mod caller;
 mod candidate;
 mod check;
@@ -33,6 +34,7 @@ pub(crate) mod peer_handler;
 mod prefix_quotas;
 mod range_stream;
 mod reflection;
+mod request_summary;
 mod route;
 mod snapshot;
 mod space;
@@ -58,7 +60,6 @@ use raftlog::Node;
 use tokio::sync::mpsc;
 
 use activity::Activity;
-use caller::Caller;
 use methods::{Handler, ServedMethod};
 
 pub(crate) use self::member_survey::survey_members;
@@ -196,6 +197,9 @@ impl GrpcServer {
         };
         if let Err(failure) = &answered {
             self.member.damage.report(failure);
+            if let Some(method) = Method::from_path(path) {
+                self.report_failure(&self.caller(head), method, messages.request(), failure);
+            }
         }
         let Some(call) = call else { return answered };
         let outcome = match answered {
@@ -206,22 +210,14 @@ impl GrpcServer {
             Err(failure) => Err(failure),
         };
         let took = call.end(messages.taken(), &outcome);
-        self.log_if_slow(path, took, messages.taken(), outcome.as_ref().map(Bytes::len));
+        self.log_stats(
+            path,
+            || self.caller(head),
+            took,
+            messages.request(),
+            outcome.as_ref().map(Bytes::len),
+        );
         outcome.map(GrpcResponse::One)
-    }
-
-    /// Logs a slow call with etcd's message. The log contains only the sizes of request and response.
-    fn log_if_slow(&self, path: &str, took: Duration, request: usize, response: Result<usize, &Failure>) {
-        if took > self.limits.slow {
-            tracing::warn!(
-                "time spent" = ?took,
-                "response type" = path,
-                "request size" = request,
-                "response size" = response.unwrap_or(0),
-                error = response.err().map(|failure| failure.text.as_ref()),
-                "request stats"
-            );
-        }
     }
 
     async fn answer(
@@ -234,7 +230,7 @@ impl GrpcServer {
         let method = methods::find(path).filter(|served| self.offers(served.method));
         self.admit(method, &head.headers)?;
         // The caller's deadline runs during the wait for a leader.
-        let mut caller = Caller::of(head, &self.member.clock);
+        let mut caller = self.caller(head);
         if wants_leader && !self.leaderless.finds_leader().await {
             return Err(texts::NO_LEADER.into());
         }

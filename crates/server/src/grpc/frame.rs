@@ -57,6 +57,8 @@ pub(crate) struct Messages<'a> {
     limit: usize,
     /// The total size of the returned messages.
     taken: usize,
+    /// The result of [`only`](Self::only).
+    request: Bytes,
     /// Counts the messages of a stream; `None` for unary calls.
     counter: Option<Received>,
     /// Accounts for the memory of the buffer, and of the message of a unary call until the call ends.
@@ -171,6 +173,7 @@ impl<'a> Messages<'a> {
             encoding,
             limit,
             taken: 0,
+            request: Bytes::new(),
             counter: None,
             partial: Partial::new(admission, connection),
             inflated: Partial::new(admission, connection),
@@ -201,6 +204,7 @@ impl<'a> Messages<'a> {
             encoding: self.encoding,
             limit: self.limit,
             taken: 0,
+            request: Bytes::new(),
             counter: self.counter.take(),
             partial: self.partial.take(),
             inflated: self.inflated.take(),
@@ -254,7 +258,13 @@ impl<'a> Messages<'a> {
         if message.len() > UNCOUNTED_BYTES_MAX && !self.partial.hold(self.buffer.grown() + message.len()) {
             return Err(status::REQUEST_TOO_MANY_REQUESTS.into());
         }
+        self.request = message.clone();
         Ok(message)
+    }
+
+    /// The message of a unary request, if it was read.
+    pub(crate) fn request(&self) -> &[u8] {
+        &self.request
     }
 
     fn buffered(&mut self) -> Result<Option<Bytes>, Failure> {

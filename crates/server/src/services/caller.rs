@@ -3,7 +3,7 @@
 //! The table of [methods](super::methods) defines what each call requires. If that depends on the keys or
 //! names in the request, the handler checks it. While authentication is disabled, nothing is checked.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub(crate) struct Caller {
     common_name: Option<Arc<str>>,
     /// The host of the client, if it has connected over TCP.
     pub(super) address: Option<IpAddr>,
+    /// The same with its port.
+    pub(super) remote: Option<SocketAddr>,
     /// The connection whose turns the call takes.
     pub(super) connection: ConnectionId,
     /// Whether the memory for the response is [reserved already](Prepaid).
@@ -40,7 +42,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of(head: &Parts, clock: &Clock) -> Self {
+    fn of(head: &Parts, clock: &Clock) -> Self {
         // Behind a proxy, the certificate is the proxy's and not the user's.
         let common_name = if head.headers.contains_key(&header::GATEWAY) {
             None
@@ -49,13 +51,14 @@ impl Caller {
         };
         let timeout = deadline::timeout(&head.headers).unwrap_or_default();
         let until = timeout.map(|timeout| clock.now().saturating_add(timeout));
-        let ::serve::Origin { connection, address, .. } = ::serve::Origin::of(&head.extensions);
-        let address = address.map(|address| address.ip().to_canonical());
+        let ::serve::Origin { connection, address: remote, .. } = ::serve::Origin::of(&head.extensions);
+        let address = remote.map(|address| address.ip().to_canonical());
         let is_prepaid = head.extensions.get::<Prepaid>().is_some();
         Self {
             token: token(&head.headers),
             common_name,
             address,
+            remote,
             connection,
             is_prepaid,
             may_be_standby: false,
@@ -89,6 +92,11 @@ pub(super) fn marked(token: &str) -> String {
 }
 
 impl GrpcServer {
+    /// The caller of the request with this head.
+    pub(super) fn caller(&self, head: &Parts) -> Caller {
+        Caller::of(head, &self.member.clock)
+    }
+
     /// Waits until there is memory for a response of this size.
     pub(super) async fn reserve(&self, caller: &Caller, bytes: usize) -> Share {
         if caller.is_prepaid {

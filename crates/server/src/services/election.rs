@@ -111,10 +111,13 @@ pub(super) async fn observe(
     caller: &Caller,
     messages: &mut Messages<'_>,
 ) -> Opened {
-    let request: LeaderRequest = decode(&messages.only().await?)?;
+    let raw = messages.only().await?;
+    let request: LeaderRequest = decode(&raw)?;
     let (own, member) = (LoopbackClient::new(server, caller), Arc::clone(&server.member));
-    Ok(Box::new(FutureFrames::new(|listener| {
-        Observer { own, member, name: request.name, listener }.follow()
+    let (server, caller) = (Arc::clone(server), caller.clone());
+    Ok(Box::new(FutureFrames::new(|listener| async move {
+        let followed = Observer { own, member, name: request.name, listener }.follow().await;
+        followed.inspect_err(|failure| server.report_failure(&caller, api::Method::Observe, &raw, failure))
     })))
 }
 

@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 
+use super::request_summary::RequestSummary;
 use super::{check, decode};
 use crate::grpc::deadline;
 pub use crate::grpc::frame::fuzzing::frame;
@@ -18,6 +19,10 @@ pub use crate::grpc::frame::fuzzing::frame;
 pub fn request(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else { return };
     let raw = Bytes::copy_from_slice(bytes);
+    for method in [api::Method::Txn, api::Method::ALL[usize::from(*which) % api::Method::ALL.len()]] {
+        let text = RequestSummary::new(method, bytes).text;
+        assert!(text.len() < 4096 && !text.contains(char::is_control), "{text}");
+    }
     match which % 8 {
         0 => entry(&raw),
         1 => {

@@ -82,8 +82,8 @@ pub(super) async fn answer_range(
     }
     let may_be_large = bytes > LIST_BYTES || walks && is_unlimited(&options) && bytes >= guess;
     if in_parts && may_be_large && list::is_possible(&options) {
-        let (server, connection) = (Arc::clone(server), caller.connection);
-        let request = list::ListRequest { server, connection, options, right, bytes: raw.len() };
+        let (server, caller) = (Arc::clone(server), caller.clone());
+        let request = list::ListRequest { server, caller, options, right, raw };
         // The box keeps the future of small reads small.
         return Box::pin(request.begin()).await.map(GrpcResponse::Many);
     }

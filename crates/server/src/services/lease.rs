@@ -201,7 +201,11 @@ async fn renew(server: Arc<GrpcServer>, caller: Caller, leases: Vec<i64>) -> Res
         let ask = |permit: Permit<'_>| permit.user().and_then(|()| permit.lease(Access::Write, *id));
         match server.authorize(&caller, ask).await {
             Ok(()) => permitted += 1,
-            Err(failure) if permitted == 0 => return Err(failure),
+            Err(failure) if permitted == 0 => {
+                let request = LeaseKeepAliveRequest { id: *id }.encode_to_vec();
+                server.report_failure(&caller, Method::LeaseKeepAlive, &request, &failure);
+                return Err(failure);
+            }
             // This failure ends the stream after the responses to earlier requests.
             Err(_) => break,
         }

@@ -17,9 +17,9 @@ use prost::Message as _;
 use prost::encoding::{self, encoded_len_varint};
 use tokio::sync::{mpsc, oneshot};
 
-use super::caller::ReadRight;
+use super::caller::{Caller, ReadRight};
 use super::{GrpcServer, encode};
-use crate::admission::{ConnectionId, PoolPermit, Share};
+use crate::admission::{PoolPermit, Share};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::pieces::{self, PIECE_BYTES};
 use crate::grpc::{Failure, Framed, Frames, SEND_BYTES, frame};
@@ -47,11 +47,11 @@ pub(super) fn is_possible(options: &RangeOptions) -> bool {
 /// A range that the caller may read.
 pub(super) struct ListRequest {
     pub(super) server: Arc<GrpcServer>,
-    pub(super) connection: ConnectionId,
+    pub(super) caller: Caller,
     pub(super) options: RangeOptions,
     pub(super) right: ReadRight,
-    /// The size of the encoded request, for the log.
-    pub(super) bytes: usize,
+    /// The encoded request, for the log.
+    pub(super) raw: bytes::Bytes,
 }
 
 /// The result of an attempt to begin the response.
@@ -72,8 +72,8 @@ impl ListRequest {
         let keys = usize::try_from(if *limit > 0 { keys.min(*limit) } else { keys }).unwrap_or(0);
         let (mut estimate, this) = (BUFFER_BYTES + keys * KEY_BYTES, Arc::new(self));
         loop {
-            let share = this.server.admission.reserve_buffers(this.connection, estimate).await;
-            let turn = this.server.admission.turn(this.connection).await;
+            let share = this.server.admission.reserve_buffers(this.caller.connection, estimate).await;
+            let turn = this.server.admission.turn(this.caller.connection).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
             this.server.member.host.blocking(move || reading.read(share, turn, reply));
             match attempt.await.map_err(|_| status::STOPPED)?? {
@@ -110,7 +110,7 @@ impl ListRequest {
                 return last.send(Err(failure));
             }
             let took = member.clock.now().saturating_sub(began + pieces.waited);
-            self.server.log_if_slow(Method::Range.path(), took, self.bytes, Ok(length));
+            self.server.log_stats(Method::Range.path(), || self.caller.clone(), took, &self.raw, Ok(length));
         });
         match listed {
             Ok(()) => {}
@@ -137,7 +137,7 @@ impl ListRequest {
 
     /// The response, which passes the queued pieces to the client.
     fn frames(&self, share: Share, mut queued: mpsc::Receiver<Framed>) -> Box<dyn Frames> {
-        let (admission, connection) = (Arc::clone(&self.server.admission), self.connection);
+        let (admission, connection) = (Arc::clone(&self.server.admission), self.caller.connection);
         Box::new(FutureFrames::new(|client| async move {
             let _share = share;
             pieces::forward(&admission, connection, stream::poll_fn(|cx| queued.poll_recv(cx)), &client).await
@@ -165,7 +165,7 @@ impl ResponsePieces<'_> {
     async fn send_all(&mut self, list: &List<'_>, tail: &[u8]) -> Result<(), Failure> {
         let (mut chunks, mut head) = (list.chunks(CHUNK_BYTES), Vec::new());
         loop {
-            let turn = self.request.server.admission.turn(self.request.connection).await;
+            let turn = self.request.server.admission.turn(self.request.caller.connection).await;
             let Some(kvs) = chunks.next() else { break };
             drop(turn);
             for kv in kvs? {

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::GrpcServer;
-use super::caller::Caller;
 use super::methods::Needs;
 use super::peer_handler::member_status as own_status;
 use crate::grpc::Failure;
@@ -24,7 +23,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// # Errors
 /// Fails if the caller could not list the members and their builds.
 pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<Value, Failure> {
-    server.authorize_method(Needs::User, &Caller::of(head, &server.member.clock)).await?;
+    server.authorize_method(Needs::User, &server.caller(head)).await?;
     let (members, applied) = (server.member.members.list(), server.member.applied.index());
     let surveyed = join_all(members.iter().map(|member| survey(server, member.id, applied))).await;
     let responding: Vec<Value> = surveyed.into_iter().flatten().collect();

@@ -27,7 +27,6 @@ use mvcc::ChangeKind;
 use prost::Message;
 use v2::{Activity, Keyspace, Member, Peer, Position, Refusal};
 
-use super::caller::Caller;
 use super::loopback::LoopbackClient;
 use super::{GrpcResponse, GrpcServer};
 use crate::admission::{Prepaid, SMALL_BYTES, Share};
@@ -178,7 +177,7 @@ async fn verify(
 }
 
 fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
-    server.member.refusals.failed_login(name, Caller::of(head, &server.member.clock).address);
+    server.member.refusals.failed_login(name, server.caller(head).address);
 }
 
 /// Reads a part of the history. Returns the changes of v2 keys, and the revision of the next part.
@@ -264,7 +263,7 @@ impl Member for V2Client {
         range_end: Bytes,
         from: i64,
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
-        let caller = Caller::of(&self.head, &self.server.member.clock);
+        let caller = self.server.caller(&self.head);
         let request = WatchCreateRequest { key, range_end, start_revision: from, ..Default::default() };
         super::watch::may_watch(&self.server, &caller, &request).await.map_err(refusal)?;
         let events = LoopbackClient::new(&self.server, &caller).watch_permitted(request);

@@ -10,6 +10,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use api::status::{self, Code};
 use bytes::Bytes;
 use opentelemetry::Context;
+use prost::Message as _;
 
 use super::caller::Caller;
 use super::methods::Opened;
@@ -99,6 +100,10 @@ async fn authorize(
     request: WatchCreateRequest,
 ) -> (WatchCreateRequest, Result<(), Failure>) {
     let permission = may_watch(&server, &caller, &request).await;
+    if let Err(failure) = &permission {
+        let refused = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request.clone())) };
+        server.report_failure(&caller, api::Method::Watch, &refused.encode_to_vec(), failure);
+    }
     (request, permission)
 }
 

@@ -1,4 +1,4 @@
-//! Counts and logs failed logins and writes that a quota refuses.
+//! Counts and logs failed logins, denied requests, and writes that a quota refuses.
 //!
 //! A client can cause any number of them, so each kind has a limited number of log lines. The next line tells how
 //! many were left out.
@@ -23,6 +23,9 @@ const NAME_CHARS_MAX: usize = 128;
 pub(crate) struct Refusals {
     clock: Clock,
     pub(crate) logins: RefusalKind,
+    /// Expired tokens are common, and must not hide the missing permissions of a user.
+    credentials: RefusalKind,
+    permissions: RefusalKind,
     /// By the quota of a member, or for lack of disk space.
     pub(crate) store: RefusalKind,
     /// By the limits of the quota of a prefix.
@@ -65,8 +68,9 @@ impl RefusalKind {
 
 impl Refusals {
     pub(crate) fn new(clock: Clock) -> Self {
-        let [logins, store, bytes, keys, history] = std::array::from_fn(|_| RefusalKind::default());
-        Self { clock, logins, store, bytes, keys, history }
+        let [logins, credentials, permissions, store, bytes, keys, history] =
+            std::array::from_fn(|_| RefusalKind::default());
+        Self { clock, logins, credentials, permissions, store, bytes, keys, history }
     }
 
     /// Reports a wrong password, or a user that does not exist or has no password.
@@ -75,6 +79,17 @@ impl Refusals {
             let user: String = user.chars().take(NAME_CHARS_MAX).collect();
             let address = address.map(tracing::field::display);
             tracing::warn!(user = %user.escape_debug(), address, unlogged, "login failed");
+        }
+    }
+
+    /// Reports a request without valid credentials or without permission. `details` are its client and its summary.
+    pub(crate) fn denied(&self, method: &str, error: &str, details: impl FnOnce() -> (ClientName, String)) {
+        let has_user = error == api::status::PERMISSION_DENIED.text();
+        let kind = if has_user { &self.permissions } else { &self.credentials };
+        if let Some(unlogged) = kind.add(self.clock.now()) {
+            let (client, request) = details();
+            let (user, address) = (client.user().escape_debug(), client.address.map(tracing::field::display));
+            tracing::warn!(%user, address, method, request, error, unlogged, "request denied");
         }
     }
 

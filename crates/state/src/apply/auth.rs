@@ -6,9 +6,12 @@ use api::internal::{AuthTokenAssign, Batch, Request};
 use api::status;
 use auth::{Identity, Now};
 use mvcc::WriteTxn;
+use tracing::info;
 
 use super::Context;
 use crate::{ApplyResult, Error, Output, Users, standby};
+
+const LOGGED_KEY_BYTES: usize = 1024;
 
 /// Whether this entry changes permissions, or promotes a standby. Such a request is always alone in its entry; see
 /// [`Command`](crate::Command).
@@ -56,12 +59,48 @@ pub(super) fn apply(
         Change::UserChangePassword(request) => tokens.drop_user(&request.name),
         Change::Disable(_) if enabled => {
             tokens.drop_all();
-            tracing::info!("disabled authentication");
+            info!("disabled authentication");
         }
-        Change::Enable(_) if !enabled => tracing::info!("enabled authentication"),
+        Change::Enable(_) if !enabled => info!("enabled authentication"),
         _ => {}
     }
+    log(change, identity.map(|identity| &*identity.username));
     Ok(Output::Revision(txn.revision()))
+}
+
+/// Logs a change of a user or role with etcd's message and fields, and with the user who made it.
+fn log(change: &Change, by: Option<&str>) {
+    let text = |key: &[u8]| key[..key.len().min(LOGGED_KEY_BYTES)].escape_ascii().to_string();
+    match change {
+        Change::UserAdd(user) => info!(user_name = user.name, by, "added a user"),
+        Change::UserDelete(user) => info!(user_name = user.name, by, "deleted a user"),
+        Change::UserChangePassword(user) => info!(user_name = user.name, by, "changed a password of a user"),
+        Change::UserGrantRole(grant) => {
+            info!(user_name = grant.user, added_role_name = grant.role, by, "granted a role to a user");
+        }
+        Change::UserRevokeRole(grant) => {
+            info!(user_name = grant.name, revoked_role_name = grant.role, by, "revoked a role from a user");
+        }
+        Change::RoleAdd(role) => info!(role_name = role.name, by, "created a role"),
+        Change::RoleDelete(role) => info!(role_name = role.role, by, "deleted a role"),
+        Change::RoleGrantPermission(grant) => {
+            let permission = grant.perm.clone().unwrap_or_default();
+            // etcd calls the role a user here.
+            info!(
+                user_name = grant.name,
+                permission_name = permission.perm_type().as_str_name(),
+                key = text(&permission.key),
+                range_end = text(&permission.range_end),
+                by,
+                "granted/updated a permission to a user"
+            );
+        }
+        Change::RoleRevokePermission(grant) => {
+            let (key, range_end) = (text(&grant.key), text(&grant.range_end));
+            info!(role_name = grant.role, key, range_end, by, "revoked a permission on range");
+        }
+        Change::Enable(_) | Change::Disable(_) | Change::TokenAssign(_) => {}
+    }
 }
 
 /// Assigns a token. The proposing member checked the password, but the user may have been deleted since.

@@ -13,6 +13,7 @@ mod hostile;
 mod http;
 mod kv;
 mod lease;
+mod log;
 mod login;
 mod maintenance;
 mod profile;

@@ -1,0 +1,78 @@
+//! What the log says about clients without any flag, beside etcd's log.
+
+use api::authpb::Permission;
+use api::etcdserverpb as pb;
+use e2e::{Member, Session, Target, delete, get, put};
+use etcd_rs_e2e as e2e;
+
+/// The words of one line each.
+const LINES: [&[&str]; 13] = [
+    &["added a user", r#""user-name":"ann""#],
+    &["created a role", r#""role-name":"shop""#],
+    &["granted a role to a user", r#""user-name":"ann""#, r#""added-role-name":"shop""#],
+    &[
+        "granted/updated a permission",
+        r#""user-name":"shop""#,
+        r#""permission-name":"READ""#,
+        r#""key":"tea""#,
+    ],
+    &["revoked a permission on range", r#""role-name":"shop""#, r#""key":"tea""#],
+    &["revoked a role from a user", r#""user-name":"ann""#, r#""revoked-role-name":"shop""#],
+    &["changed a password of a user", r#""user-name":"ann""#],
+    &["deleted a role", r#""role-name":"shop""#],
+    &["deleted a user", r#""user-name":"ann""#],
+    &["ann", "payroll", "permission denied"],
+    &["invalid auth token"],
+    &["request stats", r#""remote":"127."#, r#"key:\"written\""#, "value_size:8"],
+    &["request stats", r#""remote":"127."#, r#"key:\"from\""#, r#"range_end:\"to\""#],
+];
+
+/// Runs operations and failures, checks their lines, and returns the log.
+async fn check_log(target: Target) -> String {
+    let mut member = Member::stopped(target);
+    member.set_flags(&["--bcrypt-cost=4", "--warning-unary-request-duration=1us"]);
+    member.launch().await;
+    member.put("written", "-hidden-").await;
+    member.delete_with(delete("from", "to")).await;
+    Session::anonymous(&member).enable("-hidden-").await;
+    let root = Session::login(&member, "root", "-hidden-").await;
+    root.add_user("ann", "-hidden-").await;
+    root.add_role("shop").await;
+    root.grant_role("ann", "shop").await;
+    root.permit("shop", Permission { key: "tea".into(), ..Default::default() }).await;
+    let ann = Session::login(&member, "ann", "-hidden-").await;
+    for _ in 0..30 {
+        ann.showing("-hidden-.1").kv().range(get("tea")).await.unwrap_err();
+        ann.kv().put(put("payroll", "-hidden-")).await.unwrap_err();
+    }
+    let (name, role, mut auth) = (|| "ann".to_owned(), || "shop".to_owned(), root.auth());
+    let tea = pb::AuthRoleRevokePermissionRequest { role: role(), key: "tea".into(), ..Default::default() };
+    auth.role_revoke_permission(tea).await.unwrap();
+    auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name: name(), role: role() }).await.unwrap();
+    let password =
+        pb::AuthUserChangePasswordRequest { name: name(), password: "-hidden-".into(), ..Default::default() };
+    auth.user_change_password(password).await.unwrap();
+    root.delete_role("shop").await;
+    auth.user_delete(pb::AuthUserDeleteRequest { name: name() }).await.unwrap();
+    let log = std::fs::read_to_string(member.log()).unwrap();
+    for words in LINES {
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?} in {log}");
+    }
+    assert!(!log.contains("-hidden-"), "{log}");
+    log
+}
+
+#[test]
+fn changes_of_users_denials_and_slow_requests_are_logged_without_secrets() {
+    e2e::run_alone(async {
+        let denials = check_log(Target::Binary).await.matches("request denied").count();
+        assert!((20..=40).contains(&denials), "{denials} lines for 60 denials");
+    });
+}
+
+#[test]
+fn a_real_etcd_logs_the_same() {
+    if Target::Real.is_since("3.7", "the log") {
+        e2e::run_alone(async { drop(check_log(Target::Real).await) });
+    }
+}

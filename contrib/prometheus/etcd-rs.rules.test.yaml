@@ -172,3 +172,13 @@ tests:
     - {labels: '{alertname="EtcdFenced", job="etcd-old"}', value: 1}
     - {labels: '{alertname="EtcdFenced", job="etcd-back"}', value: 1}
     - {labels: '{alertname="EtcdAlarmRaised", job="etcd-bad"}', value: 1}
+
+- name: a failing audit log is reported, and the snapshot of a new member is not
+  interval: 1m
+  input_series:
+  - {series: 'etcd_rs_audit_lost_total{job="etcd", instance="full", reason="write_failed"}', values: 0x3 9x5}
+  - {series: 'etcd_rs_audit_lost_total{job="etcd", instance="new", reason="snapshot"}', values: 0x3 9x5}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 6m
+    exp_samples: [{labels: '{alertname="EtcdAuditLogIncomplete", instance="full"}', value: 1}]

@@ -152,6 +152,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has refused new keys, a response or a watcher for lack of memory."
       description: Raise the memory limit of the member; see docs/limits.md.
+  - alert: EtcdAuditLogIncomplete
+    # A snapshot is how a new member begins, and the other members have those lines.
+    expr: increase(etcd_rs_audit_lost_total{reason!="snapshot"}[10m]) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: "The audit log of {{ $labels.instance }} has lost lines: {{ $labels.reason }}."
+      description: Check its disk, or the reader of its pipe; see docs/audit.md.
   - alert: EtcdDiskSpaceLow
     expr: etcd_rs_disk_missing_bytes > 0
     for: 10m

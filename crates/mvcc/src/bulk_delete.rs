@@ -24,15 +24,28 @@ const MARK: &[u8] = b"mvcc_unfinished";
 const PART_BYTES: usize = 256 << 10;
 
 /// Consecutive deletes of one request.
-#[derive(Debug)]
-pub(crate) struct BulkDelete {
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct BulkDelete {
     pub(crate) first: Revision,
     pub(crate) keys: Tree,
 }
 
 impl BulkDelete {
+    /// The revision of the request.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.first.main()
+    }
+
+    /// The memory of the keys.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.keys.memory_bytes()
+    }
+
     /// Visits each key with its metadata before the delete.
-    pub(crate) fn for_each(&self, mut visit: impl FnMut(&[u8], KeyMeta)) {
+    pub fn for_each(&self, mut visit: impl FnMut(&[u8], KeyMeta)) {
         let mut buffer = KeyBuffer::default();
         self.keys.iter(0).for_each(|item| visit(item.key(&mut buffer), item.meta()));
     }

@@ -112,6 +112,8 @@ mod write;
 pub use api::{LeaseId, mvccpb::KeyValue};
 /// The engines that store the data.
 pub use backend;
+#[doc(hidden)]
+pub use bulk_delete::BulkDelete;
 pub use commit::{Change, ChangeKind, Changes, Commit};
 pub use compaction::Compaction;
 pub use error::{Error, Result};

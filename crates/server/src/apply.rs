@@ -43,6 +43,10 @@ impl Observer for MemberObserver<'_> {
         self.member.proposals.is_awaited(request_id)
     }
 
+    fn wants_causes(&self) -> bool {
+        self.member.audit.get().is_some()
+    }
+
     fn notify(&self, event: Event) {
         let MemberState { signals, counters, clock, .. } = self.member;
         match event {
@@ -88,7 +92,7 @@ impl Applier {
 
     /// Applies and publishes as many entries as make one batch. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
-        let observer = MemberObserver::new(&self.member);
+        let (observer, before) = (MemberObserver::new(&self.member), self.member.reader.revision());
         let mut outcome =
             self.machine.apply(entries.iter().map(state_entry), || self.member.clock.now(), &observer)?;
         let (counters, ended) = (&self.member.counters, self.member.clock.now());
@@ -96,6 +100,9 @@ impl Applier {
         counters.applied.add(&outcome.requests, ended.saturating_sub(began));
         let applied = outcome.entries;
         self.count(&outcome.commit);
+        if let Some(audit) = self.member.audit.get() {
+            audit.record_commit(before, &outcome);
+        }
         self.member.divide_memory(false);
         if outcome.bulk_deleted > 0 {
             counters.deletes.add(outcome.bulk_deleted);
@@ -158,7 +165,11 @@ impl Applier {
     /// the new state.
     fn take_over(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
         let backend = self.member.backend.get().install(dir)?;
+        let before = self.member.reader.revision();
         self.load(&backend)?;
+        if let Some(audit) = self.member.audit.get() {
+            audit.record_skip(before, self.member.reader.revision());
+        }
         self.member.backend.replace(backend);
         if let Some(interrupted) = self.machine.interrupted_compaction() {
             self.member.compactions.start(interrupted);

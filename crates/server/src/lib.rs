@@ -31,6 +31,7 @@
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
 //! | `cluster` | bootstrap, membership, calls between members, versions, checks for diverged members |
 //! | `state` | what the parts of a running member share |
+//! | `audit` | writes the audit log |
 //! | `watch_hub` | sends committed changes to watch streams |
 //! | `propose` | packs requests into log entries, and the read barrier |
 //! | `net` | listeners, TLS, connection limits, connections to other members |
@@ -47,6 +48,7 @@
 
 mod admission;
 mod apply;
+mod audit;
 mod clock;
 mod cluster;
 mod config;

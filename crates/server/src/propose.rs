@@ -241,7 +241,7 @@ impl Proposals {
     }
 
     fn admit_as(&self, id: u64, command: &Command) -> Result<(), Status> {
-        if command.request_len(id) > self.request_bytes_max {
+        if command.request_len(id) - command.author_len() > self.request_bytes_max {
             return Err(status::REQUEST_TOO_LARGE);
         }
         Ok(())

@@ -8,6 +8,7 @@
 //! the response ([`encode`]).
 
 pub(crate) mod activity;
+mod audit;
 mod auth;
 mod builds;
 mod call_log;
@@ -60,8 +61,9 @@ use raftlog::Node;
 use tokio::sync::mpsc;
 
 use activity::Activity;
-use methods::{Handler, ServedMethod};
+use methods::{Audited, Handler, ServedMethod};
 
+pub(crate) use self::audit::Via;
 pub(crate) use self::member_survey::survey_members;
 pub(crate) use self::methods::reserves_memory;
 pub(crate) use self::route::ReadScope;
@@ -237,11 +239,18 @@ impl GrpcServer {
         let Some(method) = method else { return Err(self.unknown(path)) };
         caller.may_be_standby = route::may_be_standby(method.method, &head.headers);
         self.authorize_method(method.needs, &caller).await?;
+        let is_audited = method.audited == Audited::Call;
         match method.handler {
             Handler::Unary(handler) => {
                 let request = messages.only().await?;
                 let operation = traced::operation(method.method, &request);
-                traced::within(operation, handler(self, &caller, request)).await.map(GrpcResponse::One)
+                let audited =
+                    if is_audited { self.audit_call(&caller, method.method, &request).await } else { None };
+                let response = traced::within(operation, handler(self, &caller, request)).await;
+                if let Some(mut call) = audited {
+                    call.end(response.as_ref());
+                }
+                response.map(GrpcResponse::One)
             }
             Handler::Range => {
                 let (request, in_parts) = (messages.only().await?, messages.is_grpc());
@@ -250,7 +259,14 @@ impl GrpcServer {
                 traced::within(operation, Box::pin(self.retry_on_stale_auth(&caller, request, read))).await
             }
             Handler::Stream(handler) => {
-                let frames = handler(self, &caller, messages).await?;
+                let nothing = Bytes::new();
+                let audited =
+                    if is_audited { self.audit_call(&caller, method.method, &nothing).await } else { None };
+                let frames = handler(self, &caller, messages).await;
+                if let Some(mut call) = audited {
+                    call.end(frames.as_ref().map(|_| &nothing));
+                }
+                let frames = frames?;
                 let timeout = deadline::timeout(&head.headers).unwrap_or_default();
                 Ok(GrpcResponse::Many(self.until_stopped(frames, method.method, wants_leader, timeout)))
             }

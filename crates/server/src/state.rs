@@ -18,7 +18,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 pub(crate) use ::migrate::Identity;
 use ::state::{AppliedMeta, Hashes, ReplicatedState};
@@ -37,6 +37,7 @@ use self::disk::Disk;
 use self::memory::Memory;
 use self::refusals::Refusals;
 use self::signals::Signals;
+use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::config::flags::Feature;
 use crate::propose::Proposals;
@@ -75,6 +76,8 @@ pub(crate) struct MemberState {
     /// The requests that clients send to this member.
     pub(crate) client_sampler: AccessSampler,
     pub(crate) refusals: Refusals,
+    /// Set before the first entry is applied, if there is an audit log.
+    pub(crate) audit: OnceLock<Arc<AuditLog>>,
     /// The enabled feature gates.
     pub(crate) features: Vec<Feature>,
     /// `--observer`.

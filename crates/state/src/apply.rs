@@ -23,6 +23,7 @@ pub(crate) use self::auth::changes_rules;
 use self::reads::Awaited;
 pub use self::reads::RESPONSE_BYTES_MAX;
 pub use self::txn::{compared, evaluate};
+use crate::cause::Causes;
 use crate::prefix_quotas::set as set_prefix_quota;
 use crate::{
     Error, Event, Fatal, Observer, Output, Permit, Position, ReplicatedState, alarms, members, nested_txn,
@@ -35,6 +36,7 @@ pub(crate) struct Context<'a> {
     pub(crate) observer: &'a dyn Observer,
     /// The start of the lifetime of new leases and tokens. No stored record depends on it.
     pub(crate) now: &'a dyn Fn() -> Duration,
+    pub(crate) causes: Option<&'a Causes>,
 }
 
 /// Applies one request of the entry at `position`. Permissions are checked again, by the rules at this entry, so

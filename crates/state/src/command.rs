@@ -23,6 +23,8 @@ pub struct Command {
     term: u64,
     /// The user who sent the request, if authentication is enabled.
     identity: Option<Identity>,
+    /// The encoded field `author`, or nothing.
+    author: Vec<u8>,
     /// Whether the command changes permissions or promotes a standby. It is then the only one in its entry, so that the state machine can
     /// commit the preceding entries first.
     alone: bool,
@@ -36,7 +38,17 @@ pub struct Command {
 
 impl Command {
     const fn new(field: u32, body: Bytes) -> Self {
-        Self { field, body, term: 0, identity: None, alone: false, own: None, until: None, connection: 0 }
+        Self {
+            field,
+            body,
+            term: 0,
+            identity: None,
+            author: Vec::new(),
+            alone: false,
+            own: None,
+            until: None,
+            connection: 0,
+        }
     }
 
     fn encoded(field: u32, request: &impl prost::Message) -> Self {
@@ -57,6 +69,18 @@ impl Command {
     /// Sets the user who sent the request.
     pub fn by(self, identity: Option<Identity>) -> Self {
         Self { identity, ..self }
+    }
+
+    /// Adds the author for the audit logs of all members.
+    pub fn with_author(self, author: &internal::Author) -> Self {
+        let mut field = Vec::with_capacity(prost::encoding::message::encoded_len(5, author));
+        prost::encoding::message::encode(5, author, &mut field);
+        Self { author: field, ..self }
+    }
+
+    /// The part of [`request_len`](Self::request_len) that the author takes.
+    pub fn author_len(&self) -> usize {
+        self.author.len()
     }
 
     /// Sets the client's deadline. The command is not proposed after it.
@@ -124,6 +148,7 @@ impl Command {
             + encoded_len_varint(id)
             + identity
             + term
+            + self.author.len()
             + key_len(field)
             + encoded_len_varint(body as u64)
             + body
@@ -148,6 +173,7 @@ impl Command {
             encode_key(4, WireType::Varint, batch);
             encode_varint(self.term, batch);
         }
+        batch.extend_from_slice(&self.author);
         encode_key(self.field, WireType::LengthDelimited, batch);
         encode_varint(self.body.len() as u64, batch);
         batch.extend_from_slice(&self.body);

@@ -40,6 +40,7 @@
 
 pub mod alarms;
 mod apply;
+mod cause;
 pub mod command;
 mod entry;
 mod error;
@@ -69,6 +70,7 @@ mod users;
 
 pub use alarms::Alarms;
 pub use apply::{RESPONSE_BYTES_MAX, compared, evaluate};
+pub use cause::Cause;
 pub use command::Command;
 pub use entry::{Entry, Position};
 pub use error::{Error, Fatal};

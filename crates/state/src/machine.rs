@@ -16,6 +16,7 @@ use mvcc::{Commit, Compaction, Store};
 use prost::Message as _;
 
 use crate::apply::{self, Context};
+use crate::cause::{Cause, Causes};
 use crate::{
     Alarms, AppliedMeta, ApplyResult, Entry, Error, Event, Fatal, Life, Members, Observer, Output,
     PrefixQuotas, Quota, ReplicatedState, RequestCounts, Standby, Unobserved, Users, request_counts,
@@ -80,6 +81,11 @@ pub struct Outcome {
     /// The number of deletes that `commit` lacks because of [`Options::batch_bytes_max`]. If there are any, watchers must
     /// read this batch from the history.
     pub bulk_deleted: u64,
+    /// The requests behind the revisions, if the observer [wants](Observer::wants_causes) them.
+    pub causes: Vec<Cause>,
+    /// The deletes that `commit` lacks, under the same condition.
+    #[doc(hidden)]
+    pub bulk_deletes: Vec<mvcc::BulkDelete>,
     /// The results of the caller's requests, by request id.
     pub responses: Vec<(u64, ApplyResult)>,
     /// The compactions whose records the caller must delete.
@@ -194,7 +200,7 @@ impl StateMachine {
         now: impl Fn() -> Duration,
         observer: &dyn Observer,
     ) -> Result<Outcome, Fatal> {
-        let cx = Context { state: &self.state, observer, now: &now };
+        let mut causes = observer.wants_causes().then(Causes::default);
         let mut outcome = Outcome::default();
         let mut txn = self.store.write();
         txn.limit_memory(self.batch_bytes_max);
@@ -211,16 +217,26 @@ impl StateMachine {
                 break;
             }
             let is_own = observer.is_proposer(batch.proposer);
+            if let Some(causes) = &mut causes {
+                causes.begin_entry(&entry.data);
+            }
             for request in batch.requests {
                 let (id, op) = (request.id, request.command.as_ref().and_then(request_counts::op));
                 let awaited = || is_own && observer.is_awaited(id);
                 let before = (txn.revision(), txn.compact_revision());
+                if let Some(causes) = &mut causes {
+                    causes.begin_request(request.command.as_ref(), txn.revision());
+                }
+                let cx = Context { state: &self.state, observer, now: &now, causes: causes.as_ref() };
                 let result = match apply::request(cx, &mut txn, position, request, &awaited) {
                     Ok(output) => Ok(output),
                     Err(Error::Refused(status)) => Err(status),
                     Err(Error::Fatal(fatal)) => return Err(fatal),
                 };
                 txn.end_request();
+                if let Some(causes) = &mut causes {
+                    causes.end_request(txn.revision());
+                }
                 self.state.prefix_quotas.count_history(&txn, before);
                 if let Some(op) = op {
                     outcome.requests.add(op, &result);
@@ -241,6 +257,9 @@ impl StateMachine {
         self.meta.record(txn.tx());
         observer.notify(Event::CommitStarted);
         outcome.bulk_deleted = txn.bulk_deleted();
+        if let Some(causes) = causes {
+            (outcome.causes, outcome.bulk_deletes) = (causes.finish(), txn.bulk_deletes().to_vec());
+        }
         outcome.commit = txn.commit()?;
         outcome.hashes = self.meta.take_passed();
         Ok(outcome)

@@ -13,6 +13,11 @@ pub trait Observer {
 
     /// Receives an event at once, before the batch is committed. The state machine holds no lock.
     fn notify(&self, event: Event);
+
+    /// Whether the caller needs the [causes](crate::Outcome::causes) of the changes.
+    fn wants_causes(&self) -> bool {
+        false
+    }
 }
 
 /// A change that wakes a task or is counted.

@@ -88,13 +88,43 @@ pub mod request {
         AuthChange(super::AuthChange),
     }
 }
+/// Where and when a member received a request. The bytes are text.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct Author {
+    /// In microseconds since 1970.
+    #[prost(fixed64, tag = "1")]
+    pub time: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub address: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub certificate: ::prost::bytes::Bytes,
+    /// The way in, such as "grpc".
+    #[prost(bytes = "bytes", tag = "4")]
+    pub via: ::prost::bytes::Bytes,
+    /// The user, if it is not the one whose permissions apply.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub user: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// Decodes the authors from the bytes of a Batch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[non_exhaustive]
+pub struct BatchAuthors {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: ::prost::alloc::vec::Vec<RequestAuthor>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct RequestAuthor {
+    #[prost(bytes = "bytes", tag = "2")]
+    pub username: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "5")]
+    pub author: ::core::option::Option<Author>,
+}
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthChange {
-    #[prost(
-        oneof = "auth_change::Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
-    )]
+    #[prost(oneof = "auth_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub change: ::core::option::Option<auth_change::Change>,
 }
 /// Nested message and enum types in `AuthChange`.
@@ -122,9 +152,7 @@ pub mod auth_change {
         #[prost(message, tag = "10")]
         RoleGrantPermission(super::super::etcdserverpb::AuthRoleGrantPermissionRequest),
         #[prost(message, tag = "11")]
-        RoleRevokePermission(
-            super::super::etcdserverpb::AuthRoleRevokePermissionRequest,
-        ),
+        RoleRevokePermission(super::super::etcdserverpb::AuthRoleRevokePermissionRequest),
         #[prost(message, tag = "12")]
         TokenAssign(super::AuthTokenAssign),
     }
@@ -252,17 +280,7 @@ pub struct StandbyRecord {
 }
 /// Nested message and enum types in `StandbyRecord`.
 pub mod standby_record {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
     #[repr(i32)]
     pub enum Phase {
         /// The cluster applies the writes of clients.
@@ -316,10 +334,7 @@ pub struct StandbyCommand {
     /// The command has no effect in another generation of the StandbyRecord.
     #[prost(uint64, tag = "1")]
     pub generation: u64,
-    #[prost(
-        oneof = "standby_command::Step",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
-    )]
+    #[prost(oneof = "standby_command::Step", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub step: ::core::option::Option<standby_command::Step>,
 }
 /// Nested message and enum types in `StandbyCommand`.

@@ -143,6 +143,8 @@ pub(crate) enum LoadName {
     Safeguards,
     /// Puts and reads with authentication enabled and disabled.
     Auth,
+    /// Small puts with and without the audit log.
+    Audit,
     /// A million keys: save a snapshot, restore it, start a member from it.
     Snapshot,
     /// A million keys and a million changes: puts beside `backup run`, and exports.

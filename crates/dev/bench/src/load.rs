@@ -1,5 +1,6 @@
 //! The loads. Each runs against one server and adds its results.
 
+pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod cloud;

@@ -44,8 +44,8 @@ use tokio::sync::Mutex;
 use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
-    Auth, Backup, Cloud, Cluster, Comparison, Expiry, Failover, Fairness, Fanout, Faults, Get, KeepAlive,
-    Keys, Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
+    Audit, Auth, Backup, Cloud, Cluster, Comparison, Expiry, Failover, Fairness, Fanout, Faults, Get,
+    KeepAlive, Keys, Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
@@ -150,6 +150,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[Failover], 1),
         (&[Faults], 1),
         (&[Auth], flags.rounds),
+        (&[Audit], flags.rounds),
         (&[Proxy], flags.rounds),
         (&[Snapshot], 1),
         (&[List], 1),
@@ -207,6 +208,7 @@ async fn measure(
         Keys => load::keys::all(bench).await,
         Failover => load::failover::all(bench).await,
         Faults => load::faults::all(bench).await,
+        Audit => load::audit::all(bench).await,
         Auth => load::auth::all(bench).await,
         Proxy => load::proxy::all(bench).await,
         Snapshot => load::snapshot::all(bench).await,

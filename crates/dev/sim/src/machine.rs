@@ -16,7 +16,7 @@ use crate::disk::{Disks, StateDisk};
 use crate::network::{Adapter, PEER_PORT, url};
 use crate::trace::{self, check, note};
 use crate::world::{self, Shared, World, until};
-use crate::{ids, network, nodes, system};
+use crate::{audit, ids, network, nodes, system};
 
 /// The free space of a disk that no fault has filled.
 pub(crate) const DISK_BYTES: u64 = 1 << 40;
@@ -263,6 +263,7 @@ impl Machine {
             .with_disks(Arc::new(disks.state), disks.log);
         let mut settings = Settings::from(config);
         settings.peer_skip_url_verification = self.world.scenario.skips_url_verification;
+        settings.audit_log = audit::path(self.world, self);
         let before = self.world.rules.get().applied();
         let mut server = tokio::select! {
             started = Box::pin(Server::start_with_in(settings, environment)) => started?,

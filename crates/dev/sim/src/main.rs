@@ -11,6 +11,7 @@
 
 #![expect(clippy::print_stdout, reason = "the trace and the verdict are the output")]
 
+mod audit;
 mod clients;
 mod disk;
 mod faults;

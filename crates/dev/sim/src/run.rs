@@ -12,7 +12,7 @@ use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
 use crate::trace::{self, check, note};
 use crate::world::{World, sleep, timeout, until};
-use crate::{nodes, standby, system};
+use crate::{audit, nodes, standby, system};
 
 /// Runs a seed in the current directory, and ends the process with the verdict.
 pub(crate) fn run(seed: u64, is_printed: bool) -> ! {
@@ -102,6 +102,7 @@ pub(crate) async fn check_end(world: &'static World, watchers: &[Arc<Watcher>]) 
     operator.in_time("the comparison of hashes", operator.compare_hashes()).await;
     let last = world.history.get().last();
     operator.in_time("a watch", until(|| watchers.iter().all(|watcher| watcher.has_reached(last)))).await;
+    operator.in_time("the audit log", audit::check(world, last)).await;
     if world.chance(15) {
         operator.in_time("a crowd of watchers", watches::catch_up_together(world)).await;
     }

@@ -63,6 +63,7 @@ pub(crate) struct Scenario {
     pub(crate) skips_url_verification: bool,
     /// Whether authentication is enabled, and users and permissions change.
     pub(crate) has_users: bool,
+    pub(crate) has_audit_logs: bool,
     /// How the lasting faults begin, if the run has any.
     pub(crate) scene: Option<Scene>,
     /// What a sync may then take within the majority.
@@ -121,6 +122,7 @@ impl Scenario {
             has_priorities: random.u8(..4) == 0,
             skips_url_verification: random.u8(..4) == 0,
             has_users: false,
+            has_audit_logs: false,
             scene: None,
             slow_sync: 0,
             standbys: Vec::new(),

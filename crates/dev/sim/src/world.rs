@@ -61,6 +61,7 @@ impl World {
     pub(crate) fn new(seed: u64) -> &'static Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut scenario = Scenario::draw(&mut random);
+        scenario.has_audit_logs = seed.is_multiple_of(3);
         let has_nodes = seed >= nodes::FIRST_SEED;
         if has_nodes {
             nodes::adapt(&mut scenario);

@@ -44,6 +44,7 @@ const SERVER: &[&str] = &[
     "net",
     "propose",
     "watch_hub",
+    "audit",
     "state",
     "cluster",
     "apply",

@@ -37,6 +37,13 @@ impl WriteTxn<'_> {
         self.bulk_deletes.iter().map(|delete| delete.keys.len() as u64).sum()
     }
 
+    /// The deletes beyond the [limit](Self::limit_memory).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bulk_deletes(&self) -> &[BulkDelete] {
+        &self.bulk_deletes
+    }
+
     /// Like [`history_growth`](Self::history_growth), with the deletes beyond the [limit](Self::limit_memory).
     #[doc(hidden)]
     pub fn for_each_growth(&self, after: i64, mut visit: impl FnMut(HistoryGrowth<'_>)) {

@@ -11,7 +11,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the log belongs to the process, not to a member")]
 
-mod output;
+pub(crate) mod output;
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};

@@ -27,6 +27,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) apply: usize,
     /// The commits that wait for the watch hub.
     pub(crate) watch_inbox: usize,
+    /// The lines that wait for the audit log.
+    pub(crate) audit: usize,
     /// These two are limits within [`Division::clients`], which they rarely reach together.
     pub(crate) requests: usize,
     pub(crate) responses: usize,
@@ -61,6 +63,7 @@ impl MemoryBudget {
             received: (total / 128).clamp(MIB, 64 * MIB),
             apply: (total / 32).clamp(2 * MIB, 64 * MIB),
             watch_inbox: (total / 32).clamp(4 * MIB, 32 * MIB),
+            audit: if settings.audit_log.is_some() { (total / 32).clamp(4 * MIB, 16 * MIB) } else { 0 },
             requests: (total / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
             responses: config.answer_bytes_max.min(if has_responses { usize::MAX } else { total / 4 }),
             value_cache: settings.value_cache_bytes,
@@ -82,7 +85,7 @@ impl MemoryBudget {
     }
 
     /// The parts whose size does not depend on the keys, by the names of their metrics.
-    pub(crate) fn fixed(&self) -> [(&'static str, usize); 6] {
+    pub(crate) fn fixed(&self) -> [(&'static str, usize); 7] {
         [
             // Code and threads, and what the allocator and the kernel keep.
             ("program", 20 * MIB + self.total() / 16),
@@ -92,6 +95,7 @@ impl MemoryBudget {
             ("block_cache", self.block_cache),
             ("apply", self.apply),
             ("watch_inbox", self.watch_inbox),
+            ("audit", self.audit),
         ]
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Config;
+use super::{Config, LogRotation};
 
 /// A field for each flag, for [`Server::start_with`](crate::Server::start_with).
 ///
@@ -36,6 +36,12 @@ pub struct Settings {
     pub auto_restore: bool,
     /// The command that a waiting member logs. `{}` stands for the request.
     pub restore_hint: String,
+    /// The file of the audit log, or `stdout`.
+    pub audit_log: Option<PathBuf>,
+    /// The prefixes whose reads the audit log records; `*` for all keys.
+    pub audit_reads: Vec<String>,
+    /// The default keeps ten files of 100 MiB.
+    pub audit_log_rotation: Option<LogRotation>,
     /// Whether flags have set these fields of `config`, perhaps to their default values.
     pub(crate) has_cache_bytes: bool,
     pub(crate) has_answer_bytes: bool,

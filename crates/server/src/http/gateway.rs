@@ -33,7 +33,7 @@ use super::{console, respond, text};
 use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
 use crate::net::CommonName;
-use crate::services::{GrpcResponse, GrpcServer, reserves_memory};
+use crate::services::{GrpcResponse, GrpcServer, Via, reserves_memory};
 use crate::watch_hub::SharedLines;
 
 /// The descriptor of each method, by path.
@@ -66,8 +66,10 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
     let is_console = server.config.serves_console() && console::is_call(&head.headers);
+    head.extensions.insert(if is_console { Via::Console } else { Via::Json });
     if !is_console && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+        server.audit_refusal(&head, (&head.method, head.uri.path()), why.trim_end());
         return text(StatusCode::BAD_REQUEST, why);
     }
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());

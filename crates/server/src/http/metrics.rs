@@ -2,6 +2,7 @@
 //!
 //! `docs/compatibility.md` lists the missing metrics of etcd, with the reasons.
 
+mod audit;
 mod calls;
 mod memory;
 mod page;
@@ -32,6 +33,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     health(&mut page, server);
     store(&mut page, server, watches);
     memory::write(&mut page, server, watches);
+    audit::write(&mut page, &server.member);
     prefixes(&mut page, server);
     quotas::write(&mut page, server);
     standby::write(&mut page, server);

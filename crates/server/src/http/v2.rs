@@ -35,7 +35,11 @@ pub(super) async fn serve(
         Ok(received) => received,
         Err(failure) => return V2Client::refuse(failure).map(Body::Full),
     };
+    let (method, uri) = (head.method.clone(), head.uri.clone());
     let (mut head, body) = service.serve(&client, Request::from_parts(head, body)).await.into_parts();
+    if head.status == http::StatusCode::UNAUTHORIZED {
+        client.audit_refusal(&method, uri.path());
+    }
     let body = match body {
         v2::Body::Full(bytes) if bytes.len() < SMALL_BYTES => Body::Full(bytes),
         v2::Body::Full(bytes) => {

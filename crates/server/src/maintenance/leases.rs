@@ -153,7 +153,11 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
         if !expired.is_empty() {
             let ids = expired.iter().map(|id| id.get()).collect();
             // If this fails, the lessor returns these leases again later.
-            drop(member.proposals.propose(Command::lease_expire(&LeaseExpire { ids }).in_term(term)).await);
+            let mut command = Command::lease_expire(&LeaseExpire { ids }).in_term(term);
+            if let Some(audit) = member.audit.get() {
+                command = command.with_author(&audit.now());
+            }
+            drop(member.proposals.propose(command).await);
             continue;
         }
         let mut checkpoints = Vec::new();

@@ -139,6 +139,9 @@ impl Space {
             drop(self.member.proposals.propose(Command::quota_alarm(&request)).await);
         }
         self.member.disk.admit(&check);
+        if let Some(audit) = self.member.audit.get() {
+            audit.reserve_disk(check.free().saturating_sub(check.decision.spare));
+        }
         Some(check)
     }
 

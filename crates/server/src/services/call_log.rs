@@ -12,7 +12,7 @@ use crate::grpc::Failure;
 
 /// Whether the credentials or the permissions of the caller do not suffice. Locks and elections keep only the text of
 /// a status.
-fn is_denial(failure: &Failure) -> bool {
+pub(super) fn is_denial(failure: &Failure) -> bool {
     [status::PERMISSION_DENIED, status::INVALID_AUTH_TOKEN, status::USER_EMPTY, status::AUTH_OLD_REVISION]
         .iter()
         .any(|denial| failure.text == denial.text())
@@ -54,6 +54,7 @@ impl GrpcServer {
 
     /// Reports a failed request if it was refused.
     pub(super) fn report_failure(&self, caller: &Caller, method: Method, request: &[u8], failure: &Failure) {
+        self.audit_failure(caller, method, request, failure);
         if is_denial(failure) {
             let details = || (self.client_name(caller), RequestSummary::new(method, request).text);
             self.member.refusals.denied(method.names().1, &failure.text, details);

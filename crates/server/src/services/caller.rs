@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use ::auth::{Identity, Rules};
 use ::state::{Command, Permit};
+use api::internal::Author;
 use api::status;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
 
 use super::methods::Needs;
-use super::{GrpcServer, ReadScope};
+use super::{GrpcServer, ReadScope, audit};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::clock::Clock;
 use crate::grpc::{Failure, deadline, header};
@@ -39,6 +40,8 @@ pub(crate) struct Caller {
     pub(super) may_be_standby: bool,
     /// The deadline by the member's clock, if the client has set one.
     pub(super) until: Option<Duration>,
+    /// `None` without an audit log.
+    pub(super) author: Option<Box<Author>>,
 }
 
 impl Caller {
@@ -63,6 +66,7 @@ impl Caller {
             is_prepaid,
             may_be_standby: false,
             until,
+            author: None,
         }
     }
 
@@ -94,7 +98,8 @@ pub(super) fn marked(token: &str) -> String {
 impl GrpcServer {
     /// The caller of the request with this head.
     pub(super) fn caller(&self, head: &Parts) -> Caller {
-        Caller::of(head, &self.member.clock)
+        let author = self.member.audit.get().map(|log| Box::new(audit::author(log, head)));
+        Caller { author, ..Caller::of(head, &self.member.clock) }
     }
 
     /// Waits until there is memory for a response of this size.

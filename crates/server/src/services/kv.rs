@@ -59,6 +59,7 @@ pub(super) async fn answer_range(
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
     clients::read(server, caller, &request);
+    server.audit_read(caller, Method::Range, &request.key, &request.range_end);
     let options = range_options(&request);
     let walks = walks_far_back(&server.member.reader, &options);
     if options.count_only {
@@ -241,6 +242,7 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
     memory::admit_write(server, |reader| memory::put_grows(reader, request))?;
     let mut share = Share::default();
     if request.prev_kv {
+        server.audit_read(caller, Method::Put, &request.key, b"");
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
     }
     match server.write(caller, (Method::Put, &raw), cost, command, ask).await? {
@@ -272,6 +274,7 @@ async fn answer_delete_range(
     let command = server.authorize_write(caller, Command::delete_range(raw.clone()), ask).await?;
     let mut share = Share::default();
     if request.prev_kv {
+        server.audit_read(caller, Method::DeleteRange, &request.key, &request.range_end);
         let (reader, deleted) = (server.member.reader.clone(), deleted(request));
         let bytes = if has_many_keys(&reader, &deleted) {
             server.admission.compute(caller.connection, move || weigh(&reader, &deleted, 0)).await?
@@ -319,8 +322,12 @@ async fn answer_txn(
         (server.write(caller, (Method::Txn, &raw), cost, command, ask).await?, share)
     };
     match answer {
-        Forwarded(response) => Ok(share.hold(response)),
+        Forwarded(response) => {
+            server.audit_txn(caller, &request, None);
+            Ok(share.hold(response))
+        }
         Applied(Output::Txn(output)) => {
+            server.audit_txn(caller, &request, Some(&output));
             count_reads(&server.member.access_sampler, &request, &output);
             let header = server.member.header(output.revision);
             Ok(share.hold(encode::response(&server.member, &encode::Txn::new(header, output))?))

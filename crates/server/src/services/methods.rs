@@ -18,6 +18,7 @@ use crate::grpc::{Failure, Framed, Frames, Messages};
 pub(super) struct ServedMethod {
     pub(super) method: Method,
     pub(super) needs: Needs,
+    pub(super) audited: Audited,
     /// Whether a learner serves it.
     pub(super) on_learner: bool,
     /// Whether the handler of a unary method reserves memory for a large response.
@@ -35,6 +36,17 @@ pub(super) enum Needs {
     User,
     /// The role root.
     Root,
+}
+
+/// What the audit log records of a method, besides its refusals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audited {
+    /// The keys that it changes or reads.
+    Keys,
+    /// Each call with its result.
+    Call,
+    /// Nothing else: renewals, probes and monitoring.
+    Refusal,
 }
 
 /// The function that serves a method.
@@ -65,8 +77,8 @@ pub(crate) fn reserves_memory(path: &str) -> bool {
 
 impl ServedMethod {
     /// A method that learners refuse.
-    const fn new(method: Method, needs: Needs, handler: Handler) -> Self {
-        Self { method, needs, on_learner: false, reserves: false, handler }
+    const fn new(method: Method, needs: Needs, audited: Audited, handler: Handler) -> Self {
+        Self { method, needs, audited, on_learner: false, reserves: false, handler }
     }
 
     /// The same method, served by learners, too.
@@ -80,12 +92,13 @@ impl ServedMethod {
     }
 }
 
-/// A unary method: its name, what the caller needs, and its handler.
+/// A unary method: its name, what the caller needs, what is audited, and its handler.
 macro_rules! unary {
-    ($method:ident, $needs:ident, $handler:path) => {
+    ($method:ident, $needs:ident, $audited:ident, $handler:path) => {
         ServedMethod::new(
             Method::$method,
             Needs::$needs,
+            Audited::$audited,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(async move { $handler(server, caller, &raw).await })
             }),
@@ -96,10 +109,11 @@ macro_rules! unary {
 /// A unary method that could be refused because users or roles were changed in the meantime. It is then
 /// [repeated](GrpcServer::retry_on_stale_auth).
 macro_rules! retried {
-    ($method:ident, $needs:ident, $handler:path) => {
+    ($method:ident, $needs:ident, $audited:ident, $handler:path) => {
         ServedMethod::new(
             Method::$method,
             Needs::$needs,
+            Audited::$audited,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(server.retry_on_stale_auth(caller, raw, move |raw| $handler(server, caller, raw)))
             }),
@@ -113,6 +127,7 @@ macro_rules! change {
         ServedMethod::new(
             Method::$method,
             Needs::Request,
+            Audited::Call,
             Handler::Unary(|server, caller, raw| {
                 Box::pin(async move { auth::change(server, caller, $change(decode(&raw)?)).await })
             }),
@@ -122,10 +137,11 @@ macro_rules! change {
 
 /// A streaming method.
 macro_rules! stream {
-    ($method:ident, $needs:ident, $handler:path) => {
+    ($method:ident, $needs:ident, $audited:ident, $handler:path) => {
         ServedMethod::new(
             Method::$method,
             Needs::$needs,
+            Audited::$audited,
             Handler::Stream(|server, caller, messages| {
                 Box::pin(async move { $handler(server, caller, messages).await })
             }),
@@ -136,84 +152,84 @@ macro_rules! stream {
 static METHODS: &[ServedMethod] = &[
     // The most frequent methods come first.
     // On a learner, the handler refuses linearizable ranges.
-    ServedMethod::new(Method::Range, Needs::Request, Handler::Range).on_learner().reserving(),
-    retried!(Put, Request, kv::put).reserving(),
-    retried!(Txn, Request, kv::txn).reserving(),
-    retried!(DeleteRange, Request, kv::delete_range).reserving(),
-    unary!(Compact, Root, kv::compact),
-    stream!(RangeStream, Request, range_stream::open),
-    stream!(Watch, Request, watch::open),
-    stream!(LeaseKeepAlive, Request, lease::keep_alive),
-    retried!(LeaseGrant, Request, lease::grant),
-    retried!(LeaseRevoke, User, lease::revoke),
-    unary!(LeaseTimeToLive, User, lease::time_to_live).reserving(),
-    retried!(LeaseLeases, User, lease::leases).reserving(),
-    unary!(MemberList, User, cluster::member_list),
+    ServedMethod::new(Method::Range, Needs::Request, Audited::Keys, Handler::Range).on_learner().reserving(),
+    retried!(Put, Request, Keys, kv::put).reserving(),
+    retried!(Txn, Request, Keys, kv::txn).reserving(),
+    retried!(DeleteRange, Request, Keys, kv::delete_range).reserving(),
+    unary!(Compact, Root, Call, kv::compact),
+    stream!(RangeStream, Request, Keys, range_stream::open),
+    stream!(Watch, Request, Keys, watch::open),
+    stream!(LeaseKeepAlive, Request, Refusal, lease::keep_alive),
+    retried!(LeaseGrant, Request, Call, lease::grant),
+    retried!(LeaseRevoke, User, Call, lease::revoke),
+    unary!(LeaseTimeToLive, User, Refusal, lease::time_to_live).reserving(),
+    retried!(LeaseLeases, User, Refusal, lease::leases).reserving(),
+    unary!(MemberList, User, Refusal, cluster::member_list),
     // It requires the role root, but the handler checks the URLs first.
-    unary!(MemberAdd, Request, cluster::member_add),
-    unary!(MemberRemove, Root, cluster::member_remove),
-    unary!(MemberUpdate, Root, cluster::member_update),
-    unary!(MemberPromote, Root, cluster::member_promote),
-    unary!(Status, User, maintenance::status).on_learner(),
+    unary!(MemberAdd, Request, Call, cluster::member_add),
+    unary!(MemberRemove, Root, Call, cluster::member_remove),
+    unary!(MemberUpdate, Root, Call, cluster::member_update),
+    unary!(MemberPromote, Root, Call, cluster::member_promote),
+    unary!(Status, User, Refusal, maintenance::status).on_learner(),
     // A user may read alarms; the handler requires the role root for changes.
-    unary!(Alarm, User, maintenance::alarm),
-    unary!(Defragment, Root, maintenance::defragment),
-    unary!(Hash, Root, maintenance::hash),
-    unary!(HashKv, Root, maintenance::hash_kv),
-    unary!(MoveLeader, Root, maintenance::move_leader),
-    unary!(Downgrade, Root, maintenance::downgrade),
-    stream!(Snapshot, Root, snapshot::open).on_learner(),
-    unary!(Authenticate, Nothing, auth::authenticate),
+    unary!(Alarm, User, Call, maintenance::alarm),
+    unary!(Defragment, Root, Call, maintenance::defragment),
+    unary!(Hash, Root, Call, maintenance::hash),
+    unary!(HashKv, Root, Call, maintenance::hash_kv),
+    unary!(MoveLeader, Root, Call, maintenance::move_leader),
+    unary!(Downgrade, Root, Call, maintenance::downgrade),
+    stream!(Snapshot, Root, Call, snapshot::open).on_learner(),
+    unary!(Authenticate, Nothing, Call, auth::authenticate),
     // The handlers of the other Auth methods check the permissions after a barrier, because this member may
     // lag behind.
     change!(AuthEnable, Change::Enable),
     change!(AuthDisable, Change::Disable),
-    unary!(AuthStatus, Request, auth::auth_status),
-    unary!(UserAdd, Request, auth::user_add),
-    unary!(UserGet, Request, auth::user_get),
-    unary!(UserList, Request, auth::user_list),
+    unary!(AuthStatus, Request, Refusal, auth::auth_status),
+    unary!(UserAdd, Request, Call, auth::user_add),
+    unary!(UserGet, Request, Call, auth::user_get),
+    unary!(UserList, Request, Call, auth::user_list),
     change!(UserDelete, Change::UserDelete),
-    unary!(UserChangePassword, Request, auth::user_change_password),
+    unary!(UserChangePassword, Request, Call, auth::user_change_password),
     change!(UserGrantRole, Change::UserGrantRole),
     change!(UserRevokeRole, Change::UserRevokeRole),
     change!(RoleAdd, Change::RoleAdd),
-    unary!(RoleGet, Request, auth::role_get),
-    unary!(RoleList, Request, auth::role_list),
+    unary!(RoleGet, Request, Call, auth::role_get),
+    unary!(RoleList, Request, Call, auth::role_list),
     change!(RoleDelete, Change::RoleDelete),
     change!(RoleGrantPermission, Change::RoleGrantPermission),
     change!(RoleRevokePermission, Change::RoleRevokePermission),
     // Elections and locks use the member's own KV, Lease and Watch services, which check the caller's
     // permissions.
-    unary!(Campaign, Request, election::campaign),
-    unary!(Proclaim, Request, election::proclaim),
-    unary!(Leader, Request, election::leader),
-    unary!(Resign, Request, election::resign),
-    stream!(Observe, Request, election::observe),
-    unary!(Lock, Request, lock::lock),
-    unary!(Unlock, Request, lock::unlock),
+    unary!(Campaign, Request, Keys, election::campaign),
+    unary!(Proclaim, Request, Keys, election::proclaim),
+    unary!(Leader, Request, Keys, election::leader),
+    unary!(Resign, Request, Keys, election::resign),
+    stream!(Observe, Request, Keys, election::observe),
+    unary!(Lock, Request, Keys, lock::lock),
+    unary!(Unlock, Request, Keys, lock::unlock),
     // On a learner, the handler refuses linearizable requests.
-    retried!(Usage, Request, usage::usage).on_learner(),
-    unary!(Top, Root, top::top).on_learner(),
-    unary!(Activity, User, activity::activity).on_learner(),
-    retried!(SetQuota, Root, prefix_quotas::set),
-    retried!(RemoveQuota, Root, prefix_quotas::remove),
-    retried!(ListQuotas, User, prefix_quotas::list),
-    retried!(Space, Request, space::space).on_learner(),
-    unary!(Load, Root, top::load).on_learner(),
-    retried!(SetLimits, Root, prefix_quotas::set_limits),
-    retried!(ListLimits, User, prefix_quotas::list_limits),
-    unary!(Builds, User, builds::builds).on_learner(),
-    unary!(StandbyStatus, User, standby::status),
-    unary!(StandbyPromote, Root, standby::promote),
-    unary!(StandbyFence, Root, standby::fence),
-    unary!(StandbyFollow, Root, standby::follow),
-    unary!(HealthCheck, Nothing, health::check),
-    unary!(HealthList, Nothing, health::list),
-    stream!(HealthWatch, Nothing, health::watch),
-    stream!(Reflection, Nothing, reflection::open),
-    stream!(ReflectionAlpha, Nothing, reflection::open),
-    unary!(StandbyForget, Root, standby::forget),
-    unary!(StandbyDetails, User, standby::details),
+    retried!(Usage, Request, Keys, usage::usage).on_learner(),
+    unary!(Top, Root, Refusal, top::top).on_learner(),
+    unary!(Activity, User, Refusal, activity::activity).on_learner(),
+    retried!(SetQuota, Root, Call, prefix_quotas::set),
+    retried!(RemoveQuota, Root, Call, prefix_quotas::remove),
+    retried!(ListQuotas, User, Refusal, prefix_quotas::list),
+    retried!(Space, Request, Keys, space::space).on_learner(),
+    unary!(Load, Root, Refusal, top::load).on_learner(),
+    retried!(SetLimits, Root, Call, prefix_quotas::set_limits),
+    retried!(ListLimits, User, Refusal, prefix_quotas::list_limits),
+    unary!(Builds, User, Refusal, builds::builds).on_learner(),
+    unary!(StandbyStatus, User, Refusal, standby::status),
+    unary!(StandbyPromote, Root, Call, standby::promote),
+    unary!(StandbyFence, Root, Call, standby::fence),
+    unary!(StandbyFollow, Root, Call, standby::follow),
+    unary!(HealthCheck, Nothing, Refusal, health::check),
+    unary!(HealthList, Nothing, Refusal, health::list),
+    stream!(HealthWatch, Nothing, Refusal, health::watch),
+    stream!(Reflection, Nothing, Refusal, reflection::open),
+    stream!(ReflectionAlpha, Nothing, Refusal, reflection::open),
+    unary!(StandbyForget, Root, Call, standby::forget),
+    unary!(StandbyDetails, User, Refusal, standby::details),
 ];
 
 #[cfg(test)]

@@ -48,6 +48,7 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     super::clients::read(server, caller, &request);
+    server.audit_read(caller, api::Method::RangeStream, &request.key, &request.range_end);
     let mut options = range_options(&request);
     options.target = mvcc::Target::Key;
     let range = (options.key.clone(), options.range_end.clone());

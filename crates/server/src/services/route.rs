@@ -128,7 +128,7 @@ impl GrpcServer {
         {
             return Ok(Written::Forwarded(response));
         }
-        Ok(Written::Applied(propose(self, cost, command).await?))
+        Ok(Written::Applied(propose(self, cost, self.with_author(caller, command)).await?))
     }
 
     /// Proposes a change of users or quotas. A fence lets such a command pass, but the cluster that takes over may not

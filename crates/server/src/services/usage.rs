@@ -29,7 +29,9 @@ pub(super) async fn authorize(
         server.read(ReadScope::Keys).await?;
     }
     let range = RangeOptions::prefix(request.prefix.clone());
-    server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await
+    let right = server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
+    server.audit_read(caller, api::Method::Usage, &range.key, &range.range_end);
+    Ok(right)
 }
 
 /// The maximum number of children in the response to this request.

@@ -27,6 +27,7 @@ use mvcc::ChangeKind;
 use prost::Message;
 use v2::{Activity, Keyspace, Member, Peer, Position, Refusal};
 
+use super::audit::{V2Login, Via};
 use super::loopback::LoopbackClient;
 use super::{GrpcResponse, GrpcServer};
 use crate::admission::{Prepaid, SMALL_BYTES, Share};
@@ -51,6 +52,7 @@ pub(crate) struct V2Client {
     server: Arc<GrpcServer>,
     /// What a gRPC call of the same user would begin with.
     head: Arc<Parts>,
+    login: Arc<V2Login>,
     /// The memory for the next response.
     share: Arc<Mutex<Share>>,
 }
@@ -60,6 +62,7 @@ impl V2Client {
     /// the certificate. A wrong password counts as none.
     pub(crate) async fn identify(server: &Arc<GrpcServer>, request: &Parts) -> Result<Self, Failure> {
         let mut user = request.extensions.get::<CommonName>().cloned();
+        let login = Arc::new(V2Login { certificate: user.clone(), ..V2Login::default() });
         let mut token = None;
         if let Some(credentials) =
             request.headers.get(AUTHORIZATION).filter(|_| server.member.users.enabled())
@@ -74,27 +77,40 @@ impl V2Client {
                 None => (user, token) = (None, Some(credentials.clone())),
             }
         }
-        Ok(Self::new(server, Origin::of(&request.extensions), user, token))
+        let client = Self::new(server, Origin::of(&request.extensions), login, user, token);
+        if server.member.audit.get().is_some()
+            && let Ok((Some(identity), _)) = server.identity(&server.caller(&client.head)).await
+        {
+            client.login.set_user(&identity.username);
+        }
+        Ok(client)
+    }
+
+    /// Records that the request with this method and path lacked credentials.
+    pub(crate) fn audit_refusal(&self, method: &http::Method, path: &str) {
+        self.server.audit_refusal(&self.head, (method, path), "insufficient credentials");
     }
 
     /// The member itself, which may do everything.
-    fn root(server: &Arc<GrpcServer>, origin: Origin) -> Self {
-        Self::new(server, origin, Some(CommonName(ROOT.into())), None)
+    fn root(server: &Arc<GrpcServer>, origin: Origin, login: Arc<V2Login>) -> Self {
+        Self::new(server, origin, login, Some(CommonName(ROOT.into())), None)
     }
 
     fn new(
         server: &Arc<GrpcServer>,
         origin: Origin,
+        login: Arc<V2Login>,
         user: Option<CommonName>,
         token: Option<HeaderValue>,
     ) -> Self {
         let (mut head, ()) = Request::new(()).into_parts();
         head.extensions.insert(origin);
+        head.extensions.insert(Via::V2(Arc::clone(&login)));
         if let Some(user) = user {
             head.extensions.insert(user);
         }
         head.headers = HeaderMap::from_iter(token.map(|token| (AUTHORIZATION, token)));
-        Self { server: Arc::clone(server), head: Arc::new(head), share: Arc::default() }
+        Self { server: Arc::clone(server), head: Arc::new(head), login, share: Arc::default() }
     }
 
     fn origin(&self) -> Origin {
@@ -147,7 +163,7 @@ impl V2Client {
 pub(crate) async fn expire_directories(server: Arc<GrpcServer>) {
     let Some(service) = &server.v2 else { return };
     let (mut stopping, member) =
-        (server.stopping.clone(), V2Client::root(&server, Origin::of(&http::Extensions::new())));
+        (server.stopping.clone(), V2Client::root(&server, Origin::default(), Arc::default()));
     let expiring = async {
         loop {
             if let Err(refusal) = service.expire_directories(&member).await {
@@ -281,7 +297,10 @@ impl Member for V2Client {
     }
 
     fn with_all_permissions(&self) -> Self {
-        Self { share: Arc::clone(&self.share), ..Self::root(&self.server, self.origin()) }
+        Self {
+            share: Arc::clone(&self.share),
+            ..Self::root(&self.server, self.origin(), Arc::clone(&self.login))
+        }
     }
 
     fn certificate_user(&self) -> Option<String> {
@@ -298,6 +317,9 @@ impl Member for V2Client {
         // A password that is wrong for the v3 API, too, is counted already.
         if matches!(is_right, Ok(false)) && (!member.users.enabled() || self.certificate_user().is_some()) {
             count_failed_login(&self.server, &self.head, user);
+        }
+        if matches!(is_right, Ok(true)) {
+            self.login.set_user(user);
         }
         is_right.map_err(refusal)
     }

@@ -49,7 +49,7 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
 
 impl WatchCall {
     fn create(&mut self, request: WatchCreateRequest) {
-        if self.server.member.users.enabled() {
+        if self.server.member.users.enabled() || self.caller.author.is_some() {
             self.creating = Some(Box::pin(authorize(Arc::clone(&self.server), self.caller.clone(), request)));
         } else {
             self.start(request);
@@ -115,7 +115,9 @@ pub(super) async fn may_watch(
     request: &WatchCreateRequest,
 ) -> Result<(), Failure> {
     let (key, range_end) = ::watch::requested_range(request);
-    server.authorize(caller, |permit| permit.watch(&key, &range_end)).await
+    server.authorize(caller, |permit| permit.watch(&key, &range_end)).await?;
+    server.audit_read(caller, api::Method::Watch, &key, &range_end);
+    Ok(())
 }
 
 /// The cancel reason of a refused watch, formatted like a status in Go.

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::Server;
 use super::start::Starting;
 use super::tasks::Tasks;
+use crate::audit::AuditLog;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::error::{Error, Result};
@@ -62,6 +63,7 @@ pub(super) struct RunningMember {
     pub(super) threads: Threads,
     /// Sends the spans of calls, if tracing is enabled.
     pub(super) tracer: Option<Tracer>,
+    pub(super) audit: Option<Arc<AuditLog>>,
     #[expect(dead_code, reason = "it holds the lock on the directory")]
     pub(super) data_dir: DataDir,
 }
@@ -167,6 +169,9 @@ impl RunningMember {
         self.peer_handler.stop();
         let stopped = self.node.shutdown().await;
         self.peers.stop().await;
+        if let Some(audit) = &self.audit {
+            audit.stop().await;
+        }
         self.compactions.stop();
         self.threads.flusher = None;
         // The threads use the store, so they must end before it can be opened again.

@@ -22,6 +22,7 @@ use super::tasks::Tasks;
 use super::{Environment, Server, check_files, memory_limit};
 use crate::admission::Admission;
 use crate::apply::Applier;
+use crate::audit::{AuditFile, AuditLog};
 use crate::cluster::bootstrap;
 use crate::cluster::clock_drift;
 use crate::cluster::divergence::Checker;
@@ -181,6 +182,7 @@ async fn open(
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
+    let audit_file = AuditFile::open(host, settings)?;
     let (identity, origin) =
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers, restorer)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
@@ -211,6 +213,11 @@ async fn open(
     announce(&config, &data_dir, &parts.member);
     parts.member.memory.last().log();
     let member = Arc::clone(&parts.member);
+    if let Some(file) = audit_file {
+        let (id, revision) = (member.member_id, member.reader.revision());
+        let audit = AuditLog::start(host, id, revision, file, &settings.audit_reads, budget.audit)?;
+        member.audit.get_or_init(|| Arc::new(audit));
+    }
     let (mut server, starting) =
         open_log(settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
@@ -344,6 +351,7 @@ async fn open_log(
         tasks: Tasks::new(),
         threads: Threads::default(),
         tracer: None,
+        audit: member.audit.get().cloned(),
         data_dir,
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());

@@ -1,6 +1,6 @@
 //! The components of a member before it runs: its state, loaded from the backend.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ::state::StateMachine;
@@ -99,6 +99,7 @@ impl Parts {
             access_sampler: AccessSampler::new(clock),
             client_sampler: AccessSampler::new(clock),
             refusals: Refusals::new(clock),
+            audit: OnceLock::new(),
             features: flags::features(config),
             is_observer: config.observer,
             leader_priority: config.leader_priority,

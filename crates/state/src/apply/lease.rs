@@ -28,8 +28,22 @@ pub(super) fn grant(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &LeaseGran
 pub(super) fn revoke(cx: Context<'_>, txn: &mut WriteTxn<'_>, id: i64) -> Result<Output, Error> {
     let keys = cx.state.lessor.revoke(txn.tx(), LeaseId::new(id)).map_err(|_| status::LEASE_NOT_FOUND)?;
     cx.observer.notify(Event::LeaseRevoked);
+    delete_keys(cx, txn, id, keys).map(Output::Revision)
+}
+
+/// Deletes the keys of an ended lease in one revision, and returns the revision of the store.
+fn delete_keys(
+    cx: Context<'_>,
+    txn: &mut WriteTxn<'_>,
+    id: i64,
+    keys: Vec<bytes::Bytes>,
+) -> Result<i64, Error> {
     txn.delete_keys(keys)?;
-    Ok(Output::Revision(txn.end_request()))
+    let revision = txn.end_request();
+    if let Some(causes) = cx.causes {
+        causes.end_lease(id, revision);
+    }
+    Ok(revision)
 }
 
 /// Revokes expired leases, each with its own revision, as if clients had revoked them.
@@ -38,8 +52,7 @@ pub(super) fn expire(cx: Context<'_>, txn: &mut WriteTxn<'_>, ids: &[i64]) -> Re
         // The lease may have been revoked since the proposal.
         if let Ok(keys) = cx.state.lessor.revoke(txn.tx(), LeaseId::new(*id)) {
             cx.observer.notify(Event::LeaseExpired);
-            txn.delete_keys(keys)?;
-            txn.end_request();
+            delete_keys(cx, txn, *id, keys)?;
         }
     }
     Ok(Output::Revision(txn.revision()))

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::table::{Flag, Kind, flag, flags};
-use super::value::{boolean, put};
+use super::value::{boolean, path, put, sorted_list};
 use crate::config::{LogFormat, LogOutput, LogRotation};
 
 pub(super) const FLAGS: &[Flag] = flags! {
@@ -22,6 +22,13 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "log-rotation-config-json", Kind::Text, r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
         [log_rotation: rotation],
         "When to rotate (maxsize in MB), how many days and how many files to keep (0: all). File names are in UTC.";
+    "audit-log", Kind::Path, "", [settings.audit_log: path],
+        "File, or stdout, for JSON lines that say who changed each key, and for logins and refusals (only in etcd-rs).";
+    "audit-reads", Kind::List, "", [settings.audit_reads: sorted_list],
+        "Prefixes whose reads and watches the audit log records, too; * for all keys (only in etcd-rs).";
+    "audit-log-rotation-config-json", Kind::Text, "",
+        [settings.audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation(v).map(Some) }],
+        "Like --log-rotation-config-json. Without it, the audit log has ten files of 100 MiB (only in etcd-rs).";
     "logger", Kind::Choice(&["zap"]), "zap", [|_, _| Ok(())],
         "Kind of log lines; zap is etcd's name for structured ones.";
 };

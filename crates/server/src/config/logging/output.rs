@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -72,25 +73,53 @@ fn record(level: Level, line: &str) -> String {
 }
 
 /// A log file, to which lines are appended, with optional rotation.
-pub(super) struct Rotated {
+pub(crate) struct Rotated {
     path: PathBuf,
     file: File,
     bytes: u64,
     rotation: Option<LogRotation>,
+    /// The permissions of new files.
+    mode: u32,
 }
 
 impl Rotated {
     fn open(path: PathBuf, rotation: Option<LogRotation>) -> io::Result<Self> {
-        let file = File::options().create(true).append(true).open(&path)?;
-        let bytes = file.metadata()?.len();
-        Ok(Self { path, file, bytes, rotation })
+        Self::open_with_mode(path, rotation, 0o666)
     }
 
-    fn write(&mut self, line: &str) -> io::Result<()> {
-        let length = line.len() as u64;
+    pub(crate) fn open_with_mode(
+        path: PathBuf,
+        rotation: Option<LogRotation>,
+        mode: u32,
+    ) -> io::Result<Self> {
+        let file = File::options().create(true).append(true).mode(mode).open(&path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Self { path, file, bytes, rotation, mode })
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Whether the path still leads to the open file. This also learns its size, which another program may have changed.
+    pub(crate) fn is_in_place(&mut self) -> bool {
+        let (Ok(named), Ok(open)) = (fs::metadata(&self.path), self.file.metadata()) else { return false };
+        self.bytes = open.len();
+        (named.dev(), named.ino()) == (open.dev(), open.ino())
+    }
+
+    /// Whether these lines begin a new file.
+    pub(crate) fn rotates_before(&self, lines: &[u8]) -> bool {
+        self.bytes > 0
+            && self.rotation.is_some_and(|rotation| self.bytes + lines.len() as u64 > rotation.max_bytes)
+    }
+
+    pub(crate) fn write(&mut self, lines: impl AsRef<[u8]>) -> io::Result<()> {
+        let lines = lines.as_ref();
+        // A second rotation within a millisecond would replace the file of the first one.
         if let Some(rotation) = self.rotation
-            && self.bytes > 0
-            && self.bytes + length > rotation.max_bytes
+            && self.rotates_before(lines)
+            && !full(&self.path).exists()
         {
             match fs::rename(&self.path, full(&self.path)) {
                 // The file was already moved or deleted, for example by an operator.
@@ -98,14 +127,14 @@ impl Rotated {
                 renamed => renamed?,
             }
             let path = self.path.clone();
-            *self = Self::open(path.clone(), self.rotation)?;
+            *self = Self::open_with_mode(path.clone(), self.rotation, self.mode)?;
             std::thread::spawn(move || {
                 // If this fails, too many files remain, and the next rotation tries again.
                 drop(tidy(&path, rotation));
             });
         }
-        self.file.write_all(line.as_bytes())?;
-        self.bytes += length;
+        self.file.write_all(lines)?;
+        self.bytes += lines.len() as u64;
         Ok(())
     }
 }
@@ -174,7 +203,9 @@ fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
 fn compress(file: &Path) -> io::Result<()> {
     let mut name = file.as_os_str().to_owned();
     name.push(".gz");
-    let mut encoder = GzEncoder::new(File::create(&name)?, Compression::default());
+    let compressed =
+        File::options().write(true).create(true).truncate(true).mode(file.metadata()?.mode()).open(name)?;
+    let mut encoder = GzEncoder::new(compressed, Compression::default());
     io::copy(&mut File::open(file)?, &mut encoder)?;
     encoder.finish()?;
     fs::remove_file(file)

@@ -23,6 +23,25 @@ pub(super) async fn write(
     command: &Command,
     ask: impl Fn(Permit<'_>) -> ::auth::Result<()>,
 ) -> Result<Option<Bytes>, Failure> {
+    // The source sees only the standby's user. The other methods have a line in any role.
+    let changes_keys = matches!(method, Method::Put | Method::DeleteRange | Method::Txn);
+    let audited = if changes_keys { server.audit_call(caller, method, raw).await } else { None };
+    let response = forward(server, caller, (method, raw), command, ask).await.transpose();
+    match (audited, &response) {
+        (Some(mut call), Some(response)) => call.end(response.as_ref()),
+        (Some(mut call), None) => call.cancel(),
+        (None, _) => {}
+    }
+    response.transpose()
+}
+
+async fn forward(
+    server: &GrpcServer,
+    caller: &Caller,
+    (method, raw): (Method, &Bytes),
+    command: &Command,
+    ask: impl Fn(Permit<'_>) -> ::auth::Result<()>,
+) -> Result<Option<Bytes>, Failure> {
     let compaction = (method == Method::Compact).then(|| decode::<CompactionRequest>(raw)).transpose()?;
     if let Some(compaction) = &compaction {
         // The source must not compact revisions that the standby lacks.

@@ -1,0 +1,154 @@
+//! Where the audit log goes: a rotated file, or a stream.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use host::Host;
+
+use crate::config::logging::output::Rotated;
+use crate::config::{LogRotation, Settings};
+use crate::error::{Error, Result};
+
+/// With the current file, these are ten.
+const OLD_FILES: usize = 9;
+/// A longer sync would delay those of the member on the same disk, and fill the queue.
+const UNSYNCED_BYTES_MAX: usize = 4 << 20;
+/// The kernel does not mix writes up to this size with those of others to the same pipe.
+const PIPE_BYTES: usize = 4096;
+
+pub(crate) enum AuditFile {
+    /// A standard stream, a pipe or a device.
+    Stream(File),
+    Regular(RegularFile),
+}
+
+pub(crate) struct RegularFile {
+    host: Host,
+    path: PathBuf,
+    rotation: LogRotation,
+    /// `None` after a failure.
+    file: Option<Rotated>,
+    unsynced_bytes: usize,
+    is_on_data_disk: bool,
+}
+
+impl AuditFile {
+    /// Opens the output of `--audit-log`, if there is one.
+    pub(crate) fn open(host: Host, settings: &Settings) -> Result<Option<Self>> {
+        match &settings.audit_log {
+            None if settings.audit_reads.is_empty() => Ok(None),
+            None => Err(Error::config("--audit-reads needs --audit-log")),
+            Some(path) => Self::open_path(host, path, settings)
+                .map(Some)
+                .map_err(Error::io(format!("open the file of --audit-log, {}", path.display()))),
+        }
+    }
+
+    fn open_path(host: Host, path: &Path, settings: &Settings) -> io::Result<Self> {
+        // The locks of the standard streams would let a blocked pipe stop other threads.
+        match path.to_str() {
+            Some("stdout" | "/dev/stdout" | "-") => {
+                return Ok(Self::Stream(io::stdout().as_fd().try_clone_to_owned()?.into()));
+            }
+            Some("stderr" | "/dev/stderr") => {
+                return Ok(Self::Stream(io::stderr().as_fd().try_clone_to_owned()?.into()));
+            }
+            _ => {}
+        }
+        if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+            // If it is also opened for reading, a named pipe does not wait for its reader.
+            return File::options().read(true).append(true).open(path).map(Self::Stream);
+        }
+        let rotation = settings
+            .audit_log_rotation
+            .unwrap_or(LogRotation { max_backups: OLD_FILES, ..LogRotation::default() });
+        let (file, config) = (open_regular(path, rotation)?, &settings.config);
+        let device = file.file().metadata()?.dev();
+        let is_on_data_disk = config
+            .wal_dir
+            .iter()
+            .chain([&config.data_dir])
+            .flat_map(fs::metadata)
+            .any(|dir| dir.dev() == device);
+        // Rotation renames the file, and not a link to it.
+        let path = path.canonicalize()?;
+        Ok(Self::Regular(RegularFile {
+            host,
+            path,
+            rotation,
+            file: None,
+            unsynced_bytes: 0,
+            is_on_data_disk,
+        }))
+    }
+
+    /// Appends whole lines, unless the data disk would then have less than `floor` bytes free.
+    pub(super) fn write(&mut self, mut lines: &[u8], floor: u64) -> io::Result<()> {
+        let stream = match self {
+            Self::Regular(file) => return file.write(lines, floor),
+            Self::Stream(stream) => stream,
+        };
+        while !lines.is_empty() {
+            let fitting = &lines[..lines.len().min(PIPE_BYTES)];
+            let end = fitting.iter().rposition(|byte| *byte == b'\n').map_or(fitting.len(), |at| at + 1);
+            stream.write_all(&lines[..end])?;
+            lines = &lines[end..];
+        }
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        match self {
+            Self::Regular(file) => file.sync(),
+            Self::Stream(_) => Ok(()),
+        }
+    }
+}
+
+impl RegularFile {
+    fn write(&mut self, lines: &[u8], floor: u64) -> io::Result<()> {
+        let free = || self.host.free_bytes().or_else(|| raftlog::free_disk_bytes(self.path.parent()?));
+        if self.is_on_data_disk && free().is_some_and(|free| free < floor.saturating_add(lines.len() as u64))
+        {
+            return Err(io::Error::other("the member needs the rest of its data disk"));
+        }
+        let is_moved = self.file.as_mut().is_some_and(|file| !file.is_in_place());
+        if is_moved
+            || self.unsynced_bytes >= UNSYNCED_BYTES_MAX
+            || self.file.as_ref().is_some_and(|file| file.rotates_before(lines))
+        {
+            self.sync()?;
+        }
+        let open = self.file.take().filter(|_| !is_moved);
+        let mut file = open.map_or_else(|| open_regular(&self.path, self.rotation), Ok)?;
+        file.write(lines)?;
+        self.unsynced_bytes += lines.len();
+        self.file = Some(file);
+        Ok(())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        match &self.file {
+            Some(file) if std::mem::take(&mut self.unsynced_bytes) > 0 && !self.host.is_simulated() => {
+                file.file().sync_data()
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Opens a file, and ends a line that a crash or a full disk has cut.
+fn open_regular(path: &Path, rotation: LogRotation) -> io::Result<Rotated> {
+    let (rotated, mut last) = (Rotated::open_with_mode(path.to_owned(), Some(rotation), 0o600)?, [b'\n']);
+    if let (Some(end), Ok(reader)) = (rotated.file().metadata()?.len().checked_sub(1), File::open(path)) {
+        reader.read_exact_at(&mut last, end)?;
+    }
+    if last != [b'\n'] {
+        // A full disk must not keep the member from starting. The next write fails, too.
+        drop(rotated.file().write_all(b"\n"));
+    }
+    Ok(rotated)
+}

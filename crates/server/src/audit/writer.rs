@@ -1,0 +1,132 @@
+//! The thread that writes the audit log. After a failure, its next line is the gap.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::queue::{Content, Extent, JOINED_BYTES, Loss};
+use super::{AuditEvent, AuditFile, AuditRecord, AuditState, changes};
+
+/// Lines gather for this time after a write, so that not each request wakes the thread.
+const PAUSE: Duration = Duration::from_millis(10);
+/// The time between two syncs, and between two attempts to write a gap.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+struct AuditWriter {
+    state: Arc<AuditState>,
+    file: AuditFile,
+    /// What has neither lines nor a gap in the file.
+    unwritten: Extent,
+    unsynced: Extent,
+    is_failing: bool,
+}
+
+/// Runs until the queue is closed.
+pub(super) async fn run(state: Arc<AuditState>, file: AuditFile) {
+    let (host, queue, nothing) = (state.host, &state.queue, Extent::default());
+    let mut writer = AuditWriter {
+        state: Arc::clone(&state),
+        file,
+        unwritten: nothing,
+        unsynced: nothing,
+        is_failing: false,
+    };
+    let mut synced = host.unix_time();
+    loop {
+        let (items, is_closed) = queue.take();
+        for item in items {
+            writer.write(&item.content, item.extent);
+            queue.release(item.bytes);
+        }
+        if is_closed {
+            break;
+        }
+        if host.unix_time().abs_diff(synced) >= SYNC_INTERVAL {
+            writer.sync();
+            synced = host.unix_time();
+        }
+        host.sleep(PAUSE).await;
+        host.timeout(SYNC_INTERVAL / 2, queue.filled.notified()).await;
+    }
+    let mut line = Vec::new();
+    AuditRecord::new(AuditEvent::Stop, &state.now()).write(&state.member, &mut line);
+    writer.write(&Content::Lines(line), nothing);
+    writer.sync();
+    state.ended.notify_one();
+}
+
+impl AuditWriter {
+    fn write(&mut self, content: &Content, extent: Extent) {
+        match self.write_gap().and_then(|()| self.try_write(content, extent)) {
+            Ok(()) => {
+                self.unsynced.extend(extent);
+                if std::mem::take(&mut self.is_failing) {
+                    tracing::info!("the audit log is written again");
+                }
+            }
+            Err(error) => {
+                self.unwritten.extend(extent);
+                self.report(
+                    &error,
+                    if matches!(content, Content::Gap(_)) { Extent::default() } else { extent },
+                );
+            }
+        }
+    }
+
+    fn sync(&mut self) {
+        // The cause of a failure is in the log already.
+        drop(self.write_gap());
+        let mut doubtful = std::mem::take(&mut self.unsynced);
+        if let Err(error) = self.file.sync() {
+            self.report(&error, doubtful);
+            doubtful.extend(self.unwritten);
+            self.unwritten = doubtful;
+        }
+    }
+
+    fn report(&mut self, error: &io::Error, lost: Extent) {
+        self.state.queue.count(Loss::WriteFailed, lost);
+        if !std::mem::replace(&mut self.is_failing, true) {
+            tracing::warn!(%error, "cannot write the audit log; lines are lost");
+        }
+    }
+
+    fn write_gap(&mut self) -> io::Result<()> {
+        if self.unwritten != Extent::default() {
+            self.try_write(&Content::Gap(Loss::WriteFailed), self.unwritten)?;
+            self.unsynced.extend(std::mem::take(&mut self.unwritten));
+        }
+        Ok(())
+    }
+
+    fn try_write(&mut self, content: &Content, extent: Extent) -> io::Result<()> {
+        let (state, mut lines) = (&*self.state, Vec::new());
+        let mut write = |lines: &[u8]| self.file.write(lines, state.disk_floor.load(Ordering::Relaxed));
+        match content {
+            Content::Lines(lines) => return write(lines),
+            Content::Gap(loss) => {
+                let ((first_revision, revision), now) = (extent.revisions.unwrap_or_default(), state.now());
+                let gap = AuditRecord::new(AuditEvent::Gap, &now);
+                AuditRecord { first_revision, revision, records: extent.records, result: loss.name(), ..gap }
+                    .write(&state.member, &mut lines);
+            }
+            Content::Deletes(delete, cause) => {
+                let (now, mut written) = (state.now(), Ok(()));
+                delete.for_each(|key, _| {
+                    if written.is_ok() {
+                        AuditRecord { key, ..changes::deleted(cause, delete.revision(), &now) }
+                            .write(&state.member, &mut lines);
+                    }
+                    if lines.len() >= JOINED_BYTES {
+                        written = write(&lines);
+                        lines.clear();
+                    }
+                });
+                written?;
+            }
+        }
+        write(&lines)
+    }
+}

@@ -1,0 +1,17 @@
+//! The metric of the audit log.
+
+use super::page::Page;
+use crate::audit::Loss;
+use crate::state::MemberState;
+
+pub(super) fn write(page: &mut Page, member: &MemberState) {
+    page.about(
+        "etcd_rs_audit_lost_total",
+        "counter",
+        "Revisions and other records that the audit log lacks.",
+    );
+    for loss in Loss::ALL {
+        let lost = member.audit.get().map_or(0, |audit| audit.lost(loss));
+        page.line(format_args!("etcd_rs_audit_lost_total{{reason=\"{}\"}} {lost}", loss.name()));
+    }
+}

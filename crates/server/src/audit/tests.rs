@@ -36,7 +36,7 @@ fn put(log: &AuditLog, revision: i64, keys: usize) {
 
 async fn until(condition: impl Fn() -> bool) {
     while !condition() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::task::yield_now().await;
     }
 }
 

@@ -72,8 +72,7 @@ impl Keys {
     pub fn parse(text: &[u8]) -> Result<Self> {
         let invalid = |what: String| Error::Invalid(format!("{what}; `backup new-key` creates a key file"));
         let mut keys = Vec::new();
-        for (number, line) in (1..).zip(String::from_utf8_lossy(text).trim_start_matches('\u{feff}').lines())
-        {
+        for (number, line) in (1..).zip(tls::key_text(text).lines()) {
             let digits = line.split('#').next().unwrap_or_default().trim();
             if !digits.is_empty() {
                 let key = from_hex(digits).filter(|key| *key != Key::NONE);
@@ -133,6 +132,8 @@ mod tests {
         let text = format!("\u{feff}# keys\r\n\r\n  {}\r\n{second}", first.trim().to_uppercase());
         let ids = Keys::parse(text.as_bytes()).unwrap().ids();
         assert_eq!(ids.len(), 2);
+        let utf16: Vec<u8> = text.replace('\n', "\r").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(Keys::parse(&utf16).unwrap().ids(), ids);
         assert!(
             first.contains(&format!("id {:016x}", ids[0])) && second.contains(&format!("id {:016x}", ids[1]))
         );

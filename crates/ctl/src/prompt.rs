@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Write};
 use std::process::{Command as Process, Stdio};
 
 use crate::failure::{Failure, Outcome};
-use crate::output::{out, out_line};
+use crate::output::{err_line, out, out_line};
 
 /// Prompts for a password without echo. Without a terminal, reads a line of stdin.
 pub(crate) fn ask(question: &str) -> io::Result<String> {
@@ -34,11 +34,14 @@ pub(crate) fn new_password(user: &str) -> Outcome<String> {
 }
 
 /// The first word of the first line of stdin, read without a prompt.
-pub(crate) fn word() -> String {
+pub(crate) fn word() -> Outcome<String> {
     let mut line = String::new();
-    // After a read error the password is empty, which the server rejects.
-    drop(io::stdin().lock().read_line(&mut line));
-    line.split_whitespace().next().unwrap_or_default().to_owned()
+    let read = io::stdin().lock().read_line(&mut line);
+    read.map_err(|error| Failure::bad_args(format!("failed to read password: {error}")))?;
+    if line.starts_with('\u{feff}') {
+        err_line("Warning: the password includes the byte order mark with which the input begins");
+    }
+    Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
 /// Switches the echo of the terminal; does nothing without a terminal.

@@ -301,8 +301,9 @@ async fn follow_members(http: Arc<Http>, options: ConnectOptions, interval: Dura
 /// the proxy for that user.
 fn check_common_name(path: &Path) -> Result<()> {
     let invalid = |reason: String| Error::option(format!("{}: {reason}", path.display()));
-    let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-    let (_, pem) = x509_parser::pem::parse_x509_pem(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let text = tls::key_text(&std::fs::read(path).map_err(|error| invalid(error.to_string()))?);
+    let (_, pem) =
+        x509_parser::pem::parse_x509_pem(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let certificate = pem.parse_x509().map_err(|error| invalid(error.to_string()))?;
     let name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok());
     match name.filter(|name| !name.is_empty()) {

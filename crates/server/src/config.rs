@@ -7,6 +7,7 @@ mod discovery;
 pub mod flags;
 pub mod logging;
 pub(crate) mod memory_budget;
+pub(crate) mod password_file;
 pub(crate) mod restore_request;
 mod retention;
 mod security;

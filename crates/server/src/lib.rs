@@ -71,6 +71,8 @@ mod state;
 mod watch_hub;
 
 pub use config::flags::Launch;
+#[doc(hidden)]
+pub use config::password_file::PasswordFile;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
     Registry, Settings, StandbyOptions, Tracing,

@@ -29,7 +29,7 @@ impl CaBundle {
         }
         let text =
             std::fs::read(&path).map_err(|error| format!("AWS_CA_BUNDLE: cannot read {path}: {error}"))?;
-        match Certificate::from_pem_bundle(&text) {
+        match Certificate::from_pem_bundle(tls::key_text(&text).as_bytes()) {
             Ok(certificates) if !certificates.is_empty() => Ok(Some(Self { path, certificates })),
             _ => Err(format!("AWS_CA_BUNDLE: {path} has no certificate in PEM format")),
         }

@@ -7,7 +7,7 @@ use super::{Action, Command, Invocation, Session, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
 use crate::printer::Answer;
-use crate::{global, go};
+use crate::{go, output};
 
 pub(super) static COMMAND: Command = Command::new(
     "auth",
@@ -41,12 +41,13 @@ async fn enable(invocation: Invocation) -> Outcome {
 }
 
 fn read_password(file: &str) -> Outcome<String> {
-    let text = std::fs::read_to_string(file)
+    let bytes = std::fs::read(file)
         .map_err(|error| Failure::bad_args(format!("{file}: {}", go::os_error(&error))))?;
-    match global::without_line_end(&text) {
-        "" => Err(Failure::bad_args(format!("{file} contains no password"))),
-        password => Ok(password.to_owned()),
+    let file = server::PasswordFile::new(file, &bytes).map_err(Failure::bad_args)?;
+    if let Some(warning) = file.warning {
+        output::err_line(format!("Warning: {warning}"));
     }
+    Ok(file.password)
 }
 
 /// Whether root can log in with this password. Setting it again would end all tokens of root.

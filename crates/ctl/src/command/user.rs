@@ -75,7 +75,7 @@ fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)
 
 fn typed_password(user: &str, parsed: &Parsed) -> Outcome<String> {
     match parsed.get("interactive").map(go::parse_bool) {
-        Some(Ok(false)) => Ok(prompt::word()),
+        Some(Ok(false)) => prompt::word(),
         _ => prompt::new_password(user),
     }
 }

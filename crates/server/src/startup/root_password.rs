@@ -14,6 +14,7 @@ use api::status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use crate::config::password_file::PasswordFile;
 use crate::error::{Error, Result};
 use crate::grpc::Failure;
 use crate::state::MemberState;
@@ -49,12 +50,13 @@ impl RootPassword {
     }
 
     fn read(&self) -> Result<String> {
-        let name = self.file.display();
-        let text = std::fs::read_to_string(&self.file).map_err(Error::io(format!("read {name}")))?;
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(Error::config(format!("{name} contains no password"))),
-            password => Ok(password.to_owned()),
+        let name = self.file.display().to_string();
+        let bytes = std::fs::read(&self.file).map_err(Error::io(format!("read {name}")))?;
+        let file = PasswordFile::new(&name, &bytes).map_err(Error::Config)?;
+        if let Some(warning) = file.warning {
+            tracing::warn!("{warning}");
         }
+        Ok(file.password)
     }
 }
 

@@ -36,6 +36,7 @@ mod compatible;
 mod connector;
 mod error;
 mod host;
+mod key_text;
 mod load;
 mod nist_p521;
 mod origin;
@@ -51,6 +52,8 @@ mod words;
 pub use crate::acceptor::{Acceptor, ServerStream, Side};
 pub use crate::connector::{ClientStream, Connector};
 pub use crate::error::{Error, Result};
+#[doc(hidden)]
+pub use crate::key_text::key_text;
 pub use crate::self_signed::self_signed;
 pub use crate::settings::{Settings, Version};
 pub use crate::suites::check_cipher_suites;

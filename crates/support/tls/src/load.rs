@@ -13,6 +13,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use crate::compatible::Compatible;
 use crate::error::{Error, Result};
+use crate::key_text::key_text;
 use crate::settings::Pair;
 
 fn read(path: &Path) -> Result<Vec<u8>> {
@@ -25,8 +26,8 @@ fn content(path: &Path, what: impl ToString) -> Error {
 
 /// The certificates in a PEM file, at least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let bytes = read(path)?;
-    let certificates = rustls_pemfile::certs(&mut bytes.as_slice())
+    let text = key_text(&read(path)?);
+    let certificates = rustls_pemfile::certs(&mut text.as_bytes())
         .collect::<std::io::Result<Vec<_>>>()
         .map_err(|error| content(path, error))?;
     match certificates.is_empty() {
@@ -37,10 +38,10 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> 
 
 /// The first private key in a PEM file: PKCS #1, PKCS #8 or SEC1.
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    let bytes = read(path)?;
-    let key = rustls_pemfile::private_key(&mut bytes.as_slice()).map_err(|error| content(path, error))?;
+    let text = key_text(&read(path)?);
+    let key = rustls_pemfile::private_key(&mut text.as_bytes()).map_err(|error| content(path, error))?;
     key.ok_or_else(|| {
-        let what = match bytes.windows(10).any(|window| window == b" ENCRYPTED") {
+        let what = match text.contains(" ENCRYPTED") {
             true => "tls: encrypted private keys are not supported",
             false => "tls: failed to find any PEM data in key input",
         };
@@ -75,8 +76,9 @@ impl Revoked {
     /// lists are not verified: a user who can write this file could also replace the certificates.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let bytes = read(path)?;
-        let lists = match bytes.windows(10).any(|window| window == b"-----BEGIN") {
-            true => rustls_pemfile::crls(&mut bytes.as_slice())
+        let text = key_text(&bytes);
+        let lists = match text.contains("-----BEGIN") {
+            true => rustls_pemfile::crls(&mut text.as_bytes())
                 .map(|list| list.map(|list| list.to_vec()))
                 .collect::<std::io::Result<Vec<_>>>()
                 .map_err(|error| content(path, error))?,

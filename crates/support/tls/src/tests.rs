@@ -434,3 +434,28 @@ fn missing_and_invalid_files_are_named_in_the_error() {
     let empty = Settings { key_file: ours.ca(), ..ours.server() };
     assert!(refusal(empty).ends_with("ca.pem: tls: failed to find any PEM data in key input"));
 }
+
+/// Regression: a byte order mark or a missing line end hid one certificate of a bundle, without a message.
+#[test]
+fn files_are_read_as_editors_save_them() {
+    let editors: [fn(&str) -> Vec<u8>; 6] = [
+        |text| format!("\u{feff}{text}").into(),
+        |text| text.replace('\n', " \r\n").into(),
+        |text| text.replace('\n', "\r").into(),
+        |text| text.trim_end().into(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    let authority = Authority::new();
+    for save in editors {
+        let (files, list) = (authority.issue("a", "a", &[]), authority.path("list"));
+        let [cert, key] = [&files.cert, &files.key].map(|path| save(&fs::read_to_string(path).unwrap()));
+        write(&files.cert, &[cert, save(&authority.issuer.pem())].concat());
+        write(&files.key, &key);
+        write(&list, &[1, 2].map(|serial| save(&authority.revoke(&[serial]).pem().unwrap())).concat());
+        Acceptor::new(files.settings(), Side::Client).unwrap();
+        assert_eq!(crate::load::certificates(&files.cert).unwrap().len(), 2);
+        let revoked = crate::load::Revoked::read(&list).unwrap();
+        assert!(revoked.contains(&[1]) && revoked.contains(&[2]));
+    }
+}

@@ -71,6 +71,11 @@ impl Files {
                 digest: self.digest(),
             });
         }
+        for (which, file) in [("priv-key", &self.private), ("pub-key", &self.public)] {
+            if matches!(file.as_deref(), Some([0xff, 0xfe, ..] | [0xfe, 0xff, ..])) {
+                return Err(invalid(format!("{which} is UTF-16 text; save it as UTF-8")));
+            }
+        }
         let private = self.private.as_deref().map(|pem| private_key(family, pem)).transpose();
         let private = private.map_err(|_| unusable("priv-key", options))?;
         let of_private = private.as_ref().map(|key| provider::public_key(options.algorithm, key)).transpose();

@@ -38,8 +38,7 @@ async fn new_key(invocation: Invocation) -> Outcome {
         fchown(&part.file, Some(metadata.uid()), Some(metadata.gid())).map_err(failed)?;
         part.file.set_permissions(metadata.permissions()).map_err(failed)?;
     }
-    let text =
-        [Keys::new_line().as_bytes(), old.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&old)].concat();
+    let text = (Keys::new_line() + &tls::key_text(&old)).into_bytes();
     let ids = Keys::parse(&text)?.ids();
     part.file.write_all(&text).map_err(failed)?;
     part.finish()?;

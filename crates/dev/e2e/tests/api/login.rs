@@ -121,3 +121,32 @@ mod streams {
         }
     }
 }
+
+/// Regression: a line of blanks became a part of root's password without a message.
+#[test]
+fn a_password_file_with_a_second_line_causes_a_warning_and_still_logs_in() {
+    const TEXT: &str = "secret\n   \n";
+    const WARNING: &str = "includes more than one line";
+    e2e::run_alone(async {
+        let mut member = Member::stopped(e2e::Target::Binary);
+        let file = member.scratch().join("password").display().to_string();
+        std::fs::write(&file, TEXT).unwrap();
+        member.add_flags([format!("--auth-root-password-file={file}"), "--bcrypt-cost=4".to_owned()]);
+        member.launch().await;
+        assert!(std::fs::read_to_string(member.log()).unwrap().contains(WARNING));
+        // The second call shows that the first one has kept the password.
+        for (text, warns) in [(TEXT, true), ("secret\r\n", false)] {
+            std::fs::write(&file, text).unwrap();
+            let mut enable = e2e::Shell::ours(&member).command(&[
+                "--user=root",
+                "auth",
+                "enable",
+                "--root-password-file",
+                &file,
+            ]);
+            let errors = enable.env("ETCDCTL_PASSWORD", TEXT).output().unwrap().stderr;
+            assert_eq!(String::from_utf8_lossy(&errors).contains(WARNING), warns);
+        }
+        Session::login(&member, "root", "secret").await;
+    });
+}

@@ -7,5 +7,5 @@ pub(crate) mod listener;
 pub(crate) mod security;
 pub(crate) mod serve;
 
-pub(crate) use ::serve::{CommonName, Encrypted};
+pub(crate) use ::serve::{CertificateUri, CommonName, Encrypted};
 pub(crate) use access::Access;

@@ -14,6 +14,7 @@ mod builds;
 mod call_log;
 mod caller;
 mod candidate;
+mod certificate_login;
 mod check;
 mod clients;
 mod cluster;
@@ -64,6 +65,7 @@ use activity::Activity;
 use methods::{Audited, Handler, ServedMethod};
 
 pub(crate) use self::audit::Via;
+pub(crate) use self::certificate_login::CertificateLogin;
 pub(crate) use self::member_survey::survey_members;
 pub(crate) use self::methods::reserves_memory;
 pub(crate) use self::route::ReadScope;
@@ -103,6 +105,7 @@ pub(crate) struct GrpcServer {
     pub(crate) v2: Option<::v2::Service>,
     /// The origins and hosts that plain HTTP requests may have.
     pub(crate) access: Access,
+    pub(crate) certificate_login: CertificateLogin,
     /// The memory and threads that clients may use.
     pub(crate) admission: Arc<Admission>,
     /// Becomes true when the member begins to stop.

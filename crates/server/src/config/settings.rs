@@ -24,6 +24,10 @@ pub struct Settings {
     pub memory_limit_bytes: Option<usize>,
     /// A file with the password of root, with which the member enables authentication before it serves clients.
     pub auth_root_password_file: Option<PathBuf>,
+    /// Whether a client certificate also names the user of a JSON request.
+    pub json_cert_auth: bool,
+    /// Whether the only URI in a client certificate takes the place of the common name, if that user exists.
+    pub client_cert_user_by_uri: bool,
     /// The location of the continuous backup of this cluster. Reading a backup needs the feature `program`.
     pub backup_location: String,
     /// The file with the keys of the backup.

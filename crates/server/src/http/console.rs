@@ -10,7 +10,7 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use super::{gateway, moved, not_found, only_get, respond};
 use crate::grpc::Body;
-use crate::net::CommonName;
+use crate::net::access;
 use crate::services::{GrpcServer, survey_members};
 
 /// The page loads only its own files, and no text can become markup.
@@ -26,9 +26,6 @@ const HEADERS: [(HeaderName, &str); 5] = [
     // The files of two versions do not fit together.
     (CACHE_CONTROL, "no-cache"),
 ];
-
-/// The headers that proxies add to a request.
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
 /// Whether a request to the gateway is a call of the console, which may use a connection with a client
 /// certificate.
@@ -48,9 +45,9 @@ pub(super) fn certificate_user<'a>(
     headers: &HeaderMap,
     extensions: &'a Extensions,
 ) -> Option<&'a str> {
-    let CommonName(name) = extensions.get()?;
+    let name = server.certificate_user(extensions)?;
     let is_own_page = headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin");
-    let is_direct = PROXY_HEADERS.iter().all(|header| !headers.contains_key(*header));
+    let is_direct = access::is_direct(headers);
     let rules = server.member.users.rules();
     (is_own_page && is_direct && rules.enabled() && rules.user(name).is_some()).then_some(&**name)
 }
@@ -76,8 +73,9 @@ pub(super) async fn serve(server: &GrpcServer, mut head: Parts, name: &str) -> R
             respond(StatusCode::OK, "application/json", format!("{settings}\n"))
         }
         "/members.json" => {
-            let is_console = is_call(&head.headers);
-            gateway::convert_headers(server, &mut head, is_console);
+            let uses_certificate =
+                is_call(&head.headers) && certificate_user(server, &head.headers, &head.extensions).is_some();
+            gateway::convert_headers(&mut head, uses_certificate);
             match survey_members(server, &head).await {
                 Ok(survey) => respond(StatusCode::OK, "application/json", format!("{survey}\n")),
                 Err(failure) => gateway::failed(&failure),

@@ -22,7 +22,7 @@ use std::task::{Context, Poll, ready};
 
 use api::status::Code;
 use bytes::{Buf as _, Bytes};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, ORIGIN};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -32,7 +32,7 @@ use self::requests::Requests;
 use super::{console, respond, text};
 use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
-use crate::net::CommonName;
+use crate::net::{CommonName, access};
 use crate::services::{GrpcResponse, GrpcServer, Via, reserves_memory};
 use crate::watch_hub::SharedLines;
 
@@ -67,16 +67,23 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     }
     let is_console = server.config.serves_console() && console::is_call(&head.headers);
     head.extensions.insert(if is_console { Via::Console } else { Via::Json });
-    if !is_console && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
+    let accepts_names = is_console || server.certificate_login.over_json;
+    if !accepts_names && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         server.audit_refusal(&head, (&head.method, head.uri.path()), why.trim_end());
         return text(StatusCode::BAD_REQUEST, why);
     }
+    let uses_certificate = if is_console {
+        console::certificate_user(server, &head.headers, &head.extensions).is_some()
+    } else {
+        // A proxy lends its certificate to all its clients, and a browser to all pages. No page can omit `Origin` here.
+        accepts_names && access::is_direct(&head.headers) && !head.headers.contains_key(ORIGIN)
+    };
+    convert_headers(&mut head, uses_certificate);
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
     let partial = Partial::new(&server.admission, connection).take();
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
-    convert_headers(server, &mut head, is_console);
     let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
     match server.call(&call, &head, &mut messages).await {
         Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {
@@ -89,10 +96,8 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     }
 }
 
-/// Replaces the headers by the [`metadata`] of the call. Only a call of the console may log in with its certificate.
-pub(super) fn convert_headers(server: &GrpcServer, head: &mut Parts, is_console: bool) {
-    let uses_certificate =
-        is_console && console::certificate_user(server, &head.headers, &head.extensions).is_some();
+/// Replaces the headers by the [`metadata`] of the call.
+pub(super) fn convert_headers(head: &mut Parts, uses_certificate: bool) {
     head.headers = metadata(&head.headers);
     if uses_certificate {
         // Without the mark of the gateway, the certificate counts as in a gRPC call.

@@ -60,6 +60,11 @@ pub(crate) fn origin<B>(request: &Request<B>) -> Option<HeaderValue> {
     request.headers().get(ORIGIN).cloned()
 }
 
+/// Whether the request has none of the headers that proxies add.
+pub(crate) fn is_direct(headers: &HeaderMap) -> bool {
+    ["forwarded", "via", "x-forwarded-for", "x-real-ip"].iter().all(|header| !headers.contains_key(*header))
+}
+
 /// The requested host without its port.
 fn host<B>(request: &Request<B>) -> String {
     let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());

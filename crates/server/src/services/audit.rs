@@ -19,7 +19,6 @@ use super::caller::Caller;
 use super::request_summary::RequestSummary;
 use crate::audit::{AuditEvent, AuditLog, AuditRecord};
 use crate::grpc::{Failure, PREFIX_BYTES};
-use crate::net::CommonName;
 
 /// The way in of a request that is no gRPC call. It is an extension of the request.
 #[derive(Clone, Debug)]
@@ -32,7 +31,7 @@ pub(crate) enum Via {
 /// The client of a v2 request, whose calls may have the permissions of root.
 #[derive(Debug, Default)]
 pub(crate) struct V2Login {
-    pub(super) certificate: Option<CommonName>,
+    pub(super) certificate: Option<Arc<str>>,
     pub(super) user: Mutex<Bytes>,
 }
 
@@ -43,8 +42,8 @@ impl V2Login {
 }
 
 /// The author of the request with this head.
-pub(super) fn author(log: &AuditLog, head: &Parts) -> Author {
-    let (mut author, mut certificate) = (log.now(), head.extensions.get::<CommonName>());
+pub(super) fn author(server: &GrpcServer, log: &AuditLog, head: &Parts) -> Author {
+    let (mut author, mut certificate) = (log.now(), server.certificate_name(&head.extensions));
     author.via = Bytes::from_static(match head.extensions.get() {
         None => b"grpc",
         Some(Via::Json) => b"json",
@@ -56,7 +55,7 @@ pub(super) fn author(log: &AuditLog, head: &Parts) -> Author {
         }
     });
     if let Some(name) = certificate {
-        author.certificate = Bytes::copy_from_slice(name.0.as_bytes());
+        author.certificate = Bytes::copy_from_slice(name.as_bytes());
     }
     if let Some(mut address) = ::serve::Origin::of(&head.extensions).address {
         address.set_ip(address.ip().to_canonical());

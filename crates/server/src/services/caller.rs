@@ -18,16 +18,14 @@ use http::request::Parts;
 use super::methods::Needs;
 use super::{GrpcServer, ReadScope, audit};
 use crate::admission::{ConnectionId, Prepaid, Share};
-use crate::clock::Clock;
 use crate::grpc::{Failure, deadline, header};
-use crate::net::CommonName;
 use crate::state::access_sampler::ClientName;
 
 /// The credentials and the deadline of a call.
 #[derive(Clone)]
 pub(crate) struct Caller {
     token: Option<Arc<str>>,
-    common_name: Option<Arc<str>>,
+    certificate_user: Option<Arc<str>>,
     /// The host of the client, if it has connected over TCP.
     pub(super) address: Option<IpAddr>,
     /// The same with its port.
@@ -45,21 +43,21 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    fn of(head: &Parts, clock: &Clock) -> Self {
+    fn of(head: &Parts, server: &GrpcServer) -> Self {
         // Behind a proxy, the certificate is the proxy's and not the user's.
-        let common_name = if head.headers.contains_key(&header::GATEWAY) {
+        let certificate_user = if head.headers.contains_key(&header::GATEWAY) {
             None
         } else {
-            head.extensions.get::<CommonName>().map(|name| Arc::clone(&name.0))
+            server.certificate_user(&head.extensions).cloned()
         };
         let timeout = deadline::timeout(&head.headers).unwrap_or_default();
-        let until = timeout.map(|timeout| clock.now().saturating_add(timeout));
+        let until = timeout.map(|timeout| server.member.clock.now().saturating_add(timeout));
         let ::serve::Origin { connection, address: remote, .. } = ::serve::Origin::of(&head.extensions);
         let address = remote.map(|address| address.ip().to_canonical());
         let is_prepaid = head.extensions.get::<Prepaid>().is_some();
         Self {
             token: token(&head.headers),
-            common_name,
+            certificate_user,
             address,
             remote,
             connection,
@@ -98,8 +96,8 @@ pub(super) fn marked(token: &str) -> String {
 impl GrpcServer {
     /// The caller of the request with this head.
     pub(super) fn caller(&self, head: &Parts) -> Caller {
-        let author = self.member.audit.get().map(|log| Box::new(audit::author(log, head)));
-        Caller { author, ..Caller::of(head, &self.member.clock) }
+        let author = self.member.audit.get().map(|log| Box::new(audit::author(self, log, head)));
+        Caller { author, ..Caller::of(head, self) }
     }
 
     /// Waits until there is memory for a response of this size.
@@ -156,7 +154,7 @@ impl GrpcServer {
         }
         let identity =
             |username: &Arc<str>| Identity { username: Arc::clone(username), revision: rules.revision() };
-        Ok(caller.common_name.as_ref().map(identity))
+        Ok(caller.certificate_user.as_ref().map(identity))
     }
 
     /// Names the caller for operators. A caller with invalid credentials has no user.

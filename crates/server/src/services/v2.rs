@@ -61,8 +61,13 @@ impl V2Client {
     /// Identifies the user of an HTTP request: by name and password as in etcd's v2 API, by a token, or by
     /// the certificate. A wrong password counts as none.
     pub(crate) async fn identify(server: &Arc<GrpcServer>, request: &Parts) -> Result<Self, Failure> {
-        let mut user = request.extensions.get::<CommonName>().cloned();
-        let login = Arc::new(V2Login { certificate: user.clone(), ..V2Login::default() });
+        // A browser also presents its certificate for a form on a foreign page.
+        let site = request.headers.get("sec-fetch-site");
+        let is_lent = site.is_some_and(|site| site == "cross-site" || site == "same-site");
+        let mut user =
+            server.certificate_user(&request.extensions).filter(|_| !is_lent).cloned().map(CommonName);
+        let certificate = server.certificate_name(&request.extensions).cloned();
+        let login = Arc::new(V2Login { certificate, ..V2Login::default() });
         let mut token = None;
         if let Some(credentials) =
             request.headers.get(AUTHORIZATION).filter(|_| server.member.users.enabled())

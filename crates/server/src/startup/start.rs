@@ -50,7 +50,7 @@ use crate::net::serve::{self, Capacity, MemoryLimit, Traffic};
 use crate::propose::read;
 use crate::services::activity::Activity;
 use crate::services::peer_handler::PeerHandler;
-use crate::services::{self, GrpcServer, Limits};
+use crate::services::{self, CertificateLogin, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::standby::{SourceDialer, Standby, first_copy};
 use crate::state::MemberState;
@@ -355,7 +355,8 @@ async fn open_log(
         data_dir,
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
-    let joined = Joined { config, member, node, membership, peer_client, memory };
+    let certificate_login = CertificateLogin::new(settings);
+    let joined = Joined { config, certificate_login, member, node, membership, peer_client, memory };
     let serving =
         Serving { clients, in_process: Listener::in_process(accepted), connections_max, stop, alive };
     Ok((server, Starting { joined, founders, initialized, root_password, hub, compactor, serving }))
@@ -427,6 +428,7 @@ pub(super) struct Starting {
 /// The components of a member that use the log.
 struct Joined {
     config: Arc<Config>,
+    certificate_login: CertificateLogin,
     member: Arc<MemberState>,
     node: Node,
     membership: Arc<Membership>,
@@ -641,6 +643,7 @@ impl Joined {
             limits: limits(config),
             gateway_lines: SharedLines::default(),
             v2: config.enable_v2.then(v2::Service::default),
+            certificate_login: self.certificate_login,
             access: Access::new(&config.cors, &config.host_whitelist),
             admission: Arc::new(
                 Admission::new(member.host, budget.responses).with_request_bytes(budget.requests),

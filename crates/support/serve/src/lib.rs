@@ -30,4 +30,6 @@ pub use files::{file_limit, raise_file_limit};
 pub use guard::HEAD_TIMEOUT;
 pub use listener::{Accepted, Listen, TcpSource, Wire};
 pub use port::{ClientMemory, MemoryLimit, Port, Reservation, Respond, metrics, metrics_during};
+#[doc(hidden)]
+pub use request::CertificateUri;
 pub use request::{CommonName, ConnectionId, Encrypted, Origin, is_grpc};

@@ -31,7 +31,7 @@ use self::memory::{ConnectionMemory, CountedBody};
 use self::writes::{Hold, JoinedWrites};
 use crate::guard::{Guarded, HEAD_TIMEOUT};
 use crate::listener::{Accepted, Listen, Wire, tune};
-use crate::request::{CommonName, Encrypted, Origin, is_grpc};
+use crate::request::{CertificateUri, CommonName, Encrypted, Origin, is_grpc};
 
 /// How long open calls may continue after the port begins to stop.
 const GRACE: Duration = Duration::from_millis(500);
@@ -268,8 +268,8 @@ pub async fn metrics_during<T>(
 /// Whether a connection uses TLS.
 enum Via {
     Plain,
-    /// With the common name of the client's verified certificate, if any.
-    Tls(Option<CommonName>),
+    /// With the names in the client's verified certificate, if any.
+    Tls(Option<CommonName>, Option<CertificateUri>),
 }
 
 /// Serves one connection.
@@ -304,7 +304,8 @@ impl<R: Respond> ServedConnection<R> {
             Wire::Tls(acceptor) | Wire::Either(acceptor) => {
                 if let Some(stream) = acceptor.accept(io, remote).await {
                     let name = acceptor.common_name(&stream).map(|name| CommonName(name.into()));
-                    self.connection(stream, Via::Tls(name), remote).await;
+                    let uri = acceptor.uri(&stream).map(|uri| CertificateUri(uri.into()));
+                    self.connection(stream, Via::Tls(name, uri), remote).await;
                 }
             }
         }
@@ -327,9 +328,12 @@ impl<R: Respond> ServedConnection<R> {
             if let Some(lent) = &lent {
                 request.extensions_mut().insert(lent.clone());
             }
-            if let Via::Tls(name) = &via {
+            if let Via::Tls(name, uri) = &via {
                 if let Some(name) = name {
                     request.extensions_mut().insert(name.clone());
+                }
+                if let Some(uri) = uri {
+                    request.extensions_mut().insert(uri.clone());
                 }
                 if !is_grpc(&request) {
                     request.extensions_mut().insert(Encrypted);

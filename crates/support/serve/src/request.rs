@@ -52,6 +52,10 @@ impl Origin {
 #[derive(Clone, Debug)]
 pub struct CommonName(pub Arc<str>);
 
+/// Like [`CommonName`], for the only URI in the certificate.
+#[derive(Clone, Debug)]
+pub struct CertificateUri(pub Arc<str>);
+
 /// Marks a request that arrived over TLS. It is an extension of requests that are not gRPC calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Encrypted;

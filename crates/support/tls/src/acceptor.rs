@@ -80,11 +80,21 @@ impl Acceptor {
     /// certificates, or if the common name is empty.
     #[must_use]
     pub fn common_name<S>(&self, stream: &ServerStream<S>) -> Option<String> {
-        if !self.verifies {
-            return None;
-        }
-        let certificate = stream.get_ref().1.peer_certificates()?.first()?;
-        Names::of(certificate).ok().map(|names| names.common_name).filter(|name| !name.is_empty())
+        self.names(stream).map(|names| names.common_name).filter(|name| !name.is_empty())
+    }
+
+    /// Like [`common_name`](Self::common_name), for the URI in a certificate that has exactly one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uri<S>(&self, stream: &ServerStream<S>) -> Option<String> {
+        let [uri] = <[String; 1]>::try_from(self.names(stream)?.uris).ok()?;
+        // Without a scheme, a name such as `root` could pass for a URI.
+        uri.contains(':').then_some(uri)
+    }
+
+    fn names<S>(&self, stream: &ServerStream<S>) -> Option<Names> {
+        let certificates = stream.get_ref().1.peer_certificates().filter(|_| self.verifies)?;
+        Names::of(certificates.first()?).ok()
     }
 
     pub(crate) async fn handshake<S>(

@@ -20,6 +20,7 @@ pub(crate) struct Names {
     pub(crate) common_name: String,
     pub(crate) dns: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
+    pub(crate) uris: Vec<String>,
     pub(crate) serial: Vec<u8>,
 }
 
@@ -42,6 +43,7 @@ impl Names {
             match name {
                 GeneralName::DNSName(name) => names.dns.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => names.ips.extend(address(bytes)),
+                GeneralName::URI(uri) => names.uris.push((*uri).to_owned()),
                 _ => {}
             }
         }

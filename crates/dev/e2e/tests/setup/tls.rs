@@ -3,6 +3,7 @@
 mod certificates;
 mod console;
 mod go_rules;
+mod login;
 mod peers;
 mod recipe;
 mod server;

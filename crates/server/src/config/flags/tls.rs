@@ -41,6 +41,10 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "CA certificates that verify clients; setting it requires client certificates.";
     "client-cert-auth", Kind::Switch, "false", [client_tls.settings.client_cert_auth: boolean],
         "Require client certificates, and take the user name from them.";
+    "client-cert-user", Kind::Choice(&["cn", "uri"]), "cn", [settings.client_cert_user_by_uri: |v| Ok(v == "uri")],
+        "With uri, the only URI in a client certificate names the user, if that user exists (only in etcd-rs).";
+    "json-cert-auth", Kind::Switch, "false", [settings.json_cert_auth: boolean],
+        "Let JSON clients log in by certificate, except browsers and proxies (only in etcd-rs).";
     "client-cert-allowed-hostname", Kind::List, "", [client_tls.settings.allowed_hostnames: list],
         "Host names or addresses of which a client certificate must have one.";
     "client-crl-file", Kind::Path, "", [client_tls.settings.crl_file: path],

@@ -39,7 +39,7 @@ fn the_certificate_logs_its_user_in_but_not_for_other_sites() {
         let flags = format!(
             "--console --client-cert-auth --cert-file=etcd.crt --key-file=etcd.key --trusted-ca-file=ca.crt \
              --bcrypt-cost=4 --listen-client-urls={url} --advertise-client-urls={url} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --initial-cluster=default={peer}"
+             --initial-advertise-peer-urls={peer} --initial-cluster=default={peer} --json-cert-auth"
         );
         let _server =
             Running::new(Command::new(&programs().server).current_dir(&home).args(flags.split(' ')));

@@ -3,7 +3,7 @@
 
 pub use crate::cluster::join_call::join_call;
 pub use crate::config::flags::fuzzing::{config_file, flags};
-pub use crate::http::fuzzing::gateway;
+pub use crate::http::fuzzing::{gateway, websocket};
 pub use crate::services::fuzzing::{frame, request, timeout};
 
 #[cfg(test)]
@@ -16,6 +16,7 @@ mod tests {
         smoke::run("server_request", request);
         smoke::run("server_flags", flags);
         smoke::run("server_gateway", gateway);
+        smoke::run("server_websocket", websocket);
         smoke::run("server_config_file", config_file);
         smoke::run("server_timeout", timeout);
         smoke::run("server_join_call", join_call);

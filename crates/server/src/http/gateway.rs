@@ -8,13 +8,14 @@
 //! There is only one handler for each method, and it works on encoded messages. So a request is converted to
 //! the message that a gRPC client would send, and the response is converted to JSON. The conversion uses the
 //! generated descriptors and does not depend on individual fields. For streaming methods, the body may
-//! contain any number of JSON objects, and the response has one object in each line.
+//! contain any number of JSON objects, and the response has one object in each line. A [`websocket`] carries the same bodies.
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod json;
 mod parse;
 mod requests;
+mod websocket;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -62,11 +63,16 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
     let Some(method) = METHODS.get(path) else {
         return refuse(StatusCode::NOT_FOUND, error(Code::NotFound, "Not Found"));
     };
-    if head.method != Method::POST {
+    let upgrade = websocket::requested(&mut head);
+    if head.method != Method::POST && upgrade.is_none() {
         return refuse(StatusCode::NOT_IMPLEMENTED, error(Code::Unimplemented, "Method Not Allowed"));
     }
     let is_console = server.config.serves_console() && console::is_call(&head.headers);
-    head.extensions.insert(if is_console { Via::Console } else { Via::Json });
+    head.extensions.insert(match upgrade {
+        Some(_) => Via::WebSocket,
+        None if is_console => Via::Console,
+        None => Via::Json,
+    });
     let accepts_names = is_console || server.certificate_login.over_json;
     if !accepts_names && server.member.users.enabled() && head.extensions.get::<CommonName>().is_some() {
         let why = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
@@ -79,13 +85,32 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         // A proxy lends its certificate to all its clients, and a browser to all pages. No page can omit `Origin` here.
         accepts_names && access::is_direct(&head.headers) && !head.headers.contains_key(ORIGIN)
     };
-    convert_headers(&mut head, uses_certificate);
+    let Some(upgrade) = upgrade else {
+        convert_headers(&mut head, uses_certificate);
+        return answer(server, method, &head, body).await;
+    };
+    let response = websocket::handshake(server, &mut head);
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        convert_headers(&mut head, uses_certificate);
+        let server = Arc::clone(server);
+        upgrade.accept(move |io, memory| websocket::serve(server, method, head, io, memory));
+    }
+    response
+}
+
+/// Serves a call whose headers are [converted](convert_headers).
+async fn answer(
+    server: &Arc<GrpcServer>,
+    method: &MethodDescriptor,
+    head: &Parts,
+    body: impl http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+) -> Response<Body> {
     let call = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let (limit, connection) = (server.limits.receive_bytes, ::serve::Origin::of(&head.extensions).connection);
     let partial = Partial::new(&server.admission, connection).take();
     let requests = Requests::new(body, method.input(), !method.is_client_streaming(), limit, partial);
     let mut messages = Messages::made(Box::new(requests), limit, &server.admission, connection);
-    match server.call(&call, &head, &mut messages).await {
+    match server.call(&call, head, &mut messages).await {
         Ok(GrpcResponse::One(frame)) => match one(server, connection, &call, method.output(), frame).await {
             Ok(body) => ok(body),
             Err(failure) => failed(&failure),

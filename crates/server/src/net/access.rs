@@ -8,7 +8,10 @@
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
 };
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request};
+
+use super::Encrypted;
 
 /// Matches every origin or host.
 const ANY: &str = "*";
@@ -34,9 +37,24 @@ impl Access {
         (!holds(&self.hosts, &host)).then_some(host)
     }
 
+    /// Whether the request comes from a page that is neither the member's own nor named in `--cors`.
+    pub(crate) fn is_foreign(&self, head: &Parts) -> bool {
+        let Some(origin) = head.headers.get(ORIGIN) else { return false };
+        let (origin, is_plain) =
+            (origin.to_str().unwrap_or_default(), head.extensions.get::<Encrypted>().is_none());
+        let host =
+            origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://").filter(|_| is_plain));
+        let is_own = host.zip(head.headers.get(HOST)).is_some_and(|(host, own)| own == host);
+        !is_own && !holds(&self.origins, origin)
+    }
+
+    pub(crate) fn allows_any_origin(&self) -> bool {
+        holds(&self.origins, ANY)
+    }
+
     /// Adds the CORS headers if the request's origin is allowed.
     pub(crate) fn allow(&self, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
-        let origin = if holds(&self.origins, ANY) {
+        let origin = if self.allows_any_origin() {
             HeaderValue::from_static(ANY)
         } else {
             let known = |origin: &&HeaderValue| origin.to_str().is_ok_and(|text| holds(&self.origins, text));

@@ -24,6 +24,7 @@ use crate::grpc::{Failure, PREFIX_BYTES};
 #[derive(Clone, Debug)]
 pub(crate) enum Via {
     Json,
+    WebSocket,
     Console,
     V2(Arc<V2Login>),
 }
@@ -47,6 +48,7 @@ pub(super) fn author(server: &GrpcServer, log: &AuditLog, head: &Parts) -> Autho
     author.via = Bytes::from_static(match head.extensions.get() {
         None => b"grpc",
         Some(Via::Json) => b"json",
+        Some(Via::WebSocket) => b"websocket",
         Some(Via::Console) => b"console",
         Some(Via::V2(login)) => {
             author.user = Some(login.user.lock().unwrap_or_else(PoisonError::into_inner).clone());

@@ -29,6 +29,8 @@ mod request;
 pub use files::{file_limit, raise_file_limit};
 pub use guard::HEAD_TIMEOUT;
 pub use listener::{Accepted, Listen, TcpSource, Wire};
+#[doc(hidden)]
+pub use port::Upgrade;
 pub use port::{ClientMemory, MemoryLimit, Port, Reservation, Respond, metrics, metrics_during};
 #[doc(hidden)]
 pub use request::CertificateUri;

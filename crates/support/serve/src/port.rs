@@ -3,6 +3,7 @@
 mod calls;
 mod connections;
 mod memory;
+mod upgrade;
 mod writes;
 
 use std::convert::Infallible;
@@ -28,6 +29,7 @@ use self::calls::{Accept, Calls};
 use self::connections::Connections;
 pub use self::memory::{ClientMemory, MemoryLimit, Reservation};
 use self::memory::{ConnectionMemory, CountedBody};
+pub use self::upgrade::Upgrade;
 use self::writes::{Hold, JoinedWrites};
 use crate::guard::{Guarded, HEAD_TIMEOUT};
 use crate::listener::{Accepted, Listen, Wire, tune};
@@ -323,7 +325,10 @@ impl<R: Respond> ServedConnection<R> {
         let calls = Arc::clone(&memory);
         let origin = Origin::new(memory.id, remote);
         let lent = port.lends_memory.then(|| ClientMemory(Arc::clone(&memory)));
+        let upgrade = Upgrade::default();
+        let offered = upgrade.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
+            offered.offer(&mut request);
             request.extensions_mut().insert(origin);
             if let Some(lent) = &lent {
                 request.extensions_mut().insert(lent.clone());
@@ -349,7 +354,8 @@ impl<R: Respond> ServedConnection<R> {
                 answer(request).map(|response| Ok(response.map(|body| CountedBody::new(body, call)))),
             )
         });
-        let mut connection = pin!(port.http.serve_connection(TokioIo::new(io), service).into_owned());
+        let mut connection =
+            pin!(port.http.serve_connection_with_upgrades(TokioIo::new(io), service).into_owned());
         let closing = async {
             tokio::select! {
                 // An error means that the listener's task has ended.
@@ -357,7 +363,7 @@ impl<R: Respond> ServedConnection<R> {
                 () = memory.unused(port.idle) => tracing::debug!("closing idle connection"),
             }
         };
-        let mut calls = Calls::new(writes);
+        let mut calls = Calls::new(Arc::clone(&writes));
         let ended = tokio::select! {
             biased;
             ended = calls.serve(connection.as_mut()) => Some(ended),
@@ -370,8 +376,10 @@ impl<R: Respond> ServedConnection<R> {
                 calls.serve(connection).await
             }
         };
-        if let Err(error) = ended {
-            tracing::debug!(%error, "connection closed with an error");
+        writes.release();
+        match ended {
+            Ok(()) => upgrade.finish(&memory).await,
+            Err(error) => tracing::debug!(%error, "connection closed with an error"),
         }
     }
 }

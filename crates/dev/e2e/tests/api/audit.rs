@@ -11,6 +11,8 @@ use etcd_rs_e2e as e2e;
 use prost::Message as _;
 use serde_json::{Value, json};
 
+use crate::websocket::JsonSocket;
+
 /// Each password and value. Its base64 is `LWhpZGRlbi0=`.
 const SECRET: &str = "-hidden-";
 
@@ -152,12 +154,14 @@ async fn call_each_way(member: &Member, method: Method) -> Vec<(&'static str, St
             (b"\x0a\x01k", r#"{"key":"aw=="}"#)
         }
         Method::Proclaim | Method::Resign => (b"\x0a\x03\x12\x01k", r#"{"leader":{"key":"aw=="}}"#),
+        Method::UserAdd | Method::UserGet => (b"\x0a\x01k", r#"{"name":"k"}"#),
         _ => (b"", "{}"),
     };
     let mut responses =
         vec![("grpc", format!("{:?}", call_first(member, method.path(), message.into()).await))];
     for path in method.json_paths().iter().take(1) {
         let path = if path.starts_with('/') { (*path).to_owned() } else { format!("/v3/{path}") };
+        responses.push(("websocket", JsonSocket::open(member, &path, "").ask(body).to_string()));
         for (via, headers) in [("json", &[][..]), ("console", &["etcd-rs-console: 1"])] {
             responses.push((via, Http::send(member, "POST", &path, headers, body).await.line().await));
         }

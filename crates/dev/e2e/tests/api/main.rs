@@ -30,6 +30,7 @@ mod txn;
 mod usage;
 mod v2;
 mod watch;
+mod websocket;
 
 /// An additional seed for random requests, from `ETCD_RS_SEED`.
 fn extra_seed() -> Option<u64> {

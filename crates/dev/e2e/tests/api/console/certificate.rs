@@ -25,6 +25,15 @@ const FORGE: &str = "
     const send = (mode) => fetch(arguments[0], { method: 'POST', credentials: 'include', mode, headers, body });
     return Promise.all(['no-cors', 'cors'].map((mode) => send(mode).then(() => true, () => false)));";
 
+/// Reads `app/name` over a WebSocket. Returns the count, the error, or `refused`.
+const READ: &str = "
+    const socket = new WebSocket(arguments[0]);
+    socket.onopen = () => socket.send(JSON.stringify({ key: btoa('app/name') }));
+    return new Promise((resolve) => {
+        socket.onmessage = ({ data }) => resolve(JSON.parse(data).count ?? JSON.parse(data).message);
+        socket.onclose = () => resolve('refused');
+    });";
+
 /// Regression: the console asked for a password although the certificate named a user.
 #[test]
 fn the_certificate_logs_its_user_in_but_not_for_other_sites() {
@@ -85,6 +94,16 @@ fn the_certificate_logs_its_user_in_but_not_for_other_sites() {
         page.visit("").await;
         assert_eq!(page.run(FORGE, put).await, Ok(json!([true, true])));
         assert_eq!(ctl("get app/forged").unwrap(), "app/forged\n\n");
+
+        // Without authentication, only the certificate protects the keys.
+        let range = json!([format!("wss://127.0.0.1:{port}/v3/kv/range")]);
+        for (auth, own) in [("disable", "1"), ("enable", "etcdserver: user name is empty")] {
+            ctl(&format!("--user=root:secret auth {auth}")).unwrap();
+            for (host, expected) in [("127.0.0.1", own), ("localhost", "refused")] {
+                page.go_to(&format!("https://{host}:{port}/version")).await;
+                assert_eq!(page.run(READ, range.clone()).await, Ok(json!(expected)), "{auth} {host}");
+            }
+        }
 
         // A certificate that names no user only admits the connection.
         ctl("--user=root:secret user delete ann").unwrap();

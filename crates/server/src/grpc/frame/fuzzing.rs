@@ -29,6 +29,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, bool) {
         encoding: Encoding::Identity,
         limit: LIMIT,
         taken: 0,
+        request: Bytes::new(),
         counter: None,
         partial: Partial::new(&admission, ConnectionId::default()),
         inflated: Partial::new(&admission, ConnectionId::default()),

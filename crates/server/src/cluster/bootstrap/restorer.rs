@@ -182,8 +182,8 @@ impl<'a> Restorer<'a> {
             number => format!(", and request {number} is done already"),
         };
         format!(
-            "the backup has data{done}. To restore the newest point of {}, {}. To begin empty, {}. If another \
-             cluster saves to {backup_location}, give this one its own location first",
+            "the backup has data{done}. If this is a copy of another cluster, give it its own backup location first, or it \
+             will write into {backup_location}. To restore the newest point of {}, {}. To begin empty, {}",
             if restore_from.is_empty() { backup_location } else { restore_from },
             self.command(&format!("{}", saved_number + 1)),
             self.command(&format!("{}@empty", saved_number + 1)),

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[cfg(feature = "program")]
-use backup::{Backup, Keys, RestoreOptions, Store, Target, times};
+use backup::{Backup, Keys, Point, RestoreOptions, Store, Target, times};
 
-use super::RestorePlan;
+use super::{RestorePlan, number_of};
 use crate::config::Settings;
 
 #[cfg(not(feature = "program"))]
@@ -71,8 +71,8 @@ async fn write_snapshot(
     let backup = Backup::new(Store::open(&plan.location)?, keys, directory.to_owned());
     let restored = Box::pin(backup.restore(&options)).await?;
     let (point, mut highest) = (restored.point(), restored.highest_revision());
-    if options.target == Target::Latest && highest > point.revision {
-        tracing::warn!(%point, highest, "an earlier chain has a higher revision; if the cluster had lost its data, request a time before that");
+    if options.target == Target::Latest && options.chain.is_none() && highest > point.revision {
+        check_newest(plan, point).await?;
     }
     if let Some(time) = restored.stale_users().map(times::format) {
         tracing::warn!(
@@ -92,4 +92,24 @@ async fn write_snapshot(
         point: point.to_string(),
         revisions_behind: highest.saturating_sub(point.revision),
     })
+}
+
+/// Fails if the revision went back before the newest point. The backup may have saved an empty member, which has neither
+/// the keys nor the users. A cluster that a request has founded began empty on purpose.
+#[cfg(feature = "program")]
+async fn check_newest(plan: &RestorePlan, newest: Point) -> backup::Result<()> {
+    if number_of(newest.chain.cluster) > 0 {
+        return Ok(());
+    }
+    let ranges = Store::open(&plan.location)?.catalog().await?.ranges();
+    // The source of a copy keeps running, so the newest chain may have grown.
+    let higher = (ranges.iter().map(|range| range.to))
+        .filter(|end| end.revision > newest.revision && end.time < newest.time);
+    let Some(earlier) = higher.max_by_key(|end| end.time) else { return Ok(()) };
+    let number = plan.request.number.max(plan.saved_number.unwrap_or(0) + 1);
+    Err(backup::Error::Invalid(format!(
+        "the revision went back, so the backup may have saved a cluster that had lost its data. Request \
+         {number}@chain={} for the state before that, {earlier}. Request {number}@chain={} for the newest point, {newest}",
+        earlier.chain, newest.chain
+    )))
 }

@@ -126,8 +126,9 @@ restore:
   request: ""
   # The backup of another cluster, which a request reads instead of backup.url. Nothing is written there.
   from: ""
-  # Restores the newest point of backup.url without a request, if every voter is empty.
-  automatic: false
+  # Restores the newest point of backup.url without a request, if every voter is empty. Set it to NAMESPACE/RELEASE, so
+  # that another release refuses a copy of these values.
+  automatic: ""
 
 repair:
   # Stops all members, and runs this one, such as NAME-voter-0, as a cluster of its own.

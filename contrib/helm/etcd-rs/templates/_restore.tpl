@@ -44,8 +44,49 @@
 {{- with $request }}
 - {{ print "--restore-request=" . | quote }}
 {{- end }}
-{{- if $restore.automatic }}
+{{- with $restore.automatic }}
+{{- /* With a boolean, a copy of the values would restore the backup and write into it, and nobody would be asked. */}}
+{{- $own := print $.Release.Namespace "/" $.Release.Name }}
+{{- if ne (toString .) $own }}
+{{- fail (printf "restore.automatic must name this release, %s. If the values come from another release, change backup.url first" $own) }}
+{{- end }}
 - --auto-restore
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses to begin saving where another release saves. Helm may lack the right to look into other namespaces. Other settings
+for the bucket may lead to another server. With repair.fromBackup, a new release takes the place of the old one.
+*/}}
+{{- define "etcd-rs.checkBackupUrl" -}}
+{{- $backup := .Values.backup }}
+{{- $url := trimSuffix "/" $backup.url }}
+{{- $writers := list }}
+{{- range (lookup "apps/v1" "Deployment" .Release.Namespace "").items }}
+{{- if and .spec.replicas (eq "etcd-rs" (dig "spec" "selector" "matchLabels" "app.kubernetes.io/name" "" .)) }}
+{{- $container := first .spec.template.spec.containers }}
+{{- $secret := $container.envFrom | default (list dict) | first | dig "secretRef" "name" "" }}
+{{- $isSame := and (or (has $url $container.command) (has (print $url "/") $container.command)) (eq $secret ($backup.envSecret | default "")) }}
+{{- range $backup.extraEnv }}{{ $isSame = and $isSame (has . $container.env) }}{{ end }}
+{{- if $isSame }}{{ $writers = append $writers .metadata.name }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if and $writers (not (has (print (include "etcd-rs.name" .) "-backup") $writers)) (not .Values.repair.fromBackup) }}
+{{- fail (printf "the deployment %[1]s saves another cluster to %[2]s. Give this release its own backup.url; for a copy of the data, add restore.from=%[2]s. If this release replaces that cluster, scale %[1]s to 0 first" (first $writers) $url) }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses another point for the request with which voters serve. They would ignore it, and Helm would report success. */}}
+{{- define "etcd-rs.checkRequest" -}}
+{{- $request := include "etcd-rs.request" . }}
+{{- $number := include "etcd-rs.requestNumber" . }}
+{{- range $set, $group := include "etcd-rs.groups" . | fromYaml }}
+{{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $set }}
+{{- if and (contains "@" $request) (dig "status" "readyReplicas" 0 $installed) (eq $number (dig "metadata" "annotations" "etcd-rs/request" "" $installed)) }}
+{{- if not (or $group.observer (has (print "--restore-request=" $request) (first $installed.spec.template.spec.containers).command)) }}
+{{- fail (printf "restore request %[1]s is done already. To restore this point, set restore.request=%[2]d%[3]s. To keep the data, set restore.request=%[1]s" $number (add1 (atoi $number)) (trimPrefix $number $request)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -1,6 +1,7 @@
 {{- $backup := .Values.backup }}
 {{- $role := include "etcd-rs.ctlRole" . }}
 {{- if and $backup.url (not (include "etcd-rs.repaired" .)) }}
+{{- include "etcd-rs.checkBackupUrl" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -29,6 +29,7 @@ fn test_on(node: &Host) -> Result<(), String> {
     step("chart: replace a lost volume", || lose_one_volume(&release))?;
     let revision = step("chart: wait after the loss of all volumes", || lose_all_volumes(&release))?;
     step("chart: restore the backup", || restore(&release, revision))?;
+    step("chart: refuse a used number and a shared backup", || refuse_mistakes(&release))?;
     step("chart: restart without a second restore", || restart_all(&release))
 }
 
@@ -83,6 +84,21 @@ fn restore(release: &HelmRelease<'_>, last_revision: u64) -> Result<(), String> 
     expect_color(release, "yellow")?;
     release.expect_authentication()?;
     bucket::expect_raised(last_revision, release.save_color("white")?)
+}
+
+/// The chart finds these mistakes by looking into Kubernetes, which `helm template` cannot do.
+fn refuse_mistakes(release: &HelmRelease<'_>) -> Result<(), String> {
+    let upgrade = "upgrade etcd /srv/new/helm/etcd-rs --reuse-values --set restore.request=";
+    let install = "install copy /srv/new/helm/etcd-rs --values /srv/kubernetes/values.yaml --set backup.url=";
+    for (command, right, wrong, reason) in [
+        (upgrade, "2@10m", "1@10m", "is done already"),
+        (install, "s3://backups/copy", "s3://backups/etcd", "saves another cluster"),
+    ] {
+        let helm = |value: &str| release.node.run(&format!("helm {command}{value} --dry-run=server"));
+        helm(right)?;
+        contains(&helm(wrong).err().unwrap_or_default(), reason)?;
+    }
+    Ok(())
 }
 
 /// The request is still in the values. A second restore would change the cluster's revision.

@@ -140,10 +140,37 @@ fn a_request_can_be_taken_back_or_corrected_and_runs_once() {
         }
         release.lose_volumes(&VOTERS[..1]);
         waits(&mut release, VOTERS[0], "request 2 is done already").await;
-        request(&mut release, &format!("{earlier},restore.automatic=true"));
+        request(&mut release, &format!("{earlier},restore.automatic=shop/etcd"));
         assert_eq!(color(&mut release).await, "white");
         request(&mut release, "3@empty");
         assert_eq!(color(&mut release).await, "");
+        // The revision went back on purpose.
+        save(&release, "black").await;
+        request(&mut release, "4");
+        assert_eq!(color(&mut release).await, "black");
+    });
+}
+
+/// Regression: the request restored the store of a member that had started empty.
+#[test]
+fn a_request_must_choose_if_the_backup_has_saved_an_empty_member() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        save(&release, "red").await;
+        release.upgrade(&[SINGLE]);
+        release.ready().await;
+        release.lose_volumes(&VOTERS[..1]);
+        release.ready().await;
+        release.upgrade(&[BACKUP, SINGLE]);
+        release.ready().await;
+        save(&release, "stray").await;
+
+        release.upgrade(&[BACKUP, SINGLE, "restore.request=1"]);
+        waits(&mut release, VOTERS[0], "for the newest point").await;
+        let log = release.log(VOTERS[0]);
+        let advised = log.split(' ').find(|word| word.starts_with("1@chain=")).unwrap();
+        release.upgrade(&[BACKUP, SINGLE, &format!("restore.request={advised}")]);
+        assert_eq!(color(&mut release).await, "red");
     });
 }
 

@@ -53,6 +53,12 @@ impl Transport {
         self.core.pool.wait_for_endpoint().await;
     }
 
+    /// Keeps the next call away from endpoints that accept connections but do not respond. Waits for at most a second.
+    #[doc(hidden)]
+    pub async fn skip_silent_endpoints(&self) {
+        Box::pin(self.core.pool.skip_silent_endpoints()).await;
+    }
+
     async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let connection = self.own.as_deref().unwrap_or(&self.core.pool).pick();
         let waiting = connection.waiting();

@@ -360,10 +360,13 @@ impl Globals {
 }
 
 async fn connect(options: ConnectOptions) -> Outcome<Client> {
-    Client::connect(options).await.map_err(|error| match error {
+    let client = Client::connect(options).await.map_err(|error| match error {
         client::Error::Tls(_) => Failure::bad_args(error),
         error => Failure::bad_connection(error),
-    })
+    })?;
+    // Most commands make one call, so they cannot learn from its timeout.
+    client.transport().skip_silent_endpoints().await;
+    Ok(client)
 }
 
 /// Splits `name[:password]`. If `password` is given, `user` is only the name. Prompts for a missing password.

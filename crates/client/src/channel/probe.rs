@@ -18,6 +18,7 @@ use super::{Connection, Down, Pool, SKIP_TIME_MIN};
 /// The shortest pause between two probes of an endpoint. Only calls start probes, so an idle client sends none.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_CALL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl Down {
     /// The state while a probe is in flight.
@@ -43,6 +44,17 @@ impl Pool {
         if self.has_others() && !self.probed.initialized() {
             Box::pin(self.probed.get_or_init(probe_all)).await;
         }
+    }
+
+    /// Like [`wait_for_endpoint`](Self::wait_for_endpoint), but the first endpoint keeps its turn unless it is silent.
+    pub(crate) async fn skip_silent_endpoints(&self) {
+        let wait = async {
+            self.wait_for_endpoint().await;
+            if self.has_others() && !self.connections[0].responds() {
+                self.connections[0].probe().await;
+            }
+        };
+        _ = tokio::time::timeout(FIRST_CALL_DELAY_MAX, wait).await;
     }
 }
 
@@ -81,6 +93,34 @@ mod tests {
     use super::*;
     use crate::ConnectOptions;
 
+    fn connection_to_server() -> tokio::io::DuplexStream {
+        let (ours, theirs) = tokio::io::duplex(4096);
+        let service = hyper::service::service_fn(|_| async {
+            Ok::<_, Infallible>(Status::unimplemented("").into_http::<Body>())
+        });
+        tokio::spawn(
+            http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(theirs), service),
+        );
+        ours
+    }
+
+    /// Regression: each command of the tools timed out while its first member waited for a restore.
+    #[tokio::test(start_paused = true)]
+    async fn the_first_call_skips_a_silent_endpoint_but_not_a_slow_one() {
+        for (millis, expected) in [(500, "first:1"), (60_000, "second:1")] {
+            let options =
+                ConnectOptions::new(["first:1", "second:1"]).open_with(move |endpoint: String| async move {
+                    if endpoint == "first:1" {
+                        tokio::time::sleep(Duration::from_millis(millis)).await;
+                    }
+                    Ok(connection_to_server())
+                });
+            let pool = Pool::new(&options).unwrap();
+            pool.skip_silent_endpoints().await;
+            assert_eq!(pool.pick().endpoint, expected);
+        }
+    }
+
     /// Regression: a dead endpoint got the first call, and another one every 30 seconds.
     #[tokio::test(start_paused = true)]
     async fn a_dead_endpoint_gets_no_call_until_it_responds() {
@@ -92,14 +132,7 @@ mod tests {
                     ("refusing:1", false) => return Err(std::io::ErrorKind::ConnectionRefused.into()),
                     _ => {}
                 }
-                let (ours, theirs) = tokio::io::duplex(4096);
-                let service = hyper::service::service_fn(|_| async {
-                    Ok::<_, Infallible>(Status::unimplemented("").into_http::<Body>())
-                });
-                tokio::spawn(
-                    http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(theirs), service),
-                );
-                Ok(ours)
+                Ok(connection_to_server())
             },
         );
         let pool = Pool::new(&options).unwrap();

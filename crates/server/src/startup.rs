@@ -218,7 +218,10 @@ impl Server {
         }
         let stopped = server.shutdown().await;
         match (failure, stopped) {
-            (None, Ok(()) | Err(Error::Removed)) => ended_by(signal),
+            (None, Ok(()) | Err(Error::Removed)) => {
+                tracing::info!("closed etcd server");
+                ended_by(signal)
+            }
             (None, Err(error)) => {
                 tracing::error!(error = error.to_string(), "shutdown failed");
                 ExitCode::FAILURE

@@ -278,11 +278,17 @@ pub(crate) fn remove(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &MemberRe
 }
 
 pub(crate) fn update(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: MemberUpdate) -> Output {
+    tracing::info!(
+        updated_remote_peer_id = MemberId::new(request.id).to_string(),
+        updated_remote_peer_urls = request.peer_urls.join(","),
+        "updated member"
+    );
     cx.state.members.change(cx.observer, txn, request.id, |member| member.peer_ur_ls = request.peer_urls);
     done(txn)
 }
 
 pub(crate) fn promote(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: &MemberPromote) -> Output {
+    tracing::info!(promoted_member_id = MemberId::new(request.id).to_string(), "promote member");
     cx.state.members.change(cx.observer, txn, request.id, |member| member.is_learner = false);
     done(txn)
 }

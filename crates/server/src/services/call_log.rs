@@ -1,8 +1,9 @@
-//! Logs slow and refused calls with their client and their request.
+//! Logs slow and failed calls with their client and their request.
 
 use std::time::Duration;
 
-use api::{Method, status};
+use api::Method;
+use api::status::{self, Code};
 use tracing::Level;
 
 use super::GrpcServer;
@@ -52,12 +53,18 @@ impl GrpcServer {
         }
     }
 
-    /// Reports a failed request if it was refused.
+    /// Reports a failed request if it was refused, or was a change.
     pub(super) fn report_failure(&self, caller: &Caller, method: Method, request: &[u8], failure: &Failure) {
         self.audit_failure(caller, method, request, failure);
+        let details = || (self.client_name(caller), RequestSummary::new(method, request).text);
+        // Logins and quotas have lines of their own, and Kubernetes' servers often repeat a compaction.
+        let is_notable = method != Method::Authenticate
+            && !matches!(failure.code, Code::ResourceExhausted | Code::Canceled)
+            && *failure != status::COMPACTED.into();
         if is_denial(failure) {
-            let details = || (self.client_name(caller), RequestSummary::new(method, request).text);
             self.member.refusals.denied(method.names().1, &failure.text, details);
+        } else if method.is_write() && is_notable {
+            self.member.refusals.failed(method.names().1, &failure.text, details);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Counts and logs failed logins, denied requests, and writes that a quota refuses.
+//! Counts and logs failed logins, denied requests, failed changes, and writes that a quota refuses.
 //!
 //! A client can cause any number of them, so each kind has a limited number of log lines. The next line tells how
 //! many were left out.
@@ -26,6 +26,8 @@ pub(crate) struct Refusals {
     /// Expired tokens are common, and must not hide the missing permissions of a user.
     credentials: RefusalKind,
     permissions: RefusalKind,
+    /// Changes that fail for any other reason.
+    changes: RefusalKind,
     /// By the quota of a member, or for lack of disk space.
     pub(crate) store: RefusalKind,
     /// By the limits of the quota of a prefix.
@@ -68,9 +70,9 @@ impl RefusalKind {
 
 impl Refusals {
     pub(crate) fn new(clock: Clock) -> Self {
-        let [logins, credentials, permissions, store, bytes, keys, history] =
+        let [logins, credentials, permissions, changes, store, bytes, keys, history] =
             std::array::from_fn(|_| RefusalKind::default());
-        Self { clock, logins, credentials, permissions, store, bytes, keys, history }
+        Self { clock, logins, credentials, permissions, changes, store, bytes, keys, history }
     }
 
     /// Reports a wrong password, or a user that does not exist or has no password.
@@ -86,10 +88,27 @@ impl Refusals {
     pub(crate) fn denied(&self, method: &str, error: &str, details: impl FnOnce() -> (ClientName, String)) {
         let has_user = error == api::status::PERMISSION_DENIED.text();
         let kind = if has_user { &self.permissions } else { &self.credentials };
+        self.log_request(kind, "request denied", (method, error), details);
+    }
+
+    /// Reports a change that has failed, such as a put with an ended lease.
+    pub(crate) fn failed(&self, method: &str, error: &str, details: impl FnOnce() -> (ClientName, String)) {
+        self.log_request(&self.changes, "request failed", (method, error), details);
+    }
+
+    fn log_request(
+        &self,
+        kind: &RefusalKind,
+        message: &str,
+        (method, error): (&str, &str),
+        details: impl FnOnce() -> (ClientName, String),
+    ) {
         if let Some(unlogged) = kind.add(self.clock.now()) {
             let (client, request) = details();
             let (user, address) = (client.user().escape_debug(), client.address.map(tracing::field::display));
-            tracing::warn!(%user, address, method, request, error, unlogged, "request denied");
+            // An error may repeat an argument of any length.
+            let error: String = error.chars().take(4 * NAME_CHARS_MAX).collect();
+            tracing::warn!(%user, address, method, request, error, unlogged, "{message}");
         }
     }
 

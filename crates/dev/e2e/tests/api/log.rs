@@ -6,7 +6,7 @@ use e2e::{Member, Session, Target, delete, get, put};
 use etcd_rs_e2e as e2e;
 
 /// The words of one line each.
-const LINES: [&[&str]; 13] = [
+const LINES: [&[&str]; 15] = [
     &["added a user", r#""user-name":"ann""#],
     &["created a role", r#""role-name":"shop""#],
     &["granted a role to a user", r#""user-name":"ann""#, r#""added-role-name":"shop""#],
@@ -23,6 +23,8 @@ const LINES: [&[&str]; 13] = [
     &["deleted a user", r#""user-name":"ann""#],
     &["ann", "payroll", "permission denied"],
     &["invalid auth token"],
+    &["failed", "leased", "lease not found"],
+    &["closed etcd server"],
     &["request stats", r#""remote":"127."#, r#"key:\"written\""#, "value_size:8"],
     &["request stats", r#""remote":"127."#, r#"key:\"from\""#, r#"range_end:\"to\""#],
 ];
@@ -33,6 +35,7 @@ async fn check_log(target: Target) -> String {
     member.set_flags(&["--bcrypt-cost=4", "--warning-unary-request-duration=1us"]);
     member.launch().await;
     member.put("written", "-hidden-").await;
+    member.kv().put(pb::PutRequest { lease: 7, ..put("leased", "-hidden-") }).await.unwrap_err();
     member.delete_with(delete("from", "to")).await;
     Session::anonymous(&member).enable("-hidden-").await;
     let root = Session::login(&member, "root", "-hidden-").await;
@@ -54,6 +57,7 @@ async fn check_log(target: Target) -> String {
     auth.user_change_password(password).await.unwrap();
     root.delete_role("shop").await;
     auth.user_delete(pb::AuthUserDeleteRequest { name: name() }).await.unwrap();
+    member.stop("TERM").await;
     let log = std::fs::read_to_string(member.log()).unwrap();
     for words in LINES {
         assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?} in {log}");

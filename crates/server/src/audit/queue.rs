@@ -150,7 +150,9 @@ impl Content {
     /// Returns whether this has taken in the next content.
     fn join(&mut self, next: &Self) -> bool {
         match (self, next) {
-            (Self::Lines(lines), Self::Lines(more)) if lines.len() + more.len() <= JOINED_BYTES => {
+            (Self::Lines(lines), Self::Lines(more))
+                if more.len() <= JOINED_BYTES / 16 && lines.len() < JOINED_BYTES =>
+            {
                 lines.extend_from_slice(more);
                 true
             }

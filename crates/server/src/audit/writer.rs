@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::queue::{Content, Extent, JOINED_BYTES, Loss};
 use super::{AuditEvent, AuditFile, AuditRecord, AuditState, changes};
 
-/// Lines gather for this time after a write, so that not each request wakes the thread.
-const PAUSE: Duration = Duration::from_millis(10);
+/// Lines gather for this time after a small write, so that not each request wakes the thread.
+const PAUSE: Duration = Duration::from_millis(50);
 /// The time between two syncs, and between two attempts to write a gap.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,6 +35,7 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile) {
     let mut synced = host.unix_time();
     loop {
         let (items, is_closed) = queue.take();
+        let is_busy = items.iter().map(|item| item.bytes).sum::<usize>() > 4 * JOINED_BYTES;
         for item in items {
             writer.write(&item.content, item.extent);
             queue.release(item.bytes);
@@ -46,7 +47,7 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile) {
             writer.sync();
             synced = host.unix_time();
         }
-        host.sleep(PAUSE).await;
+        host.sleep(if is_busy { PAUSE / 10 } else { PAUSE }).await;
         host.timeout(SYNC_INTERVAL / 2, queue.filled.notified()).await;
     }
     let mut line = Vec::new();

@@ -1,5 +1,7 @@
 //! What the receiving member adds to the audit log: calls, reads and refusals. The Applier adds the changes of keys.
 
+use std::cell::RefCell;
+use std::fmt::{Display, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ::state::{Command, OpOutput, TxnOutput};
@@ -9,7 +11,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{AlarmRequest, AuthEnableResponse, LeaseGrantResponse, TxnRequest, alarm_request};
 use api::internal::Author;
 use api::status::{self, Code};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::request::Parts;
 use prost::Message as _;
 
@@ -42,26 +44,56 @@ impl V2Login {
     }
 }
 
-/// The author of the request with this head.
-pub(super) fn author(server: &GrpcServer, log: &AuditLog, head: &Parts) -> Author {
-    let (mut author, mut certificate) = (log.now(), server.certificate_name(&head.extensions));
-    author.via = Bytes::from_static(match head.extensions.get() {
+/// What only the audit log needs to know about a caller.
+#[derive(Clone, Default)]
+pub(super) struct AuditOrigin {
+    via: Option<Via>,
+    certificate: Option<Arc<str>>,
+}
+
+impl AuditOrigin {
+    pub(super) fn of(server: &GrpcServer, head: &Parts) -> Self {
+        if server.member.audit.get().is_none() {
+            return Self::default();
+        }
+        Self {
+            via: head.extensions.get().cloned(),
+            certificate: server.certificate_name(&head.extensions).cloned(),
+        }
+    }
+}
+
+/// Formats a text without an allocation of its own, which each put would need.
+fn text(value: impl Display) -> Bytes {
+    thread_local! {
+        static BUFFER: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(1024));
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        write!(buffer, "{value}").expect("the buffer grows as needed");
+        buffer.split().freeze()
+    })
+}
+
+/// The caller at the current time.
+fn author(log: &AuditLog, caller: &Caller) -> Author {
+    let (mut author, mut certificate) = (log.now(), &caller.origin.certificate);
+    author.via = Bytes::from_static(match &caller.origin.via {
         None => b"grpc",
         Some(Via::Json) => b"json",
         Some(Via::WebSocket) => b"websocket",
         Some(Via::Console) => b"console",
         Some(Via::V2(login)) => {
             author.user = Some(login.user.lock().unwrap_or_else(PoisonError::into_inner).clone());
-            certificate = login.certificate.as_ref();
+            certificate = &login.certificate;
             b"v2"
         }
     });
     if let Some(name) = certificate {
-        author.certificate = Bytes::copy_from_slice(name.as_bytes());
+        author.certificate = text(name);
     }
-    if let Some(mut address) = ::serve::Origin::of(&head.extensions).address {
+    if let Some(mut address) = caller.remote {
         address.set_ip(address.ip().to_canonical());
-        author.address = address.to_string().into();
+        author.address = text(address);
     }
     author
 }
@@ -139,19 +171,16 @@ fn describe<'a>(
 impl GrpcServer {
     /// The audit log, and the caller with its user and the current time.
     fn audited(&self, caller: &Caller) -> Option<(&AuditLog, Author)> {
-        let (log, mut author) = (self.member.audit.get()?, caller.author.as_deref()?.clone());
-        author.time = log.now().time;
+        let log = self.member.audit.get()?;
+        let mut author = author(log, caller);
         author.user.get_or_insert_with(|| self.client_name(caller).user().to_owned().into());
         Some((log, author))
     }
 
     /// Lets all members name the caller of a command.
     pub(super) fn with_author(&self, caller: &Caller, command: Command) -> Command {
-        let (Some(author), Some(log)) = (&caller.author, self.member.audit.get()) else { return command };
-        // A lock may have waited for days.
-        let mut author = Author::clone(author);
-        author.time = log.now().time;
-        command.with_author(&author)
+        let Some(log) = self.member.audit.get() else { return command };
+        command.with_author(&author(log, caller))
     }
 
     /// Begins the record of a call.
@@ -208,7 +237,7 @@ impl GrpcServer {
 
     /// Records what a transaction has read. Without its output, both branches count.
     pub(super) fn audit_txn(&self, caller: &Caller, request: &TxnRequest, output: Option<&TxnOutput>) {
-        if caller.author.is_none() {
+        if self.member.audit.get().is_none() {
             return;
         }
         let read = |key: &[u8], range_end: &[u8]| self.audit_read(caller, Method::Txn, key, range_end);

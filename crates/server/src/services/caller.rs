@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use ::auth::{Identity, Rules};
 use ::state::{Command, Permit};
-use api::internal::Author;
 use api::status;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
 
+use super::audit::AuditOrigin;
 use super::methods::Needs;
-use super::{GrpcServer, ReadScope, audit};
+use super::{GrpcServer, ReadScope};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::grpc::{Failure, deadline, header};
 use crate::state::access_sampler::ClientName;
@@ -38,8 +38,7 @@ pub(crate) struct Caller {
     pub(super) may_be_standby: bool,
     /// The deadline by the member's clock, if the client has set one.
     pub(super) until: Option<Duration>,
-    /// `None` without an audit log.
-    pub(super) author: Option<Box<Author>>,
+    pub(super) origin: AuditOrigin,
 }
 
 impl Caller {
@@ -64,7 +63,7 @@ impl Caller {
             is_prepaid,
             may_be_standby: false,
             until,
-            author: None,
+            origin: AuditOrigin::of(server, head),
         }
     }
 
@@ -96,8 +95,7 @@ pub(super) fn marked(token: &str) -> String {
 impl GrpcServer {
     /// The caller of the request with this head.
     pub(super) fn caller(&self, head: &Parts) -> Caller {
-        let author = self.member.audit.get().map(|log| Box::new(audit::author(self, log, head)));
-        Caller { author, ..Caller::of(head, self) }
+        Caller::of(head, self)
     }
 
     /// Waits until there is memory for a response of this size.

@@ -49,7 +49,7 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
 
 impl WatchCall {
     fn create(&mut self, request: WatchCreateRequest) {
-        if self.server.member.users.enabled() || self.caller.author.is_some() {
+        if self.server.member.users.enabled() || self.server.member.audit.get().is_some() {
             self.creating = Some(Box::pin(authorize(Arc::clone(&self.server), self.caller.clone(), request)));
         } else {
             self.start(request);

@@ -85,14 +85,10 @@ impl AuditLog {
             disk_floor: AtomicU64::new(DISK_MARGIN_BYTES),
             ended: Notify::new(),
         });
-        host.worker("audit-log", writer::run(Arc::clone(&state), file))
+        host.worker("audit-log", writer::run(Arc::clone(&state), file, revision))
             .map_err(Error::io("start the thread of the audit log"))?;
-        let range = |prefix: &String| {
-            RangeOptions::prefix(if prefix == "*" { String::new() } else { prefix.clone() })
-        };
-        let log = Self { state, reads: prefixes.iter().map(range).collect() };
-        log.record(&AuditRecord { revision, ..AuditRecord::new(AuditEvent::Start, &log.now()) });
-        Ok(log)
+        let range = |prefix: &String| RangeOptions::prefix(prefix.trim_end_matches('*').to_owned());
+        Ok(Self { state, reads: prefixes.iter().map(range).collect() })
     }
 
     /// An author that has only the current time.

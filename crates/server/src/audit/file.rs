@@ -41,6 +41,13 @@ impl AuditFile {
         match &settings.audit_log {
             None if settings.audit_reads.is_empty() => Ok(None),
             None => Err(Error::config("--audit-reads needs --audit-log")),
+            Some(path)
+                if path
+                    .to_str()
+                    .is_some_and(|text| matches!(text, "true" | "false") || text.starts_with("--")) =>
+            {
+                Err(Error::config(format!("--audit-log takes a file or stdout, not {}", path.display())))
+            }
             Some(path) => Self::open_path(host, path, settings)
                 .map(Some)
                 .map_err(Error::io(format!("open the file of --audit-log, {}", path.display()))),

@@ -111,6 +111,22 @@ async fn the_reserve_stops_only_a_log_on_the_data_disk_and_a_gap_follows() {
     }
 }
 
+/// Regression: after a restart on a full disk, no line showed the revisions that the previous run had lost.
+#[tokio::test]
+async fn the_start_is_written_as_soon_as_the_file_works() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = open(dir.path(), |_| {});
+    fs::remove_dir_all(&dir).unwrap();
+    let log = start(file, &[]);
+    put(&log, 2, 1);
+    until(|| log.lost(Loss::WriteFailed) == 1).await;
+    fs::create_dir(&dir).unwrap();
+    until_written(dir.path(), "gap").await;
+    let lines = parse(&fs::read_to_string(dir.path().join("audit")).unwrap());
+    assert_eq!([&lines[0]["event"], &lines[1]["event"]], ["start", "gap"]);
+    log.stop().await;
+}
+
 #[test]
 fn a_moved_deleted_or_torn_file_gets_whole_lines() {
     let changes: [fn(&Path); 3] = [
@@ -149,7 +165,9 @@ fn rotation_loses_no_line_and_keeps_the_files_private() {
 #[test]
 fn an_unusable_path_and_reads_without_a_log_are_errors() {
     let dir = tempfile::tempdir().unwrap();
-    for audit_log in [Some(dir.path().to_owned()), Some(dir.path().join("missing/audit")), None] {
+    for audit_log in
+        [Some(dir.path().to_owned()), Some(dir.path().join("missing/audit")), Some("true".into()), None]
+    {
         let settings = Settings { audit_log, audit_reads: vec!["a".into()], ..Settings::default() };
         let error = AuditFile::open(Host::REAL, &settings).err().unwrap().to_string();
         assert!(error.contains("--audit-log"), "{error}");
@@ -159,7 +177,7 @@ fn an_unusable_path_and_reads_without_a_log_are_errors() {
 #[test]
 fn a_read_is_recorded_if_its_range_overlaps_a_prefix() {
     let log = |prefix| start(AuditFile::Stream(tempfile::tempfile().unwrap()), &[prefix]);
-    let (some, all, keys) = (log("b/"), log("*"), ["\0", "a", "b", "b/", "b/x", "b0", "c"]);
+    let (some, all, keys) = (log("b/*"), log("*"), ["\0", "a", "b", "b/", "b/x", "b0", "c"]);
     for key in keys {
         for end in keys.into_iter().filter(|end| *end > key).chain(["", "\0"]) {
             let reads = |one: &str| {

@@ -16,22 +16,28 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 struct AuditWriter {
     state: Arc<AuditState>,
     file: AuditFile,
+    /// The first line, until it is written. Only this line shows what the previous run has lost.
+    start: Vec<u8>,
     /// What has neither lines nor a gap in the file.
     unwritten: Extent,
     unsynced: Extent,
     is_failing: bool,
 }
 
-/// Runs until the queue is closed.
-pub(super) async fn run(state: Arc<AuditState>, file: AuditFile) {
+/// Runs until the queue is closed. The changes begin after `revision`.
+pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) {
     let (host, queue, nothing) = (state.host, &state.queue, Extent::default());
     let mut writer = AuditWriter {
         state: Arc::clone(&state),
         file,
+        start: Vec::new(),
         unwritten: nothing,
         unsynced: nothing,
         is_failing: false,
     };
+    AuditRecord { revision, ..AuditRecord::new(AuditEvent::Start, &state.now()) }
+        .write(&state.member, &mut writer.start);
+    writer.write(&Content::Lines(Vec::new()), nothing);
     let mut synced = host.unix_time();
     loop {
         let (items, is_closed) = queue.take();
@@ -54,6 +60,11 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile) {
     AuditRecord::new(AuditEvent::Stop, &state.now()).write(&state.member, &mut line);
     writer.write(&Content::Lines(line), nothing);
     writer.sync();
+    if writer.unwritten != nothing {
+        let Extent { revisions, records } = writer.unwritten;
+        let (first_revision, revision) = revisions.unzip();
+        tracing::warn!(first_revision, revision, records, "cannot write the last gap of the audit log");
+    }
     state.ended.notify_one();
 }
 
@@ -95,6 +106,10 @@ impl AuditWriter {
     }
 
     fn write_gap(&mut self) -> io::Result<()> {
+        if !self.start.is_empty() {
+            self.try_write(&Content::Lines(self.start.clone()), Extent::default())?;
+            self.start.clear();
+        }
         if self.unwritten != Extent::default() {
             self.try_write(&Content::Gap(Loss::WriteFailed), self.unwritten)?;
             self.unsynced.extend(std::mem::take(&mut self.unwritten));

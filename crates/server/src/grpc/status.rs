@@ -77,6 +77,14 @@ impl Failure {
         Self::internal(format!("grpc: error unmarshalling request: {error}"))
     }
 
+    /// The text for a log. One that was composed for an invalid argument may quote a value or a password.
+    pub(crate) fn logged_text(&self) -> &str {
+        match (&self.text, self.code) {
+            (Cow::Owned(_), Code::InvalidArgument) => "the request is invalid",
+            (text, _) => text,
+        }
+    }
+
     /// The trailers that carry the status.
     pub(crate) fn trailers(&self) -> HeaderMap {
         let mut trailers = HeaderMap::with_capacity(2);

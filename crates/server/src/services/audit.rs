@@ -8,7 +8,10 @@ use ::state::{Command, OpOutput, TxnOutput};
 use api::Method;
 use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::{AlarmRequest, AuthEnableResponse, LeaseGrantResponse, TxnRequest, alarm_request};
+use api::etcdserverpb::{
+    AlarmRequest, AuthEnableResponse, AuthenticateRequest, LeaseGrantResponse, LeaseRevokeRequest,
+    TxnRequest, alarm_request,
+};
 use api::internal::Author;
 use api::status::{self, Code};
 use bytes::{Bytes, BytesMut};
@@ -136,6 +139,9 @@ impl Drop for AuditedCall<'_> {
         }
         let summary = RequestSummary::new(self.method, &self.request);
         let mut record = describe(AuditEvent::Call, &self.author, self.method, &summary);
+        if self.method == Method::LeaseRevoke {
+            record.lease = LeaseRevokeRequest::decode(&self.request[..]).map_or(0, |revoke| revoke.id);
+        }
         record.result = match &self.result {
             Some(Ok(frame)) => {
                 let response = frame.get(PREFIX_BYTES..).unwrap_or_default();
@@ -152,7 +158,7 @@ impl Drop for AuditedCall<'_> {
             | Some(Err(Failure {
                 code: Code::Unavailable | Code::DeadlineExceeded | Code::Canceled, ..
             })) => "unknown",
-            Some(Err(failure)) => &failure.text,
+            Some(Err(failure)) => failure.logged_text(),
         };
         self.log.record(&record);
     }
@@ -174,6 +180,15 @@ impl GrpcServer {
         let log = self.member.audit.get()?;
         let mut author = author(log, caller);
         author.user.get_or_insert_with(|| self.client_name(caller).user().to_owned().into());
+        Some((log, author))
+    }
+
+    /// Like [`audited`](Self::audited). The user of a login is the one that it names.
+    fn audited_call(&self, caller: &Caller, method: Method, request: &[u8]) -> Option<(&AuditLog, Author)> {
+        let (log, mut author) = self.audited(caller)?;
+        if method == Method::Authenticate {
+            author.user = AuthenticateRequest::decode(request).ok().map(|login| login.name.into());
+        }
         Some((log, author))
     }
 
@@ -200,14 +215,14 @@ impl GrpcServer {
             // This waits for a token that another member has just issued.
             drop(Box::pin(self.identity(caller)).await);
         }
-        let ((log, author), request) = (self.audited(caller)?, request.clone());
+        let ((log, author), request) = (self.audited_call(caller, method, request)?, request.clone());
         Some(Box::new(AuditedCall { log, author, method, request, result: None, is_cancelled: false }))
     }
 
     /// Records a failed request if it was refused.
     pub(super) fn audit_failure(&self, caller: &Caller, method: Method, request: &[u8], failure: &Failure) {
         if is_refusal(failure)
-            && let Some((log, author)) = self.audited(caller)
+            && let Some((log, author)) = self.audited_call(caller, method, request)
         {
             let summary = RequestSummary::new(method, request);
             log.record(&AuditRecord {
@@ -252,10 +267,10 @@ impl GrpcServer {
                 (Some(Op::RequestRange(range)), _) => read(&range.key, &range.range_end),
                 (Some(Op::RequestPut(put)), _) if put.prev_kv => read(&put.key, b""),
                 (Some(Op::RequestDeleteRange(delete)), _) if delete.prev_kv => {
-                    read(&delete.key, &delete.range_end)
+                    read(&delete.key, &delete.range_end);
                 }
                 (Some(Op::RequestTxn(nested)), Some(OpOutput::Txn(output))) => {
-                    self.audit_txn(caller, nested, Some(output))
+                    self.audit_txn(caller, nested, Some(output));
                 }
                 (Some(Op::RequestTxn(nested)), _) => self.audit_txn(caller, nested, None),
                 _ => {}

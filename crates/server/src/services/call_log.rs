@@ -41,7 +41,7 @@ impl GrpcServer {
                     "request size" = request.len(),
                     "response size" = response.unwrap_or(0),
                     "request content" = Method::from_path(path).map(|method| RequestSummary::new(method, request).text),
-                    error = response.err().map(|failure| failure.text.as_ref()),
+                    error = response.err().map(Failure::logged_text),
                     "request stats"
                 )
             };
@@ -64,7 +64,7 @@ impl GrpcServer {
         if is_denial(failure) {
             self.member.refusals.denied(method.names().1, &failure.text, details);
         } else if method.is_write() && is_notable {
-            self.member.refusals.failed(method.names().1, &failure.text, details);
+            self.member.refusals.failed(method.names().1, failure.logged_text(), details);
         }
     }
 }

@@ -59,7 +59,10 @@ pub(super) async fn answer_range(
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
     clients::read(server, caller, &request);
-    server.audit_read(caller, Method::Range, &request.key, &request.range_end);
+    // Backups and standbys ask for the revision several times a second.
+    if ReadScope::of_range(&request) == ReadScope::Keys {
+        server.audit_read(caller, Method::Range, &request.key, &request.range_end);
+    }
     let options = range_options(&request);
     let walks = walks_far_back(&server.member.reader, &options);
     if options.count_only {

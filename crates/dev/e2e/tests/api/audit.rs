@@ -69,6 +69,14 @@ fn each_way_to_change_a_key_names_its_client() {
         ] {
             assert_eq!(Http::send(&member, "POST", path, &[&authorization], body).await.status, 200);
         }
+        // Regression: the log had the errors of these requests, which quote their secrets.
+        for (path, body) in [
+            ("/v3/kv/put", r#"{"key":"ZA==","value":"-hidden-!"}"#),
+            ("/v3/kv/put", "value=-hidden-"),
+            ("/v3/auth/user/add", r#"{"name":"a","password":["-hidden-"]}"#),
+        ] {
+            assert_eq!(Http::send(&member, "POST", path, &[&authorization], body).await.status, 400);
+        }
         root.lease().lease_revoke(pb::LeaseRevokeRequest { id: 10 }).await.unwrap();
         for fields in [
             json!({"event": "put", "key": "leased", "revision": 5, "lease": "000000000000000a", "via": "grpc"}),
@@ -87,8 +95,7 @@ fn each_way_to_change_a_key_names_its_client() {
                 "{line}"
             );
         }
-        line(&member, json!({"event": "call", "operation": "Authenticate", "request": "name:\"root\""}))
-            .await;
+        line(&member, json!({"event": "call", "operation": "Authenticate", "user": "root"})).await;
         eventually("a put within a short lease", async || {
             root.lease().lease_grant(pb::LeaseGrantRequest { id: 11, ttl: 1 }).await.ok()?;
             root.kv().put(pb::PutRequest { lease: 11, ..put("short", "") }).await.ok()

@@ -41,7 +41,7 @@ impl RootPassword {
                 }
                 Err(_) if member.users.enabled() && !self.is_founding => break,
                 Err(failure) => {
-                    tracing::warn!(error = &*failure.text, "cannot enable authentication; trying again")
+                    tracing::warn!(error = &*failure.text, "cannot enable authentication; trying again");
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -31,7 +31,7 @@ pub(super) fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> R
         match attempt() {
             // An expensive attempt must leave the processor to the programs that it waits for.
             Err(_) if start.elapsed() < PATIENCE => {
-                std::thread::sleep(tried.elapsed().clamp(POLL_INTERVAL, 10 * POLL_INTERVAL))
+                std::thread::sleep(tried.elapsed().clamp(POLL_INTERVAL, 10 * POLL_INTERVAL));
             }
             outcome => return outcome,
         }

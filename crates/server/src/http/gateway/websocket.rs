@@ -142,7 +142,7 @@ async fn receive(
                 }
             }
             Some(ClientInput::Ping(bytes)) => {
-                writer.send(OpCode::Control(Control::Pong), &bytes, true).await?
+                writer.send(OpCode::Control(Control::Pong), &bytes, true).await?;
             }
             Some(ClientInput::Pong) => {}
             Some(ClientInput::End(code)) => return writer.close(code).await,

@@ -124,7 +124,10 @@ pub struct RequestAuthor {
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthChange {
-    #[prost(oneof = "auth_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "auth_change::Change",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
     pub change: ::core::option::Option<auth_change::Change>,
 }
 /// Nested message and enum types in `AuthChange`.
@@ -152,7 +155,9 @@ pub mod auth_change {
         #[prost(message, tag = "10")]
         RoleGrantPermission(super::super::etcdserverpb::AuthRoleGrantPermissionRequest),
         #[prost(message, tag = "11")]
-        RoleRevokePermission(super::super::etcdserverpb::AuthRoleRevokePermissionRequest),
+        RoleRevokePermission(
+            super::super::etcdserverpb::AuthRoleRevokePermissionRequest,
+        ),
         #[prost(message, tag = "12")]
         TokenAssign(super::AuthTokenAssign),
     }
@@ -280,7 +285,17 @@ pub struct StandbyRecord {
 }
 /// Nested message and enum types in `StandbyRecord`.
 pub mod standby_record {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Phase {
         /// The cluster applies the writes of clients.
@@ -334,7 +349,10 @@ pub struct StandbyCommand {
     /// The command has no effect in another generation of the StandbyRecord.
     #[prost(uint64, tag = "1")]
     pub generation: u64,
-    #[prost(oneof = "standby_command::Step", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(
+        oneof = "standby_command::Step",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
     pub step: ::core::option::Option<standby_command::Step>,
 }
 /// Nested message and enum types in `StandbyCommand`.

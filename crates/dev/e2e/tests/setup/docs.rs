@@ -65,7 +65,7 @@ fn steps(page: &str) -> Vec<Step> {
                 steps.extend(hosts.map(|host| Step { line, command: script(&block, host), output: None }));
             }
             "console" => steps.extend(session(&block)),
-            "rust" | "toml" => {}
+            "js" | "json" | "rust" | "toml" => {}
             "text" => {
                 let command =
                     block.iter().find(|(_, text)| text.starts_with("etcd") || text.starts_with("$ "));
@@ -226,6 +226,7 @@ macro_rules! pages {
 pages! {
     readme_commands_work: "README.md"
     architecture_commands_work: "docs/architecture.md"
+    audit_commands_work: "docs/audit.md"
     backup_commands_work: "docs/backup.md"
     benchmarks_commands_work: "docs/benchmarks.md"
     clustering_commands_work: "docs/clustering.md"

@@ -84,14 +84,14 @@ async fn the_status_has_a_version(member: Member) {
     assert!(status.version.starts_with("3.") && minor >= 4, "{}", status.version);
 }
 
-/// Slow requests are logged with their duration and size, but without keys and values.
+/// Slow requests are logged with their duration, size and keys, but without values.
 #[test]
-fn slow_requests_are_logged_without_keys_and_values() {
+fn slow_requests_are_logged_without_values() {
     e2e::run_alone(async {
         let flags = &["--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns"];
         let settings = e2e::Settings { flags, ..Default::default() };
         let member = Member::start_with(Target::Binary, settings).await;
-        member.put("secret-key", "secret-value").await;
+        member.put("logged-key", "secret-value").await;
         member.kv().put(e2e::put("", "secret-value")).await.unwrap_err();
         let log = async || fs::read_to_string(member.log()).unwrap();
         let line = async |parts: &[&str]| {
@@ -106,6 +106,7 @@ fn slow_requests_are_logged_without_keys_and_values() {
                 put,
                 r#""time spent":"#,
                 r#""request size":26"#,
+                "logged-key",
             ][..],
             &[
                 r#""msg":"request stats""#,
@@ -117,7 +118,7 @@ fn slow_requests_are_logged_without_keys_and_values() {
         ] {
             e2e::eventually(&format!("a line with {parts:?}"), async || line(parts).await).await;
         }
-        assert!(!log().await.contains("secret"), "keys and values must not be logged");
+        assert!(!log().await.contains("secret"), "values must not be logged");
     });
 }
 

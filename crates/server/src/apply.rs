@@ -101,7 +101,7 @@ impl Applier {
         let applied = outcome.entries;
         self.count(&outcome.commit);
         if let Some(audit) = self.member.audit.get() {
-            audit.record_commit(before, &outcome);
+            audit.record_commit(before, &outcome, observer.has_skipped.get());
         }
         self.member.divide_memory(false);
         if outcome.bulk_deleted > 0 {

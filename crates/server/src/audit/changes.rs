@@ -24,7 +24,9 @@ pub(super) fn deleted<'a>(cause: &'a Cause, revision: i64, now: &'a Author) -> A
 
 impl AuditLog {
     /// Adds lines or a gap for each revision of a commit, in their order. The commit follows the revision `last`.
-    pub(crate) fn record_commit(&self, mut last: i64, outcome: &Outcome) {
+    ///
+    /// A standby that `has_skipped` revisions gets only their result, with deletes under other revisions than the source had.
+    pub(crate) fn record_commit(&self, mut last: i64, outcome: &Outcome, has_skipped: bool) {
         let (now, queue) = (self.now(), &self.state.queue);
         let mut requests = outcome.commit.changes.iter().peekable();
         let mut deletes = outcome.bulk_deletes.iter().peekable();
@@ -36,6 +38,10 @@ impl AuditLog {
             }
         };
         for cause in &outcome.causes {
+            if has_skipped && cause.operation == "Standby" {
+                while requests.next_if(|request| request.main <= cause.revision).is_some() {}
+                while deletes.next_if(|delete| delete.revision() <= cause.revision).is_some() {}
+            }
             loop {
                 let next = [
                     requests.peek().map(|request| request.main),

@@ -26,12 +26,16 @@ fn open(dir: &Path, edit: impl FnOnce(&mut Settings)) -> AuditFile {
 }
 
 fn put(log: &AuditLog, revision: i64, keys: usize) {
+    log.record_commit(revision - 1, &outcome(revision, keys), false);
+}
+
+fn outcome(revision: i64, keys: usize) -> Outcome {
     let (mut outcome, mut cause) = (Outcome::default(), Cause::default());
     let changes = vec![mvcc::Change { key: format!("key-{revision}").into(), ..Default::default() }; keys];
     outcome.commit.changes.push(mvcc::Changes { main: revision, changes });
     (outcome.commit.revision, cause.revision) = (revision, revision);
     outcome.causes.push(cause);
-    log.record_commit(revision - 1, &outcome);
+    outcome
 }
 
 async fn until(condition: impl Fn() -> bool) {
@@ -75,6 +79,19 @@ fn a_blocked_pipe_leaves_a_line_or_a_counted_gap_for_each_revision() {
     let written = lines.iter().filter(|line| line["event"] == "put").count() as u64;
     assert!(lost > 0);
     assert_eq!((last, written + lost), (20_000, 19_999));
+}
+
+/// Regression: such a standby named the wrong revision for a delete.
+#[test]
+fn only_the_changes_of_a_standby_that_has_skipped_revisions_become_a_gap() {
+    for (operation, has_skipped, event) in
+        [("Standby", true, "gap"), ("Standby", false, "put"), ("Put", true, "put")]
+    {
+        let mut outcome = outcome(2, 1);
+        outcome.causes[0].operation = operation;
+        let lines = with_blocked_pipe(|log| log.record_commit(1, &outcome, has_skipped));
+        assert_eq!(lines.iter().map(|line| &line["event"]).collect::<Vec<_>>(), ["start", event, "stop"]);
+    }
 }
 
 #[test]

@@ -45,7 +45,7 @@
 - {{ print "--restore-request=" . | quote }}
 {{- end }}
 {{- with $restore.automatic }}
-{{- /* With a boolean, a copy of the values would restore the backup and write into it, and nobody would be asked. */}}
+{{- /* With a boolean, a copy of the values would restore the backup and write into it without a question. */}}
 {{- $own := print $.Release.Namespace "/" $.Release.Name }}
 {{- if ne (toString .) $own }}
 {{- fail (printf "restore.automatic must name this release, %s. If the values come from another release, change backup.url first" $own) }}

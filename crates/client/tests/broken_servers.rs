@@ -263,6 +263,18 @@ async fn connect(addresses: &[SocketAddr]) -> Client {
 }
 
 #[tokio::test]
+async fn the_resolver_of_the_system_finds_the_host_of_an_endpoint() {
+    let fake = Fake::default();
+    let port = fake.start().await.port();
+    // Only the C library reads `127.1` as an address.
+    for host in ["localhost", "127.1"] {
+        let client = Client::connect(ConnectOptions::new([format!("{host}:{port}")])).await.unwrap();
+        client.get("k").await.unwrap();
+    }
+    assert_eq!(fake.calls(), 2);
+}
+
+#[tokio::test]
 async fn reads_are_retried_while_the_server_is_unavailable() {
     let fake = Fake::failing(3);
     let client = connect(&[fake.start().await]).await;

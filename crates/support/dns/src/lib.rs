@@ -15,13 +15,12 @@
 //! # }
 //! ```
 
-mod cache;
 mod error;
 mod resolver;
 pub mod system;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-pub use cache::Staleness;
 pub use error::{Error, Result};
 pub use resolver::{Resolver, Service};
+pub use tcp::Staleness;

@@ -3,7 +3,8 @@
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 
-use dns::Staleness;
+use crate::cache::Staleness;
+use crate::lookup::addresses;
 
 /// The host of an address, without brackets.
 #[must_use]
@@ -32,7 +33,7 @@ pub(crate) async fn lookup(address: &str, staleness: Staleness) -> io::Result<Ve
         Some((ip, interface)) if !interface.is_empty() => &format!("{ip}%{interface}"),
         _ => host(address),
     };
-    dns::system::addresses(host, port(address)?, staleness).await
+    addresses(host, port(address)?, staleness).await
 }
 
 /// The socket addresses to listen on, of which the first that works counts.

@@ -5,13 +5,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use dns::Staleness;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
 use crate::address::lookup;
+use crate::cache::Staleness;
 
 /// Go's default for the time without data after which the kernel probes a connection.
 pub const KEEPALIVE: Duration = Duration::from_secs(15);

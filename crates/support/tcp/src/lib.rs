@@ -12,9 +12,15 @@
 //! ```
 
 mod address;
+mod cache;
 mod dial;
 mod listen;
+mod lookup;
 
 pub use address::{host, listened, resolve};
+#[doc(hidden)]
+pub use cache::Cache;
+pub use cache::Staleness;
 pub use dial::{KEEPALIVE, connect, connect_to_peer, tune};
 pub use listen::{BindOptions, bind, listen};
+pub use lookup::addresses;

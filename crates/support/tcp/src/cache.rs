@@ -33,9 +33,11 @@ impl Staleness {
 }
 
 /// The lookups of one kind.
-pub(crate) struct Cache<V>(Mutex<BTreeMap<String, watch::Sender<Lookups<V>>>>);
+#[derive(Debug, Default)]
+pub struct Cache<V>(Mutex<BTreeMap<String, watch::Sender<Lookups<V>>>>);
 
 /// The lookups of one key. At most one is in flight.
+#[derive(Debug)]
 struct Lookups<V> {
     begun: Instant,
     is_in_flight: bool,
@@ -73,12 +75,13 @@ impl<V> Lookups<V> {
 }
 
 impl<V: Clone + Send + Sync + 'static> Cache<V> {
-    pub(crate) const fn new() -> Self {
+    /// An empty cache.
+    pub const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 
     /// The result of `lookup`, or an earlier result. `lookup` may block, and fails with `NotFound` for an unknown name.
-    pub(crate) async fn get(
+    pub async fn get(
         &self,
         key: &str,
         staleness: Staleness,

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
+use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{Error as Rustls, InconsistentKeys};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
@@ -24,12 +25,26 @@ fn content(path: &Path, what: impl ToString) -> Error {
     Error::Content { path: path.to_owned(), what: what.to_string() }
 }
 
+/// The sections of one kind in the text of a PEM file.
+fn sections<T: PemObject>(path: &Path, text: &str) -> impl Iterator<Item = Result<T>> {
+    // The library would print these lines as lists of numbers.
+    let explain = |error| match error {
+        pem::Error::MissingSectionEnd { end_marker } => {
+            format!("section end {:?} missing", String::from_utf8_lossy(&end_marker))
+        }
+        pem::Error::IllegalSectionStart { line } => {
+            format!("illegal section start: {:?}", String::from_utf8_lossy(&line))
+        }
+        error => error.to_string(),
+    };
+    T::pem_reader_iter(text.as_bytes())
+        .map(move |section| section.map_err(|error| content(path, explain(error))))
+}
+
 /// The certificates in a PEM file, at least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let text = key_text(&read(path)?);
-    let certificates = rustls_pemfile::certs(&mut text.as_bytes())
-        .collect::<std::io::Result<Vec<_>>>()
-        .map_err(|error| content(path, error))?;
+    let certificates = sections(path, &text).collect::<Result<Vec<_>>>()?;
     match certificates.is_empty() {
         true => Err(content(path, "tls: failed to find any PEM data in certificate input")),
         false => Ok(certificates),
@@ -39,7 +54,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> 
 /// The first private key in a PEM file: PKCS #1, PKCS #8 or SEC1.
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
     let text = key_text(&read(path)?);
-    let key = rustls_pemfile::private_key(&mut text.as_bytes()).map_err(|error| content(path, error))?;
+    let key = sections(path, &text).next().transpose()?;
     key.ok_or_else(|| {
         let what = match text.contains(" ENCRYPTED") {
             true => "tls: encrypted private keys are not supported",
@@ -78,11 +93,8 @@ impl Revoked {
         let bytes = read(path)?;
         let text = key_text(&bytes);
         let lists = match text.contains("-----BEGIN") {
-            true => rustls_pemfile::crls(&mut text.as_bytes())
-                .map(|list| list.map(|list| list.to_vec()))
-                .collect::<std::io::Result<Vec<_>>>()
-                .map_err(|error| content(path, error))?,
-            false => vec![bytes],
+            true => sections(path, &text).collect::<Result<_>>()?,
+            false => vec![CertificateRevocationListDer::from(bytes)],
         };
         if lists.is_empty() {
             return Err(content(path, "the file contains no revocation list"));
@@ -105,4 +117,22 @@ impl Revoked {
 pub(crate) fn trimmed(serial: &[u8]) -> Vec<u8> {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     serial[zeros..].to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_section_is_explained_in_words() {
+        for (text, expected) in [
+            ("-----BEGIN CERTIFICATE-----\nAAAA\n", "CERTIFICATE"),
+            ("-----BEGIN CERTIFICATE--\n", "illegal section start: \"-----BEGIN"),
+            ("-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----\n", "base64"),
+        ] {
+            let error =
+                sections::<CertificateDer<'_>>(Path::new("ca.crt"), text).next().unwrap().unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
 }

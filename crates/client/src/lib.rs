@@ -36,50 +36,8 @@
 //!   locks and transactional memory, and a [`Session`] holds locks and wins elections.
 //! - **Errors** contain the gRPC code and etcd's text as received; [`Error::is`] compares them with the list
 //!   in `api::status`.
+//!
+//! The code is in `etcd-rs-client-core`. That crate has the same API and fewer dependencies, because its TLS lacks the
+//! curve P-521.
 
-mod auth;
-mod channel;
-mod client;
-mod cluster;
-mod concurrency;
-mod core;
-mod encoded;
-mod error;
-#[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
-pub mod fuzzing;
-mod incoming;
-mod kv;
-mod lease;
-mod maintenance;
-pub mod naming;
-mod options;
-mod quotas;
-pub mod recipes;
-mod retry;
-mod standby;
-mod task;
-mod transport;
-mod txn;
-mod usage;
-mod users;
-mod watch;
-
-pub use api;
-pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
-pub use api::etcdserverpb::watch_create_request::FilterType;
-pub use api::{ClusterId, LeaseId, MemberId};
-pub use tonic::Code;
-
-pub use crate::channel::dialed;
-pub use crate::client::Client;
-pub use crate::concurrency::{Leadership, Lock, Observer, Session};
-pub use crate::error::{Error, Result};
-pub use crate::kv::{Compact, Delete, Get, Pages, Put};
-pub use crate::lease::LeaseKeeper;
-pub use crate::maintenance::SnapshotStream;
-pub use crate::options::{ConnectOptions, TlsOptions};
-pub use crate::transport::Transport;
-pub use crate::txn::{Comparand, Compare, Op, Txn};
-pub use crate::watch::direct::DirectWatch;
-pub use crate::watch::{Watch, WatchStream};
+pub use client_core::*;

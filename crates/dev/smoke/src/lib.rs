@@ -64,8 +64,8 @@ mod tests {
             let text = fs::read_to_string(&program).unwrap();
             assert_eq!(text, format!("#![no_main]\n\nlibfuzzer_sys::{call}\n"));
             let tests = ["crates", "crates/compat", "crates/support"]
-                .map(|group| format!("{group}/{owner}/src/fuzzing.rs"));
-            let tests = tests.into_iter().find(|file| root.join(file).exists()).expect(owner);
+                .map(|group| ["", "-core"].map(|suffix| format!("{group}/{owner}{suffix}/src/fuzzing.rs")));
+            let tests = tests.into_iter().flatten().find(|file| root.join(file).exists()).expect(owner);
             for (file, line) in [
                 ("fuzz/Cargo.toml", format!("name = \"{name}\"\npath = \"fuzz_targets/{name}.rs\"\n")),
                 ("fuzz/Cargo.toml", format!("\n{owner} = {{ package = \"etcd-rs-{owner}\", ")),

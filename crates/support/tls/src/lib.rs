@@ -30,34 +30,4 @@
 //! Also, trusted CAs are reloaded when they change; etcd reloads only certificates, keys and
 //! revocation lists.
 
-mod acceptor;
-mod certificate;
-mod compatible;
-mod connector;
-mod error;
-mod host;
-mod key_text;
-mod load;
-mod nist_p521;
-mod origin;
-mod reload;
-mod self_signed;
-mod settings;
-mod suites;
-mod trusted;
-mod uri_constraints;
-mod verify;
-mod words;
-
-pub use crate::acceptor::{Acceptor, ServerStream, Side};
-pub use crate::connector::{ClientStream, Connector};
-pub use crate::error::{Error, Result};
-#[doc(hidden)]
-pub use crate::key_text::key_text;
-pub use crate::self_signed::self_signed;
-pub use crate::settings::{Settings, Version};
-pub use crate::suites::check_cipher_suites;
-pub use crate::words::alert;
-
-#[cfg(test)]
-mod tests;
+pub use tls_core::*;

@@ -19,6 +19,7 @@ pub(super) fn list(files: &[File]) -> Result<Listing> {
         else {
             continue;
         };
+        let name = &name.replace('-', "_");
         modules.read(files, name, &format!("{folder}/src/lib.rs"), &format!("{folder}/src"))?;
         let table = manifest.text.lines().skip_while(|line| *line != "[features]").skip(1);
         let features =
@@ -59,7 +60,7 @@ impl Exports<'_> {
                     match definition {
                         Definition::Module(inner) if name == "*" => self.module(&inner, public),
                         Definition::Module(inner)
-                            if self.is_public(&inner) && crate_of(&inner) == crate_of(public) =>
+                            if self.is_public(&inner) && crate_of(&inner) == crate_of(module) =>
                         {
                             self.module(&inner, &path);
                         }

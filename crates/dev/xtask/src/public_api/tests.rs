@@ -76,3 +76,21 @@ fn additions_and_private_changes_pass() {
         assert_eq!(after(old, new), [""; 0], "{new}");
     }
 }
+
+#[test]
+fn a_crate_may_export_its_modules_from_another_crate() {
+    let list = |outer: &str, inner: &str| {
+        let files = [
+            ("x/Cargo.toml", ""),
+            ("x/src/lib.rs", outer),
+            ("x-core/Cargo.toml", ""),
+            ("x-core/src/lib.rs", inner),
+        ];
+        facts::list(&files.map(|(path, text)| File { path: format!("crates/{path}"), text: text.to_owned() }))
+            .unwrap()
+    };
+    let code = "pub mod keys { pub fn get() {} }";
+    let after = |inner| list(code, "").violations(&list("pub use x_core::*;", inner));
+    assert_eq!(after(code), [""; 0]);
+    assert_eq!(after("pub mod keys {}"), ["x::keys::get: released, but missing"]);
+}

@@ -21,7 +21,7 @@ use webpki::{
 
 use crate::certificate::{Usage, check_trusted, may_issue, parse};
 use crate::compatible::{AsSigned, Compatible};
-use crate::error::{Error, Result};
+use crate::error::{Error, P521_HINT, Result};
 use crate::load;
 use crate::uri_constraints;
 use crate::verify::Refusal;
@@ -162,18 +162,30 @@ fn cause(error: &webpki::Error, presented: &[Compatible<'_>]) -> String {
             let unhandled = presented.iter().find_map(|certificate| {
                 let certificate = parse(&certificate.der).ok()?;
                 let critical = certificate.extensions().iter().filter(|extension| extension.critical);
-                let id = critical.map(|extension| extension.oid.to_id_string()).find(|id| !HANDLED.contains(&id.as_str()))?;
+                let id = critical
+                    .map(|extension| extension.oid.to_id_string())
+                    .find(|id| !HANDLED.contains(&id.as_str()))?;
                 Some(format!(" {id} in the certificate of {:?}", certificate.subject().to_string()))
             });
             format!("unhandled critical extension{}", unhandled.unwrap_or_default())
         }
-        webpki::Error::NameConstraintViolation => "a root or intermediate certificate is not authorized to sign for this name: \
-             its NameConstraints exclude the name, or limit other names than hosts, addresses and URIs".to_owned(),
-        webpki::Error::UnsupportedSignatureAlgorithmContext(_) | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            "a certificate is signed with an unsupported algorithm; use RSA or ECDSA with SHA-256 or SHA-384, or Ed25519".to_owned()
+        webpki::Error::NameConstraintViolation => {
+            "a root or intermediate certificate is not authorized to sign for this name: \
+             its NameConstraints exclude the name, or limit other names than hosts, addresses and URIs"
+                .to_owned()
         }
-        webpki::Error::EndEntityUsedAsCa => "certificate is not authorized to sign other certificates".to_owned(),
-        webpki::Error::PathLenConstraintViolated => "too many intermediates for path length constraint".to_owned(),
+        webpki::Error::UnsupportedSignatureAlgorithmContext(_)
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            format!(
+                "a certificate is signed with an unsupported algorithm; use RSA or ECDSA with SHA-256 or SHA-384, or Ed25519{P521_HINT}"
+            )
+        }
+        webpki::Error::EndEntityUsedAsCa => {
+            "certificate is not authorized to sign other certificates".to_owned()
+        }
+        webpki::Error::PathLenConstraintViolated => {
+            "too many intermediates for path length constraint".to_owned()
+        }
         error => error.to_string(),
     }
 }

@@ -6,6 +6,7 @@ use tokio_rustls::rustls::{
     AlertDescription, CertificateError, Error as Rustls, InvalidMessage, PeerMisbehaved,
 };
 
+use crate::error::P521_HINT;
 use crate::verify;
 
 /// The error text for a failed handshake.
@@ -68,7 +69,7 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::CloseNotify => "close notify",
         AlertDescription::UnexpectedMessage => "unexpected message",
         AlertDescription::BadRecordMac => "bad record MAC",
-        AlertDescription::HandshakeFailure => "handshake failure",
+        AlertDescription::HandshakeFailure => return format!("handshake failure{P521_HINT}"),
         AlertDescription::BadCertificate => "bad certificate",
         AlertDescription::UnsupportedCertificate => "unsupported certificate",
         AlertDescription::CertificateRevoked => "revoked certificate",

@@ -11,7 +11,6 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite};
 
 use crate::error::{Error, Result};
-use crate::nist_p521;
 
 /// The suites for TLS 1.2 that rustls supports, by their names in Go.
 const OFFERED: &[(&str, CipherSuite)] = &[
@@ -109,7 +108,10 @@ pub(crate) fn warn_of_ignored(names: &[String]) {
 
 /// The cryptography provider, restricted to the listed suites for TLS 1.2.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
-    let mut provider = nist_p521::provider();
+    #[cfg(feature = "p521")]
+    let mut provider = crate::nist_p521::provider();
+    #[cfg(not(feature = "p521"))]
+    let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
     let mut wanted = Vec::new();
     for name in names {
         if let Meaning::Offered(suite) = meaning(name)? {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{Error as Rustls, InconsistentKeys};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use crate::compatible::Compatible;
-use crate::error::{Error, Result};
+use crate::error::{Error, P521_HINT, Result};
 use crate::key_text::key_text;
 use crate::settings::Pair;
 
@@ -76,7 +76,9 @@ pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result
         }
         Err(Rustls::General(_)) => Err(content(
             pair.key,
-            "tls: the private key must be RSA (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519",
+            format!(
+                "tls: the private key must be RSA (2048 bits or more), ECDSA (P-256, P-384 or P-521) or Ed25519{P521_HINT}"
+            ),
         )),
         Err(error) => Err(content(pair.cert, error)),
     }

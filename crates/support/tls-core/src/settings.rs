@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tokio_rustls::rustls::{SupportedProtocolVersion, version};
+
 use crate::error::{Error, Result};
 use crate::suites::check_cipher_suites;
 
@@ -45,7 +47,7 @@ impl fmt::Display for Version {
 }
 
 /// All TLS settings of etcd's flags: `--cert-file` and related flags for clients, `--peer-cert-file` and
-/// related flags for peers, `--cert` and related flags of etcdctl. An [`Acceptor`](crate::Acceptor) and a
+/// related flags for peers, `--cert` and related flags of etcdctl. An `Acceptor` and a
 /// [`Connector`](crate::Connector) use the same settings, because a member is both server and client to its
 /// peers.
 #[derive(Clone, Debug)]
@@ -79,7 +81,7 @@ pub struct Settings {
     pub server_name: Option<String>,
     /// For clients: do not verify the server's certificate.
     pub insecure_skip_verify: bool,
-    /// Whether [`self_signed`](crate::self_signed) created the certificate. If so, a client with these
+    /// Whether the function `self_signed` created the certificate. If so, a client with these
     /// settings does not verify servers: their self-signed certificates cannot be verified.
     pub self_signed: bool,
     /// The timeout of a handshake. Default: 10 seconds.
@@ -161,6 +163,18 @@ impl Settings {
             )));
         }
         check_cipher_suites(&self.cipher_suites)
+    }
+
+    /// The TLS versions that the settings allow.
+    pub(crate) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
+        let mut versions = Vec::new();
+        if self.max_version >= Version::Tls13 {
+            versions.push(&version::TLS13);
+        }
+        if self.min_version <= Version::Tls12 {
+            versions.push(&version::TLS12);
+        }
+        versions
     }
 
     /// The certificate to present as a server.

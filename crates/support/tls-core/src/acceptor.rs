@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion, version};
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::Names;
@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::load;
 use crate::origin::{self, System};
 use crate::reload::Reloaded;
-use crate::settings::{Settings, Version};
+use crate::settings::Settings;
 use crate::suites;
 use crate::verify::ClientVerifier;
 use crate::words;
@@ -186,23 +186,11 @@ fn files(settings: &Settings) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The TLS versions that the settings allow.
-pub(crate) fn versions(settings: &Settings) -> Vec<&'static SupportedProtocolVersion> {
-    let mut versions = Vec::new();
-    if settings.max_version >= Version::Tls13 {
-        versions.push(&version::TLS13);
-    }
-    if settings.min_version <= Version::Tls12 {
-        versions.push(&version::TLS12);
-    }
-    versions
-}
-
 fn config(settings: &Settings) -> Result<ServerConfig> {
     let provider = suites::provider(&settings.cipher_suites)?;
     let key = load::certified_key(settings.server_pair()?, &provider)?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions(settings))
+        .with_protocol_versions(&settings.versions())
         .map_err(|error| Error::settings(error.to_string()))?;
     let builder = if settings.verifies_clients() {
         builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(settings, &provider)?))

@@ -14,7 +14,6 @@ use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
-use crate::acceptor::versions;
 use crate::error::{Error, Result};
 use crate::load;
 use crate::reload::Reloaded;
@@ -119,7 +118,7 @@ fn load_config(protocol: &[u8], settings: &Settings) -> Result<Loaded> {
         None => Arc::new(AcceptAnyServer(Arc::clone(&provider))),
     };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions(settings))
+        .with_protocol_versions(&settings.versions())
         .map_err(|error| Error::settings(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(without_host);

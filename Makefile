@@ -69,7 +69,7 @@ lint: ## Check formatting, lints, the console's types, generated code and house 
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	$(CARGO) clippy --locked --workspace --test '*' -- -D warnings
-	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth state db)
+	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth state db client-core)
 	$(CARGO) check --locked --no-default-features --package etcd-rs-server
 	cd crates/console && npm ci --no-audit --no-fund && npm run check
 	$(CARGO) xtask codegen --check

@@ -10,6 +10,7 @@ mod layers;
 mod public_api;
 mod tidy;
 mod type_names;
+mod weight;
 
 use std::path::Path;
 use std::process::ExitCode;

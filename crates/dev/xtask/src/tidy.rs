@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{layers, public_api, type_names};
+use crate::{layers, public_api, type_names, weight};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
@@ -196,6 +196,7 @@ pub(crate) fn run() -> Result<(), String> {
     readme_per_crate(&files, &mut violations);
     layers::check(&files, &mut violations);
     type_names::check(&files, &mut violations);
+    weight::check(&root, &mut violations)?;
     violations.extend(public_api::check(&root, &files)?);
     if violations.is_empty() {
         return Ok(());

@@ -19,6 +19,7 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod disk;
 mod joined_thread;
 mod thread;
 mod worker;
@@ -29,6 +30,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::task::JoinHandle;
 
+#[doc(hidden)]
+pub use disk::free_disk_bytes;
 pub use joined_thread::JoinedThread;
 pub use thread::block_on;
 pub use worker::Worker;

@@ -85,6 +85,7 @@ mod exchange;
 pub mod fuzzing;
 mod hash;
 mod history;
+mod history_size;
 mod index_entry;
 mod key_value;
 mod list;
@@ -119,6 +120,8 @@ pub use compaction::Compaction;
 pub use error::{Error, Result};
 pub use exchange::{Export, Import, Imported, raise_revision};
 pub use hash::KvHash;
+#[doc(hidden)]
+pub use history_size::HistorySize;
 pub use list::List;
 pub use options::{KeyMeta, Order, RangeOptions, RangeResult, Target};
 pub use preview::Preview;

@@ -4,36 +4,24 @@
 //! not depend on the records that a member has yet to delete. So a member that counts it again, after a restart, a
 //! snapshot or a restore, gets the same size as a member that has followed every change.
 
-use std::collections::VecDeque;
-
-use mvcc::WriteTxn;
+use mvcc::{HistorySize, WriteTxn};
 
 /// The limit and the size of the history of one prefix.
 #[derive(Debug, PartialEq, Eq)]
 pub struct HistoryLimit {
     limit: u64,
-    used: u64,
-    /// The revisions after the compacted one that added to the history, in ascending order, each with its bytes.
-    /// With them a compaction reads nothing.
-    growth: VecDeque<(i64, u64)>,
+    size: HistorySize,
 }
 
 impl HistoryLimit {
     /// A limit with an empty history.
     pub(crate) fn new(limit: u64) -> Self {
-        Self { limit, used: 0, growth: VecDeque::new() }
+        Self { limit, size: HistorySize::default() }
     }
 
     /// Counts the history of a prefix. This reads an index entry for each of its changes.
     pub(crate) fn count(txn: &WriteTxn<'_>, prefix: &[u8], limit: u64) -> mvcc::Result<Self> {
-        let mut growth = Vec::new();
-        txn.history(prefix, |grown| growth.push((grown.revision, grown.bytes)))?;
-        growth.sort_unstable();
-        let mut history = Self::new(limit);
-        for (revision, bytes) in growth {
-            history.grow(revision, bytes);
-        }
-        Ok(history)
+        Ok(Self { limit, size: HistorySize::count(txn, prefix)? })
     }
 
     /// The size at which puts are refused.
@@ -43,7 +31,7 @@ impl HistoryLimit {
 
     /// The size of the history.
     pub fn used(&self) -> u64 {
-        self.used
+        self.size.bytes()
     }
 
     pub(crate) fn with_limit(self, limit: u64) -> Self {
@@ -53,23 +41,17 @@ impl HistoryLimit {
     /// Whether puts are refused. A put of a new key is refused, too, because its delete cannot be. The size of the
     /// put does not count, so a compaction always makes room for it.
     pub(crate) fn is_reached(&self) -> bool {
-        self.used >= self.limit
+        self.used() >= self.limit
     }
 
     /// Adds what the latest revision has made history.
     pub(crate) fn grow(&mut self, revision: i64, bytes: u64) {
-        self.used += bytes;
-        match self.growth.back_mut() {
-            Some((last, sum)) if *last == revision => *sum += bytes,
-            _ => self.growth.push_back((revision, bytes)),
-        }
+        self.size.grow(revision, bytes);
     }
 
     /// Removes what a compaction at this revision frees.
     pub(crate) fn compact(&mut self, revision: i64) {
-        let freed = self.growth.partition_point(|(at, _)| *at <= revision);
-        self.used -= self.growth.drain(..freed).map(|(_, bytes)| bytes).sum::<u64>();
-        self.growth.shrink_to(2 * self.growth.len());
+        self.size.compact(revision);
     }
 }
 

@@ -38,3 +38,16 @@ pub enum Error {
         path: PathBuf,
     },
 }
+
+/// The words for failures in the background after which RocksDB still accepts writes.
+pub(crate) const BACKGROUND_ERRORS: &str = "background errors";
+
+impl Error {
+    /// Whether the disk or the user's quota is full. RocksDB tells this only in its message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_no_space(&self) -> bool {
+        let texts = ["no space left", "quota exceeded", BACKGROUND_ERRORS];
+        matches!(self, Self::Engine { detail, .. } if texts.iter().any(|text| detail.to_lowercase().contains(text)))
+    }
+}

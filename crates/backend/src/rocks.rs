@@ -10,9 +10,11 @@ mod generation;
 mod load;
 mod options;
 mod small_files;
+mod small_steps;
 mod tombstones;
 mod without_links;
 
+use std::borrow::Borrow;
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use rocksdb::{
     FlushOptions, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch, WriteOptions, properties,
 };
 
+use crate::error::BACKGROUND_ERRORS;
 use crate::{Backend, Cursor, Error, Operation, ReadTx, Record, Result, Size, Table, WriteTx};
 
 use generation::{Generation, Step};
@@ -66,7 +69,7 @@ impl DiskBackend {
     /// # Errors
     /// The directory is in use, is corrupt, or cannot be read or written.
     pub fn open(path: impl AsRef<Path>, options: Options) -> Result<Self> {
-        Self::open_with(path.as_ref(), options, false)
+        Self::open_with(path.as_ref(), options, false, database)
     }
 
     /// Like [`open`](Self::open), with [paused](Backend::pause_compactions) compactions.
@@ -74,10 +77,15 @@ impl DiskBackend {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn open_paused(path: impl AsRef<Path>, options: Options) -> Result<Self> {
-        Self::open_with(path.as_ref(), options, true)
+        Self::open_with(path.as_ref(), options, true, database)
     }
 
-    fn open_with(path: &Path, options: Options, paused: bool) -> Result<Self> {
+    fn open_with(
+        path: &Path,
+        options: Options,
+        paused: bool,
+        database: fn(&Path, Options, bool) -> Result<DB>,
+    ) -> Result<Self> {
         let generation = Generation::current(path)?;
         if !has_database(&generation.dir())? {
             generation.check_new()?;
@@ -123,6 +131,35 @@ impl DiskBackend {
     /// The directory cannot be read.
     pub fn has_table_files(&self) -> Result<bool> {
         Ok(inspect::largest_file(&self.path, "sst").map_err(|error| self.listing(&error))?.is_some())
+    }
+
+    /// Like [`commit`](Backend::commit), but also takes a batch that the caller needs after a failure.
+    #[doc(hidden)]
+    pub fn commit_borrowed(&self, changes: impl Borrow<WriteTx>) -> Result<()> {
+        let tx = changes.borrow();
+        self.check()?;
+        if tx.is_empty() {
+            return Ok(());
+        }
+        let families = Table::ALL.map(|table| self.family(table));
+        let capacity = tx.len_bytes() + tx.len() * BATCH_OVERHEAD_BYTES;
+        self.tombstones.count_commit(tx.len_bytes());
+        let mut batch = WriteBatch::with_capacity_bytes(capacity);
+        for operation in tx.operations() {
+            match operation {
+                Operation::Put { table, key, value } => {
+                    batch.put_cf(families[table.at()], key, value.as_slice());
+                }
+                Operation::Delete { table, key } => batch.delete_cf(families[table.at()], key),
+                // RocksDB rejects a range that ends before it begins.
+                Operation::DeleteRange { table, from, to } if from < to => {
+                    batch.delete_range_cf(families[table.at()], from, to);
+                }
+                Operation::DeleteRange { .. } => {}
+            }
+        }
+        drop(changes);
+        self.db.write_opt(batch, &self.write).map_err(|error| self.writing("write to", error))
     }
 
     fn new(db: DB, generation: Generation, options: Options) -> Self {
@@ -193,7 +230,10 @@ impl DiskBackend {
             None | Some(0) => Ok(()),
             Some(errors) => {
                 self.failed.store(true, Ordering::Release);
-                let detail = format!("{errors} background errors, see the engine's LOG there");
+                // A write returns the cause, unless a compaction has only lacked space.
+                let written = self.db.write_opt(WriteBatch::default(), &self.write);
+                written.map_err(|error| failure(error, operation, &self.path))?;
+                let detail = format!("{errors} {BACKGROUND_ERRORS}, see the engine's LOG there");
                 Err(Error::Engine { operation, path: self.path.clone(), detail })
             }
         }
@@ -202,6 +242,16 @@ impl DiskBackend {
     fn property(&self, table: Table, name: &CStr) -> Result<u64> {
         let value = self.db.property_int_value_cf(self.family(table), name);
         Ok(value.map_err(|error| self.reading(error))?.unwrap_or(0))
+    }
+
+    /// Sums properties over the files of [`Table::Rev`].
+    fn record_sums<const N: usize>(&self, names: [&str; N]) -> Result<[u64; N]> {
+        let sums =
+            self.db.property_value_cf(self.family(Table::Rev), properties::AGGREGATED_TABLE_PROPERTIES);
+        let sums = sums.map_err(|error| self.reading(error))?.unwrap_or_default();
+        let sum =
+            |name| sums.split("; ").find_map(|sum| sum.strip_prefix(name)?.parse().ok()).unwrap_or(0_u64);
+        Ok(names.map(sum))
     }
 
     fn values(&self, table: Table, keys: &[&[u8]], options: &ReadOptions) -> Result<Vec<Option<Bytes>>> {
@@ -266,29 +316,7 @@ impl Backend for DiskBackend {
     }
 
     fn commit(&self, tx: WriteTx) -> Result<()> {
-        self.check()?;
-        if tx.is_empty() {
-            return Ok(());
-        }
-        let families = Table::ALL.map(|table| self.family(table));
-        let capacity = tx.len_bytes() + tx.len() * BATCH_OVERHEAD_BYTES;
-        self.tombstones.count_commit(tx.len_bytes());
-        let mut batch = WriteBatch::with_capacity_bytes(capacity);
-        for operation in tx.operations() {
-            match operation {
-                Operation::Put { table, key, value } => {
-                    batch.put_cf(families[table.at()], key, value.as_slice());
-                }
-                Operation::Delete { table, key } => batch.delete_cf(families[table.at()], key),
-                // RocksDB rejects a range that ends before it begins.
-                Operation::DeleteRange { table, from, to } if from < to => {
-                    batch.delete_range_cf(families[table.at()], from, to);
-                }
-                Operation::DeleteRange { .. } => {}
-            }
-        }
-        drop(tx);
-        self.db.write_opt(batch, &self.write).map_err(|error| self.writing("write to", error))
+        self.commit_borrowed(tx)
     }
 
     fn load(&self, tx: WriteTx) -> Result<()> {
@@ -338,12 +366,9 @@ impl Backend for DiskBackend {
     }
 
     fn uncompressed_bytes(&self) -> Result<u64> {
-        let sums =
-            self.db.property_value_cf(self.family(Table::Rev), properties::AGGREGATED_TABLE_PROPERTIES);
-        let sums = sums.map_err(|error| self.reading(error))?.unwrap_or_default();
-        let sum =
-            |name| sums.split("; ").find_map(|sum| sum.strip_prefix(name)?.parse().ok()).unwrap_or(0_u64);
-        let saved = (sum("raw key size=") + sum("raw value size=")).saturating_sub(sum("data block size="));
+        let [keys, values, blocks] =
+            self.record_sums(["raw key size=", "raw value size=", "data block size="])?;
+        let saved = (keys + values).saturating_sub(blocks);
         Ok(self.size()?.total_bytes + saved)
     }
 

@@ -79,6 +79,7 @@ pub struct Import<'a> {
     last: Revision,
     written: u64,
     keys: usize,
+    batch_bytes: usize,
 }
 
 /// The result of an import.
@@ -97,7 +98,14 @@ impl<'a> Import<'a> {
     #[must_use]
     pub fn new(backend: &'a dyn Backend, scheduled: i64, finished: i64) -> Self {
         let (tx, live, last) = (backend.begin(), Live::default(), Revision::default());
-        Self { backend, tx, live, scheduled, finished, last, written: 0, keys: 0 }
+        Self { backend, tx, live, scheduled, finished, last, written: 0, keys: 0, batch_bytes: BATCH_BYTES }
+    }
+
+    /// Writes files of this size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_batch_bytes(self, batch_bytes: usize) -> Self {
+        Self { batch_bytes, ..self }
     }
 
     /// Adds the next record: etcd's key for the revision, and the encoded `mvccpb.KeyValue`.
@@ -145,7 +153,7 @@ impl<'a> Import<'a> {
         self.written = self.written.saturating_add(record::accounted(record.len() - kv_at));
         self.tx.put_shared(Table::Rev, &revision.to_bytes(), record);
         self.tx.put(Table::Index, &place, &entry);
-        if self.tx.len_bytes() >= BATCH_BYTES {
+        if self.tx.len_bytes() >= self.batch_bytes {
             self.commit()?;
         }
         Ok(())

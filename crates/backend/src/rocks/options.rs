@@ -108,11 +108,20 @@ impl Options {
 
     /// `paused` is whether the background compactions of the [large tables](LARGE_TABLES) are off.
     pub(super) fn tables(&self, paused: bool) -> Vec<ColumnFamilyDescriptor> {
+        self.adjusted_tables(paused, |_, _| ())
+    }
+
+    pub(super) fn adjusted_tables(
+        &self,
+        paused: bool,
+        adjust: fn(Table, &mut rocksdb::Options),
+    ) -> Vec<ColumnFamilyDescriptor> {
         let cache = Cache::new_hyper_clock_cache(self.cache_bytes, 0);
         let default = ColumnFamilyDescriptor::new(DEFAULT_FAMILY, self.small(&cache));
         let tables = Table::ALL.into_iter().map(|table| {
             let mut options = self.table(table, &cache);
             options.set_disable_auto_compactions(paused && LARGE_TABLES.contains(&table));
+            adjust(table, &mut options);
             ColumnFamilyDescriptor::new(table.name(), options)
         });
         std::iter::once(default).chain(tables).collect()

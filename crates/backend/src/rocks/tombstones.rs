@@ -55,7 +55,7 @@ impl DiskBackend {
             return if were_waiting { self.set_levels(Levels::PLAIN) } else { Ok(()) };
         }
         self.flush()?;
-        let files = self.files()?;
+        let files = self.files_of(Table::Rev)?;
         self.set_levels(levels(&files))?;
         let mixed =
             files.iter().filter(|file| file.num_deletions > 0).filter_map(|file| file.end_key.as_ref()).max();
@@ -74,12 +74,12 @@ impl DiskBackend {
             return Ok(());
         }
         self.flush()?;
-        self.set_levels(Levels { flushed_files: 1, ..levels(&self.files()?) })
+        self.set_levels(Levels { flushed_files: 1, ..levels(&self.files_of(Table::Rev)?) })
     }
 
-    fn files(&self) -> Result<Vec<LiveFile>> {
+    pub(super) fn files_of(&self, table: Table) -> Result<Vec<LiveFile>> {
         let mut files = self.db.live_files().map_err(|error| self.reading(error))?;
-        files.retain(|file| file.column_family_name == Table::Rev.name());
+        files.retain(|file| file.column_family_name == table.name());
         Ok(files)
     }
 
@@ -154,7 +154,9 @@ mod tests {
             backend.commit(tx).unwrap();
             backend.end_deletes().unwrap();
             backend.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
-            seen.extend(backend.files().unwrap().into_iter().map(|file| (file.name, file.size as u64)));
+            seen.extend(
+                backend.files_of(Table::Rev).unwrap().into_iter().map(|file| (file.name, file.size as u64)),
+            );
             assert!(backend.size().unwrap().total_bytes < 2 * keys * VALUE_BYTES);
         }
         let written = seen.values().sum::<u64>() / VALUE_BYTES - keys;

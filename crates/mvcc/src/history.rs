@@ -86,8 +86,10 @@ impl Shared {
     pub(crate) fn range_at(&self, options: &RangeOptions, revision: i64) -> Result<(Vec<Past>, usize)> {
         if !options.looks_at_all() && !options.takes_last() {
             let found = self.keys_at(options.span(), revision, options.keys_max())?;
-            let keys = match found.get(options.limit()) {
-                Some((next, _)) => options.limit() + self.count_rest(next, &options.range_end, revision)?,
+            let keys = match found.get(options.returned_max()) {
+                Some((next, _)) => {
+                    options.returned_max() + self.count_rest(next, &options.range_end, revision)?
+                }
                 None => found.len(),
             };
             return Ok((found, keys));

@@ -98,8 +98,8 @@ impl<'a> List<'a> {
             let meta = entry.meta();
             (meta.mod_revision, key_value::stored_len(entry.key(&mut buffer), &meta))
         };
-        let pairs = found.iter().take(options.limit()).map(pair).collect();
-        Self { count: options::count(keys), more: found.len() > options.limit(), pairs, values }
+        let pairs = found.iter().take(options.returned_max()).map(pair).collect();
+        Self { count: options::count(keys), more: found.len() > options.returned_max(), pairs, values }
     }
 
     /// The length of each key's encoded `mvccpb.KeyValue`, in the order of the result.

@@ -85,11 +85,71 @@ impl RangeOptions {
         Self::new(if prefix.is_empty() { Bytes::from_static(b"\0") } else { prefix }, &b"\0"[..])
     }
 
+    /// Reads all keys from the key on.
+    #[must_use]
+    pub fn from_key(self) -> Self {
+        Self { range_end: Bytes::from_static(b"\0"), ..self }
+    }
+
+    /// Reads the keys as they were at this revision.
+    #[must_use]
+    pub fn revision(self, revision: i64) -> Self {
+        Self { revision, ..self }
+    }
+
+    /// Returns at most this many keys.
+    #[must_use]
+    pub fn limit(self, limit: i64) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// Sorts the keys before the limit applies, unless the order is [`Order::None`].
+    #[must_use]
+    pub fn sort(self, target: Target, order: Order) -> Self {
+        Self { target, order, ..self }
+    }
+
+    /// Omits the values.
+    #[must_use]
+    pub fn keys_only(self) -> Self {
+        Self { keys_only: true, ..self }
+    }
+
+    /// Returns only the number of keys.
+    #[must_use]
+    pub fn count_only(self) -> Self {
+        Self { count_only: true, ..self }
+    }
+
+    /// Excludes keys last changed before this revision.
+    #[must_use]
+    pub fn min_mod_revision(self, revision: i64) -> Self {
+        Self { min_mod_revision: revision, ..self }
+    }
+
+    /// Excludes keys last changed after this revision.
+    #[must_use]
+    pub fn max_mod_revision(self, revision: i64) -> Self {
+        Self { max_mod_revision: revision, ..self }
+    }
+
+    /// Excludes keys created before this revision.
+    #[must_use]
+    pub fn min_create_revision(self, revision: i64) -> Self {
+        Self { min_create_revision: revision, ..self }
+    }
+
+    /// Excludes keys created after this revision.
+    #[must_use]
+    pub fn max_create_revision(self, revision: i64) -> Self {
+        Self { max_create_revision: revision, ..self }
+    }
+
     pub(crate) fn span(&self) -> Span<'_> {
         Span::new(&self.key, &self.range_end)
     }
 
-    pub(crate) fn limit(&self) -> usize {
+    pub(crate) fn returned_max(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 
@@ -102,7 +162,7 @@ impl RangeOptions {
 
     /// The maximum number of keys to examine: the limit, plus one to detect whether there are more.
     pub(crate) fn keys_max(&self) -> usize {
-        if self.looks_at_all() { usize::MAX } else { self.limit().saturating_add(1) }
+        if self.looks_at_all() { usize::MAX } else { self.returned_max().saturating_add(1) }
     }
 
     /// Whether the range examines its last keys rather than its first.

@@ -113,14 +113,14 @@ pub(crate) fn finish<E: Entry>(
     options: &RangeOptions,
     messages: &impl Messages,
 ) -> Result<RangeResult> {
-    let more = found.len() > options.limit();
+    let more = found.len() > options.returned_max();
     let kvs = if options.target == Target::Value {
         let mut valued = by_value(found, options.order, messages)?;
-        valued.truncate(options.limit());
+        valued.truncate(options.returned_max());
         valued.into_iter().map(|(entry, kv)| if options.keys_only { valueless(&entry) } else { kv }).collect()
     } else {
         sort(&mut found, options.target, options.order);
-        found.truncate(options.limit());
+        found.truncate(options.returned_max());
         if options.keys_only { only_keys(&found) } else { fetch(&found, messages)? }
     };
     Ok(RangeResult { revision: 0, count: count(keys), more, kvs })

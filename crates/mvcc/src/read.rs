@@ -131,7 +131,7 @@ impl Reader {
         }
         let looked_at = options.looked_at(range::ranks(&tree, options.span()));
         // A range with a limit examines one key more, to know whether there are more.
-        if !options.keys_only && looked_at.len() <= options.limit().saturating_add(1) {
+        if !options.keys_only && looked_at.len() <= options.returned_max().saturating_add(1) {
             let usage = Usage::of(&tree, looked_at);
             return usage.bytes + usage.keys * KEY_OVERHEAD as u64;
         }
@@ -139,7 +139,7 @@ impl Reader {
         let (all, largest) =
             keys.map(weight).fold((0, 0), |(all, largest), one| (all + one, one.max(largest)));
         // All keys but those of the limit are loaded only to sort by value.
-        if by_value { all } else { all.min(largest.saturating_mul(options.limit() as u64)) }
+        if by_value { all } else { all.min(largest.saturating_mul(options.returned_max() as u64)) }
     }
 
     /// Like [`weigh`](Self::weigh) for a range without a limit that [`walks`](Self::walks), but finds the keys of its

@@ -73,14 +73,14 @@ impl RangeStream {
             let rest = if self.ended { 0 } else { self.rest(&txn)? };
             return Ok(self.chunk(Vec::new(), Some(rest)));
         }
-        let wanted = self.chunk_keys.min(self.options.limit() - self.sent);
+        let wanted = self.chunk_keys.min(self.options.returned_max() - self.sent);
         let (kvs, next) = self.take(&txn, wanted)?;
         self.sent += kvs.len();
         let rest = match next {
             None => Some(0),
             Some(key) => {
                 self.options.key = key;
-                if self.sent == self.options.limit() { Some(self.rest(&txn)?) } else { None }
+                if self.sent == self.options.returned_max() { Some(self.rest(&txn)?) } else { None }
             }
         };
         self.adapt(kvs.iter().map(Bytes::len).sum());

@@ -72,3 +72,5 @@ pub use api::LeaseId;
 pub use backend;
 pub use error::{Error, Result};
 pub use lessor::{Checkpoint, LeaseTxn, Lessor, MAX_TTL_SECONDS, Options, TimeToLive};
+#[doc(hidden)]
+pub use record::without_checkpoint;

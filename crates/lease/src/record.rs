@@ -40,6 +40,11 @@ impl Record {
     }
 }
 
+/// Returns the value of a record without its checkpoint, so that the lease starts with its full time to live.
+pub fn without_checkpoint(value: &[u8]) -> std::result::Result<Vec<u8>, prost::DecodeError> {
+    Ok(Record { remaining_ttl: 0, ..Record::decode(value)? }.encode_to_vec())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -44,6 +44,17 @@ impl Error {
     }
 }
 
+impl From<snapshot::Error> for Error {
+    fn from(error: snapshot::Error) -> Self {
+        match error {
+            snapshot::Error::File(error) => error.into(),
+            snapshot::Error::Backend(error) => error.into(),
+            snapshot::Error::Keyspace(error) => error.into(),
+            snapshot::Error::Invalid(reason) => Self::DataDir(reason),
+        }
+    }
+}
+
 /// The errors of the tables are errors of the state.
 macro_rules! state_errors {
     ($($source:ty),*) => {$(

@@ -16,13 +16,14 @@ use std::path::{Path, PathBuf};
 
 use boltdb::Reader;
 use prost::Message;
+use snapshot::buckets::{MEMBERS, MEMBERS_REMOVED, META};
 use wal::{Entry, EntryKind, HardState, Log, Place, Record};
 
 use crate::error::{Error, Result};
 use crate::etcd_entry::{Meaning, MemberChange, StoreChange, read};
 use crate::etcd_members::Members;
 use crate::import::each;
-use crate::{MEMBERS, MEMBERS_REMOVED, META, MemberRecord, data_dir};
+use crate::{MemberRecord, data_dir};
 
 /// An examined and locked data directory.
 #[derive(Debug)]

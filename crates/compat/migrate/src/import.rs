@@ -10,14 +10,12 @@ use backend::{Backend, DiskBackend, MemBackend, Table, WriteTx};
 use boltdb::{Reader, Record};
 use mvcc::{Import, Imported};
 use prost::Message as _;
+use snapshot::buckets::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS, KEY, LEASE, PREFIX_QUOTAS};
+use snapshot::compactions;
 use state::alarms::{self, alarm_key};
 use state::{Alarms, PrefixQuotas, prefix_quotas};
 
 use crate::error::{Error, Result};
-use crate::{
-    ALARM, AUTH, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACT_REV, KEY, LEASE, META, PREFIX_QUOTAS,
-    SCHEDULED_COMPACT_REV,
-};
 
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;
@@ -133,35 +131,11 @@ fn commit_if_large(backend: &dyn Backend, tx: &mut WriteTx) -> Result<()> {
     Ok(())
 }
 
-/// The revisions of the last scheduled and the last finished compaction.
-fn compactions(reader: &Reader<File>) -> Result<(i64, i64)> {
-    let missing = || Error::Snapshot(boltdb::Error::Invalid);
-    // A bbolt file without these buckets does not belong to etcd.
-    let meta = reader.bucket(META)?.ok_or_else(missing)?;
-    reader.bucket(KEY)?.ok_or_else(missing)?;
-    let compaction = |key: &[u8]| -> Result<i64> {
-        let Some(value) = meta.get(key)? else { return Ok(-1) };
-        let main = value.first_chunk().filter(|_| value.len() == 17);
-        main.map(|main| i64::from_be_bytes(*main)).ok_or_else(|| {
-            Error::DataDir(format!(
-                "{} in the snapshot is not a valid revision",
-                String::from_utf8_lossy(key)
-            ))
-        })
-    };
-    Ok((compaction(SCHEDULED_COMPACT_REV)?, compaction(FINISHED_COMPACT_REV)?))
-}
-
-/// Visits the records of a bucket. It may be missing, because older versions of etcd do not have all buckets.
+/// [`snapshot::each_in_bucket`] with the errors of this crate.
 pub(crate) fn each(
     reader: &Reader<File>,
     bucket: &[u8],
-    mut visit: impl FnMut(&Record<'_>) -> Result<()>,
+    visit: impl FnMut(&Record<'_>) -> Result<()>,
 ) -> Result<()> {
-    let Some(bucket) = reader.bucket(bucket)? else { return Ok(()) };
-    let mut records = bucket.cursor();
-    while let Some(record) = records.next_record()? {
-        visit(&record)?;
-    }
-    Ok(())
+    snapshot::each_in_bucket(reader, bucket, visit)
 }

@@ -70,22 +70,6 @@ pub use self::restore::{RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};
 pub use self::verify::verify_snapshot;
 
-const ALARM: &[u8] = b"alarm";
-const AUTH: &[u8] = b"auth";
-const AUTH_ROLES: &[u8] = b"authRoles";
-const AUTH_USERS: &[u8] = b"authUsers";
-const CLUSTER: &[u8] = b"cluster";
-const KEY: &[u8] = b"key";
-const LEASE: &[u8] = b"lease";
-const MEMBERS: &[u8] = b"members";
-const MEMBERS_REMOVED: &[u8] = b"members_removed";
-const META: &[u8] = b"meta";
-const PREFIX_QUOTAS: &[u8] = b"prefix_quotas";
-
-/// Keys in the bucket `meta`.
-const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
-const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
-
 /// Opens a state to replay a log onto it. The cluster has accepted the entries already, so there is no quota.
 fn open_for_replay(backend: Arc<dyn Backend>, identity: Identity) -> Result<StateMachine> {
     Ok(StateMachine::open(backend, state::Options::new(identity.member_id, identity.cluster_id))?)

@@ -12,11 +12,12 @@ use api::internal::{StandbyRecord, StandbyUsers};
 use backend::{Backend, DiskBackend, Table};
 use boltdb::Reader;
 use prost::Message as _;
+use snapshot::buckets::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS};
 use state::Standby;
 
 pub use self::gap::gap;
 use crate::error::{Error, Result};
-use crate::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS, Founder, import};
+use crate::{Founder, import};
 
 /// Creates the state of the first member of a standby in the directory `state`, completely or not at all.
 ///

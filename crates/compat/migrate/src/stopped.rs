@@ -9,7 +9,7 @@
 //! the last entries of its log even if no majority has stored them.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use api::{ClusterId, MemberId};
 use backend::{Backend, DiskBackend};
 use boltdb::Writer;
 use raftlog::{Application, ApplicationError, Applied, Entry, Node};
-use ring::digest::{Context, SHA256};
+use snapshot::HashingSink;
 use state::{StateMachine, Unobserved};
 
 use crate::error::{Error, Result};
@@ -132,11 +132,8 @@ impl StoppedMember {
     pub fn write_snapshot(&self, sink: impl Write) -> Result<()> {
         let view = self.backend.read()?;
         let (_, shape) = export::write(&*view, Writer::measure())?;
-        let hashing = HashingSink { sink, hash: Context::new(&SHA256) };
-        let (HashingSink { mut sink, hash }, _) = export::write(&*view, Writer::with_shape(hashing, shape)?)?;
-        sink.write_all(hash.finish().as_ref())
-            .and_then(|()| sink.flush())
-            .map_err(Error::io("write the snapshot"))
+        let (sink, _) = export::write(&*view, Writer::with_shape(HashingSink::new(sink), shape)?)?;
+        sink.finish().map_err(Error::io("write the snapshot"))
     }
 }
 
@@ -197,22 +194,4 @@ async fn replay(
         attempt().await?;
     }
     Ok(damage)
-}
-
-/// Computes the hash of everything that is written.
-struct HashingSink<W> {
-    sink: W,
-    hash: Context,
-}
-
-impl<W: Write> Write for HashingSink<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.sink.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.sink.flush()
-    }
 }

@@ -1,17 +1,13 @@
 //! Checks a snapshot file: the hash at its end, and the records that a restore would import.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use boltdb::Reader;
-use ring::digest::{Context, SHA256};
 
 use crate::error::{Error, Result};
 use crate::import;
 
-/// The size of the hash after a snapshot, in bytes.
-const TRAILER: u64 = 32;
 /// The length of a snapshot without a hash is a multiple of this.
 const SECTOR: u64 = 512;
 
@@ -45,7 +41,7 @@ pub(crate) fn open(path: &Path) -> Result<(File, u64)> {
 /// Like [`open`], but fails if the file has no hash.
 pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
     let (file, len) = open(path)?;
-    if len % SECTOR != TRAILER {
+    if !snapshot::has_hash(len) {
         return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
     }
     Ok((file, len))
@@ -54,22 +50,10 @@ pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
 /// Compares the hash at the end of the file with the hash of its contents.
 pub(crate) fn check_hash(path: &Path) -> Result<()> {
     let (file, len) = open_with_hash(path)?;
-    let mut database = (&file).take(len - TRAILER);
-    let mut hash = Context::new(&SHA256);
-    let mut buffer = vec![0; 1 << 16];
-    let read = || format!("read {}", path.display());
-    loop {
-        match database.read(&mut buffer).map_err(Error::io(read()))? {
-            0 => break,
-            bytes => hash.update(&buffer[..bytes]),
+    snapshot::check_hash(file, len).map_err(|error| match error {
+        snapshot::Error::File(boltdb::Error::Io(error)) => {
+            Error::io(format!("read {}", path.display()))(error)
         }
-    }
-    let mut expected = [0; 32];
-    (&file).read_exact(&mut expected).map_err(Error::io(read()))?;
-    let found = hash.finish();
-    if found.as_ref() == expected {
-        return Ok(());
-    }
-    let list = |hash: &[u8]| hash.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
-    Err(Error::DataDir(format!("expected sha256 [{}], got [{}]", list(&expected), list(found.as_ref()))))
+        error => error.into(),
+    })
 }

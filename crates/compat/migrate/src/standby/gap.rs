@@ -8,10 +8,11 @@ use boltdb::Reader;
 use bytes::Bytes;
 use mvcc::{RangeOptions, ReadTxn, Revision};
 use prost::Message as _;
+use snapshot::buckets::{KEY, META, SCHEDULED_COMPACT_REV};
 use state::records::Gap;
 
 use crate::error::Result;
-use crate::{KEY, META, SCHEDULED_COMPACT_REV, import};
+use crate::import;
 
 /// The number of own keys that are read at a time.
 const PAGE_KEYS: i64 = 10_000;

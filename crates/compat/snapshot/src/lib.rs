@@ -1,0 +1,19 @@
+//! The buckets and the hash of an etcd snapshot, for the other crates of etcd-rs.
+//!
+//! A snapshot is a database file of `etcd-rs-boltdb`, followed by its SHA-256. This crate has the parts that need no
+//! cluster, so `etcd-rs-db` can use it. `etcd-rs-migrate` describes the buckets, and adds members, alarms and quotas.
+
+#[doc(hidden)]
+pub mod buckets;
+mod error;
+mod export;
+mod hash;
+mod import;
+
+#[doc(hidden)]
+pub use self::{
+    error::{Error, Result},
+    export::{ClusterRecords, STORAGE_VERSION, SortedRecords, Written, each_in_table, write},
+    hash::{HashingSink, check_hash, has_hash},
+    import::{compactions, each_in_bucket},
+};

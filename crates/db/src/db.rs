@@ -1,29 +1,31 @@
 //! The handle of a database.
 
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use backend::{Backend, MemBackend};
+use backend::MemBackend;
 use bytes::Bytes;
 use host::JoinedThread;
-use mvcc::{KeyValue, LeaseId, RangeOptions, RangeResult, Reader};
+use mvcc::{KeyValue, LeaseId, RangeOptions, RangeResult};
 use tokio::sync::{oneshot, watch};
 
+use crate::retention::HistoryLimits;
+use crate::storage::{ReadAccess, Storage};
 use crate::writer::{Job, JobQueue, Reply, Writer};
-use crate::{Error, Result, Txn, WatchBuilder};
+use crate::{Error, Result, Status, Txn, WatchBuilder};
 
 /// A database. Clones are handles to the same one, and dropping the last one closes it.
 ///
 /// All calls can fail with [`Error::Storage`] and [`Error::Closed`]. Reads need a tokio runtime.
+/// On a full disk, transactions that put a key or grant a lease fail with [`Error::NoSpace`].
 #[derive(Debug, Clone)]
 pub struct Db(Arc<OpenDb>);
 
 #[derive(Debug)]
 struct OpenDb {
     jobs: JobQueue,
-    /// The writer takes the reader away at its end, because it keeps the files open.
-    reader: Arc<RwLock<Option<Reader>>>,
+    access: Arc<ReadAccess>,
     _thread: JoinedThread,
 }
 
@@ -41,13 +43,15 @@ pub struct Listing {
     pub kvs: Vec<KeyValue>,
     /// The number of keys in the range, regardless of the limit.
     pub count: i64,
+    /// Whether the limit has left keys out.
+    pub more: bool,
     /// The revision of the database at the time of the read. A watch from the next one misses no later change.
     pub revision: i64,
 }
 
 impl Listing {
     pub(crate) fn new(found: &RangeResult) -> Result<Self> {
-        Ok(Self { kvs: found.key_values()?, count: found.count, revision: found.revision })
+        Ok(Self { kvs: found.key_values()?, count: found.count, more: found.more, revision: found.revision })
     }
 }
 
@@ -55,49 +59,70 @@ impl Listing {
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct DbBuilder {
-    history: i64,
+    history: HistoryLimits,
 }
 
 impl DbBuilder {
     /// Keeps at least this many old revisions, and compacts the rest. Default: 100,000. `u64::MAX` keeps all.
-    pub fn history(self, revisions: u64) -> Self {
-        Self { history: i64::try_from(revisions).unwrap_or(i64::MAX) }
+    pub fn history(mut self, revisions: u64) -> Self {
+        self.history.revisions = i64::try_from(revisions).unwrap_or(i64::MAX);
+        self
+    }
+
+    /// Also compacts when the history exceeds this size, even if fewer revisions remain than [`history`](Self::history)
+    /// asks for. Default: no limit.
+    ///
+    /// The history is the uncompressed size of the replaced and deleted values with their keys. Current values do not count.
+    /// A compaction leaves up to seven eighths of the limit.
+    pub fn history_bytes(mut self, bytes: u64) -> Self {
+        self.history.bytes = Some(bytes);
+        self
     }
 
     /// As [`Db::open`].
     #[cfg(feature = "rocksdb")]
     pub async fn open(self, dir: impl AsRef<std::path::Path>) -> Result<Db> {
         let dir = dir.as_ref().to_owned();
-        self.start(move || crate::journaled_backend::JournaledBackend::open(&dir)).await
+        self.start(move |access, _| crate::disk::Disk::open(&dir, access)).await
+    }
+
+    /// As [`Db::restore`]. The limits also apply to the history in the snapshot.
+    #[cfg(feature = "rocksdb")]
+    pub async fn restore(
+        self,
+        snapshot: impl AsRef<std::path::Path>,
+        dir: impl AsRef<std::path::Path>,
+    ) -> Result<Db> {
+        // This precedes the first await, so that a dropped future never leaves an unmarked directory.
+        let restore = crate::disk::restore::Restore::begin(snapshot.as_ref(), dir.as_ref())?;
+        self.start(move |access, is_cancelled| restore.run(access, is_cancelled)).await
     }
 
     /// As [`Db::in_memory`].
     pub async fn in_memory(self) -> Result<Db> {
-        self.start(|| Ok(MemBackend::new())).await
+        self.start(|_, _| Ok(Arc::new(MemBackend::new()))).await
     }
 
-    async fn start<B: Backend>(
+    /// The second argument of `open` tells whether the future was dropped.
+    async fn start<S: Storage + 'static>(
         self,
-        open: impl FnOnce() -> backend::Result<B> + Send + 'static,
+        open: impl FnOnce(Arc<ReadAccess>, &dyn Fn() -> bool) -> Result<S> + Send + 'static,
     ) -> Result<Db> {
         let ((ended, end), (opened, ready)) = (watch::channel(None), oneshot::channel());
-        let ((jobs, queued), reader) = (JobQueue::new(end), Arc::new(RwLock::new(None)));
-        let published = Arc::clone(&reader);
+        let ((jobs, queued), access) = (JobQueue::new(end), Arc::new(ReadAccess::default()));
+        let shared = Arc::clone(&access);
         let thread = JoinedThread::spawn("db-writer", move || {
-            let publish = |reader| *published.write().unwrap_or_else(PoisonError::into_inner) = reader;
             let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
-                let backend: Arc<dyn Backend> = Arc::new(open().map_err(Error::storage)?);
-                let writer = Writer::open(&backend, self.history)?;
-                publish(Some(writer.reader()));
+                let storage = open(Arc::clone(&shared), &|| opened.is_closed())?;
+                let writer = Writer::open(Box::new(storage), self.history, &shared)?;
                 opened.send(()).ok();
-                writer.run(&queued)?;
-                backend.flush().map_err(Error::storage)
+                writer.run(&queued)
             }));
-            publish(None);
+            shared.close();
             let outcome = outcome.unwrap_or_else(|_| Err(Error::storage("the writer has panicked")));
             ended.send_replace(Some(outcome.err().unwrap_or(Error::Closed)));
         });
-        let db = Db(Arc::new(OpenDb { jobs, reader, _thread: thread.map_err(Error::storage)? }));
+        let db = Db(Arc::new(OpenDb { jobs, access, _thread: thread.map_err(Error::storage)? }));
         db.0.jobs.response(ready).await?;
         Ok(db)
     }
@@ -107,10 +132,29 @@ impl Db {
     /// Opens the database in a directory, or creates it. Each lease starts again with its full time to live.
     ///
     /// # Errors
-    /// The directory is damaged, or stays in use for five seconds.
+    /// The directory is damaged, or stays in use for five seconds. A full disk prevents only the creation.
     #[cfg(feature = "rocksdb")]
     pub async fn open(dir: impl AsRef<std::path::Path>) -> Result<Self> {
         Self::builder().open(dir).await
+    }
+
+    /// Creates a database from a snapshot of a `Db`, of etcd-rs or of etcd, and opens it. `dir` must be empty or missing.
+    ///
+    /// The database gets the keys, their revisions and history, and the leases with their full time to live. **Users, roles,
+    /// members, alarms and quotas are left out**, because a `Db` has none.
+    ///
+    /// If the process ends or the future is dropped before the files are complete, [`open`](Self::open) refuses the
+    /// directory, and `restore` can be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the directory is not empty; [`Error::Storage`] if the snapshot is damaged or has no checksum;
+    /// [`Error::NoSpace`].
+    #[cfg(feature = "rocksdb")]
+    pub async fn restore(
+        snapshot: impl AsRef<std::path::Path>,
+        dir: impl AsRef<std::path::Path>,
+    ) -> Result<Self> {
+        Self::builder().restore(snapshot, dir).await
     }
 
     /// Creates a database without files.
@@ -120,22 +164,52 @@ impl Db {
 
     /// Begins with the default options.
     pub fn builder() -> DbBuilder {
-        DbBuilder { history: 100_000 }
+        DbBuilder { history: HistoryLimits { revisions: 100_000, bytes: None } }
     }
 
     /// Runs `work` once, alone, on the writer's thread. Its changes get one revision, and are durable on return.
     /// All other writes wait for `work`, so it must not block. If the future is dropped, the transaction may still commit.
     ///
     /// # Errors
-    /// The error of `work`. Its changes of keys and leases are then undone. So are they after a panic, which continues
-    /// in the caller.
+    /// The error of `work`, or [`Error::NoSpace`]. Its changes of keys and leases are then undone. So are they after a
+    /// panic, which continues in the caller.
     pub async fn transact<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Txn<'_, '_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.try_transact(work).await
+    }
+
+    /// Like [`transact`](Self::transact), with the caller's own type of errors.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> etcd_rs_db::Result<()> {
+    /// #[derive(Debug, thiserror::Error)]
+    /// enum ClaimError {
+    ///     #[error("no job is waiting")]
+    ///     NoJob,
+    ///     #[error(transparent)]
+    ///     Db(#[from] etcd_rs_db::Error),
+    /// }
+    ///
+    /// let db = etcd_rs_db::Db::in_memory().await?;
+    /// let claim = db.try_transact(|txn| txn.get("job")?.ok_or(ClaimError::NoJob));
+    /// assert!(matches!(claim.await, Err(ClaimError::NoJob)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn try_transact<T: Send + 'static, E: From<Error> + Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Txn<'_, '_>) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E> {
         let (reply, response) = oneshot::channel();
-        self.0.jobs.send(Job::Transact(Box::new(move |txn| {
-            let outcome = panic::catch_unwind(AssertUnwindSafe(|| work(txn)));
+        self.0.jobs.send(Job::Transact(Box::new(move |txn, storage| {
+            let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
+                let output = work(txn)?;
+                txn.admit(storage)?;
+                Ok(output)
+            }));
             let has_succeeded = matches!(outcome, Ok(Ok(_)));
             let reply: Reply = Box::new(move || drop(reply.send(outcome)));
             if has_succeeded { Ok(reply) } else { Err(reply) }
@@ -175,7 +249,8 @@ impl Db {
         self.0.jobs.response(response).await?
     }
 
-    /// Discards the history before a revision. Its space is freed in the background.
+    /// Discards the history before a revision. Its disk space is freed in the background. That may rewrite the remaining
+    /// data, so it waits until an eighth of that size, and 1 MiB, have been discarded, or until a put needs the space.
     ///
     /// # Errors
     /// [`Error::Compacted`] or [`Error::FutureRevision`].
@@ -193,19 +268,25 @@ impl Db {
     /// # Errors
     /// [`Error::Compacted`] or [`Error::FutureRevision`].
     pub async fn get_at(&self, key: impl Into<Bytes>, revision: i64) -> Result<Option<KeyValue>> {
-        let mut options = RangeOptions::new(key, "");
-        options.revision = revision;
-        Ok(self.range(options).await?.kvs.pop())
+        Ok(self.range(RangeOptions::new(key, "").revision(revision)).await?.kvs.pop())
     }
 
     /// Reads a range of keys at one revision.
     ///
+    /// ```
+    /// # use etcd_rs_db::{Db, Order, RangeOptions, Target};
+    /// # async fn oldest(db: Db) -> etcd_rs_db::Result<()> {
+    /// let oldest = db.range(RangeOptions::prefix("job/").sort(Target::Create, Order::Ascend).limit(1)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Compacted`] or [`Error::FutureRevision`].
     pub async fn range(&self, options: RangeOptions) -> Result<Listing> {
-        let reader = Arc::clone(&self.0.reader);
+        let access = Arc::clone(&self.0.access);
         let read = tokio::task::spawn_blocking(move || {
-            let reader = reader.read().unwrap_or_else(PoisonError::into_inner);
+            let reader = access.reader.read().unwrap_or_else(PoisonError::into_inner);
             reader.as_ref().map(|reader| Listing::new(&reader.range(&options)?))
         });
         match read.await.map_err(Error::storage)? {
@@ -217,6 +298,38 @@ impl Db {
     /// Prepares a watch of a key. Awaiting the result starts it.
     pub fn watch(&self, key: impl Into<Bytes>) -> WatchBuilder {
         WatchBuilder::new(self.0.jobs.clone(), key.into())
+    }
+
+    /// Writes the keys, their history and the leases of one moment to a file in etcd's format, and returns its revision.
+    /// Reads and writes go on meanwhile. [`restore`](Self::restore), `etcd-rs-utl` and `etcdutl` read the file.
+    ///
+    /// The snapshot is written to `PATH.part`, and replaces `path` once it is complete and durable. Only its owner may read it.
+    /// Dropping the future or closing the database stops the work and deletes the partial file.
+    ///
+    /// # Errors
+    /// [`Error::NoSpace`], or the file cannot be written. The database stays open.
+    #[cfg(feature = "rocksdb")]
+    pub async fn snapshot(&self, path: impl AsRef<std::path::Path>) -> Result<i64> {
+        let (access, path) = (Arc::clone(&self.0.access), path.as_ref().to_owned());
+        let (caller, _is_waiting) = oneshot::channel::<()>();
+        let save = tokio::task::spawn_blocking(move || {
+            let is_cancelled =
+                || caller.is_closed() || access.is_closing.load(std::sync::atomic::Ordering::Relaxed);
+            let backend = access.backend.read().unwrap_or_else(PoisonError::into_inner);
+            let saved = crate::snapshot_file::save(backend.as_deref()?, &path, &is_cancelled);
+            (saved.is_ok() || !is_cancelled()).then_some(saved)
+        });
+        match save.await.map_err(Error::storage)? {
+            Some(revision) => revision,
+            None => Err(self.0.jobs.end().await),
+        }
+    }
+
+    /// Returns revisions, counts and sizes. It waits for the queued transactions.
+    pub async fn status(&self) -> Result<Status> {
+        let (reply, response) = oneshot::channel();
+        self.0.jobs.send(Job::Status(reply));
+        self.0.jobs.response(response).await
     }
 
     /// Completes the queued transactions and closes the files, for all handles.

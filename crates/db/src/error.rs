@@ -34,12 +34,22 @@ pub enum Error {
     /// The database was closed.
     #[error("the database is closed")]
     Closed,
+    /// The disk has no space for the call, which has changed nothing. An open database stays usable: reads, deletes and
+    /// [`compact`](crate::Db::compact) work, and puts succeed again once there is space.
+    #[error("not enough disk space")]
+    NoSpace,
 }
 
 impl Error {
     /// An error of the application, with which it undoes a transaction.
     pub fn abort(reason: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::Aborted(reason.into().into())
+    }
+
+    /// For a failure that has changed no data.
+    #[cfg(feature = "rocksdb")]
+    pub(crate) fn of_files(error: backend::Error) -> Self {
+        if error.is_no_space() { Self::NoSpace } else { Self::storage(error) }
     }
 
     pub(crate) fn storage(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {

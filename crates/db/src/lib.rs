@@ -16,15 +16,19 @@
 //! see them. Reads run on tokio's threads for blocking work, and do not wait for that thread.
 
 mod db;
+#[cfg(feature = "rocksdb")]
+mod disk;
 mod error;
 #[cfg(all(feature = "rocksdb", any(test, feature = "fuzzing")))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod retention;
 #[cfg(feature = "rocksdb")]
-mod journal;
+mod snapshot_file;
+mod status;
+mod storage;
+#[cfg(test)]
 #[cfg(feature = "rocksdb")]
-mod journaled_backend;
-#[cfg(all(test, feature = "rocksdb"))]
 mod tests;
 mod txn;
 mod watcher;
@@ -33,5 +37,6 @@ mod writer;
 pub use db::{Db, DbBuilder, Listing};
 pub use error::{Error, Result};
 pub use mvcc::{ChangeKind, KeyValue, LeaseId, Order, RangeOptions, Target};
+pub use status::Status;
 pub use txn::Txn;
-pub use watcher::{Event, WatchBuilder, Watcher};
+pub use watcher::{Event, RevisionEvents, RevisionStream, WatchBuilder, Watcher};

@@ -7,6 +7,7 @@ use host::Host;
 use lease::{LeaseTxn, Lessor};
 use mvcc::{KeyValue, LeaseId, RangeOptions, WriteTxn};
 
+use crate::storage::{Purpose, Storage};
 use crate::{Error, Listing, Result};
 
 /// The argument of [`Db::transact`](crate::Db::transact). Its reads see its own changes. A call that fails changes nothing.
@@ -15,6 +16,8 @@ pub struct Txn<'a, 'store> {
     keys: &'a mut WriteTxn<'store>,
     leases: LeaseTxn<'a>,
     now: Duration,
+    /// `None` while the transaction has changed nothing.
+    purpose: Option<Purpose>,
 }
 
 impl Txn<'_, '_> {
@@ -26,9 +29,14 @@ impl Txn<'_, '_> {
         work: impl FnOnce(&mut Txn<'_, '_>) -> Result<T, E>,
     ) -> Result<T, E> {
         batch.try_request(|keys| {
-            let mut txn = Txn { keys, leases: lessor.begin(), now };
+            let mut txn = Txn { keys, leases: lessor.begin(), now, purpose: None };
             work(&mut txn).inspect(|_| txn.leases.commit())
         })
+    }
+
+    /// Gets the space for the changes. This is the last step that can fail.
+    pub(crate) fn admit(&mut self, storage: &mut dyn Storage) -> Result<()> {
+        self.purpose.map_or(Ok(()), |purpose| storage.admit(purpose, self.keys.tx()))
     }
 
     /// The revision of the database if the transaction ends now.
@@ -72,6 +80,7 @@ impl Txn<'_, '_> {
         mvcc::check_size(key.len(), value.len())?;
         self.leases.move_key(&key, self.keys.lookup(&key).map_or(LeaseId::NONE, |old| old.lease), lease)?;
         self.keys.put(key, value, lease)?;
+        self.purpose = Some(Purpose::Put);
         Ok(())
     }
 
@@ -88,6 +97,7 @@ impl Txn<'_, '_> {
     fn delete_range(&mut self, range: &RangeOptions) -> Result<usize> {
         let deleted = self.keys.delete_range(&range.key, &range.range_end)?;
         for gone in &deleted {
+            self.purpose.get_or_insert(Purpose::Delete);
             self.leases.move_key(&gone.key, gone.previous.lease, LeaseId::NONE)?;
         }
         Ok(deleted.len())
@@ -101,6 +111,7 @@ impl Txn<'_, '_> {
         let seconds = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
         let id = LeaseId::new((Host::REAL.random() >> 1).max(1).cast_signed());
         self.leases.grant(self.keys.tx(), id, seconds, self.now)?;
+        self.purpose = Some(Purpose::Put);
         Ok(id)
     }
 
@@ -112,10 +123,12 @@ impl Txn<'_, '_> {
         for key in self.leases.revoke(self.keys.tx(), lease)? {
             self.keys.delete_range(&key, &Bytes::new())?;
         }
+        self.purpose.get_or_insert(Purpose::Delete);
         Ok(())
     }
 
     pub(crate) fn compact(&mut self, revision: i64) -> Result<()> {
+        self.purpose = Some(Purpose::Compaction);
         Ok(self.keys.compact(revision).map(drop)?)
     }
 }

@@ -27,6 +27,18 @@ pub struct Event {
     pub kind: ChangeKind,
     /// The key after the change. After a delete it has only `key` and `mod_revision`.
     pub kv: KeyValue,
+    /// The key before the change, if the watch [asks for it](WatchBuilder::prev_kv), and it existed and is not compacted.
+    pub prev_kv: Option<KeyValue>,
+}
+
+/// All changes that one transaction has made to the watched keys.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct RevisionEvents {
+    /// The revision of the transaction. A watch from the next one continues without a gap.
+    pub revision: i64,
+    /// At least one event, in the order of the changes.
+    pub events: Vec<Event>,
 }
 
 /// The options of a watch. Await this to get the [`Watcher`].
@@ -46,6 +58,12 @@ impl WatchBuilder {
     pub fn prefix(mut self) -> Self {
         let range = RangeOptions::prefix(self.request.key.clone());
         self.request.range_end = range.range_end;
+        self
+    }
+
+    /// Adds the previous value to each event.
+    pub fn prev_kv(mut self) -> Self {
+        self.request.prev_kv = true;
         self
     }
 
@@ -106,6 +124,22 @@ pub struct Watcher {
 }
 
 impl Watcher {
+    /// Delivers whole revisions from now on, so that a consumer never sees or saves half of a transaction.
+    ///
+    /// ```
+    /// # async fn follow(db: etcd_rs_db::Db, mut saved: i64) -> etcd_rs_db::Result<()> {
+    /// let mut revisions = db.watch("job/").prefix().revision(saved + 1).await?.revisions();
+    /// while let Some(changes) = revisions.next().await {
+    ///     saved = changes?.revision;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn revisions(self) -> RevisionStream {
+        RevisionStream(self)
+    }
+
     /// Waits for the next event. Dropping the future loses none.
     pub async fn recv(&mut self) -> Result<Event> {
         let item = poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await;
@@ -131,7 +165,7 @@ impl Stream for Watcher {
                     } else {
                         ChangeKind::Put
                     };
-                    Ok(Event { kind, kv: event.kv.unwrap_or_default() })
+                    Ok(Event { kind, kv: event.kv.unwrap_or_default(), prev_kv: event.prev_kv })
                 }));
                 // A key or a prefix is never an empty range, so the hub has no other reason.
                 if response.canceled {
@@ -148,5 +182,32 @@ impl Drop for Watcher {
     fn drop(&mut self) {
         let stream = self.stream;
         self.jobs.send(Job::Watch(Box::new(move |hub| hub.close(stream))));
+    }
+}
+
+/// A [`Watcher`] with one item for each transaction, however large. It ends with the same errors.
+#[derive(Debug)]
+pub struct RevisionStream(Watcher);
+
+impl RevisionStream {
+    /// Waits for the next revision; `None` follows an error. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Result<RevisionEvents>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for RevisionStream {
+    type Item = Result<RevisionEvents>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let watcher = &mut self.get_mut().0;
+        Pin::new(&mut *watcher).poll_next(context).map_ok(|first| {
+            // The hub sends a revision in one response, so the rest has arrived.
+            let revision = first.kv.mod_revision;
+            let rest =
+                watcher.items.iter().flatten().take_while(|event| event.kv.mod_revision == revision).count();
+            let events = std::iter::once(first).chain(watcher.items.drain(..rest).flatten()).collect();
+            RevisionEvents { revision, events }
+        })
     }
 }

@@ -4,33 +4,35 @@
 //! starves. A job carries the time of its call, and leases expire only up to a time whose jobs are done. So a renewal that
 //! waits behind a slow sync still counts. The time to live restarts at the response, before which the caller cannot renew again.
 
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use ::watch::{Hub, Identity};
 use api::{ClusterId, MemberId};
-use backend::Backend;
 use lease::Lessor;
-use mvcc::{LeaseId, Reader, Store};
+use mvcc::{LeaseId, Store};
 use tokio::sync::{oneshot, watch};
 
-use crate::{Error, Result, Txn};
+use crate::retention::{HistoryLimits, Retention};
+use crate::storage::{COMPACTION_STEP, Purpose, ReadAccess, Storage};
+use crate::{Error, Result, Status, Txn};
 
 /// The most jobs, and the most expiries, of a batch.
 const BATCH_JOBS: usize = 256;
 /// A batch of this size takes no further job.
 const BATCH_BYTES: usize = 1 << 20;
-/// Old history is deleted in steps of this many changes.
-const COMPACTION_STEP: u16 = 1000;
+/// A compaction that is due waits this long for a batch whose sync it can share.
+const COMPACTION_DELAY: Duration = Duration::from_millis(100);
 
 /// Responds to a caller. It runs after the commit, because even a failed transaction has read uncommitted changes.
 pub(crate) type Reply = Box<dyn FnOnce()>;
-type Transaction = Box<dyn FnOnce(&mut Txn<'_, '_>) -> Result<Reply, Reply> + Send>;
+type Transaction = Box<dyn FnOnce(&mut Txn<'_, '_>, &mut dyn Storage) -> Result<Reply, Reply> + Send>;
 
 pub(crate) enum Job {
     Transact(Transaction),
     Renew(LeaseId, oneshot::Sender<Result<()>>),
     Watch(Box<dyn FnOnce(&mut Hub) + Send>),
+    Status(oneshot::Sender<Status>),
     /// A watcher has room again.
     Wake,
     Close,
@@ -78,59 +80,87 @@ pub(crate) struct Writer {
     lessor: Lessor,
     hub: Hub,
     opened: Instant,
-    history: i64,
+    retention: Retention,
+    storage: Box<dyn Storage>,
     is_closing: bool,
 }
 
 impl Writer {
-    pub(crate) fn open(backend: &Arc<dyn Backend>, history: i64) -> Result<Self> {
-        let (store, mut leased) = (Store::open(Arc::clone(backend))?, Vec::new());
+    pub(crate) fn open(
+        storage: Box<dyn Storage>,
+        limits: HistoryLimits,
+        access: &ReadAccess,
+    ) -> Result<Self> {
+        let (mut store, mut leased) = (Store::open(storage.backend())?, Vec::new());
+        let retention = Retention::new(limits, &store.write())?;
         store.for_each_leased(|key, lease| leased.push((lease, key.to_vec())));
         let options = lease::Options {
             min_ttl: Duration::from_secs(1),
             checkpoint_interval: None,
             ..Default::default()
         };
-        let lessor = Lessor::open_primary(&**backend, options, leased, Duration::ZERO)?;
+        let lessor = Lessor::open_primary(&*storage.backend(), options, leased, Duration::ZERO)?;
         let identity = Identity { cluster_id: ClusterId::new(1), member_id: MemberId::new(1) };
         let hub = Hub::new(store.reader(), ::watch::Options::new(identity));
-        Ok(Self { store, lessor, hub, opened: Instant::now(), history, is_closing: false })
-    }
-
-    pub(crate) fn reader(&self) -> Reader {
-        self.store.reader()
+        access.open(store.reader(), storage.backend());
+        Ok(Self { store, lessor, hub, opened: Instant::now(), retention, storage, is_closing: false })
     }
 
     pub(crate) fn run(mut self, jobs: &mpsc::Receiver<(Instant, Job)>) -> Result<()> {
-        let mut is_busy = true;
+        let mut pause = self.maintain(0)?;
         while !self.is_closing {
-            let due = if is_busy { Some(Duration::ZERO) } else { self.lessor.next_expiry() };
-            let first = match due {
-                Some(due) => jobs.recv_timeout(due.saturating_sub(self.opened.elapsed())).ok(),
+            let expiry = self.lessor.next_expiry().map(|due| due.saturating_sub(self.opened.elapsed()));
+            let first = match pause.into_iter().chain(expiry).min() {
+                Some(timeout) => jobs.recv_timeout(timeout).ok(),
                 None => jobs.recv().ok(),
             };
             let changes = self.commit(first.into_iter().chain(jobs.try_iter()))?;
-            is_busy = self.hub.sync(1).map_err(Error::storage)?;
-            self.hub.flush();
-            if let Some(compaction) = self.store.interrupted_compaction() {
-                // A step must delete more than a batch adds.
-                is_busy |= compaction.run_chunk(usize::from(COMPACTION_STEP) + 2 * changes)?;
-            }
+            pause = self.maintain(changes)?;
         }
-        Ok(())
+        self.storage.close()
+    }
+
+    /// Takes one step of the work between two batches. Returns the time until the next step is due.
+    fn maintain(&mut self, changes: usize) -> Result<Option<Duration>> {
+        let has_lagging = self.hub.sync(1).map_err(Error::storage)?;
+        self.hub.flush();
+        // A step must delete more than a batch adds.
+        let pause = self.storage.maintain(&mut self.store, usize::from(COMPACTION_STEP) + 2 * changes)?;
+        let compacted = self.store.reader().compact_revision();
+        let compaction = self.retention.due(self.hub.revision(), compacted, self.storage.is_short());
+        let pauses = [pause, has_lagging.then_some(Duration::ZERO), compaction.map(|_| COMPACTION_DELAY)];
+        Ok(pauses.into_iter().flatten().min())
+    }
+
+    fn status(&mut self) -> Status {
+        let (reader, watches) = (self.store.reader(), self.hub.stats());
+        let mut status = Status {
+            revision: reader.revision(),
+            compact_revision: reader.compact_revision().max(0),
+            keys: reader.keys(),
+            leases: self.lessor.len(),
+            watchers: watches.watchers,
+            lagging_watchers: watches.unsynced,
+            data_bytes: reader.live_bytes(),
+            ..Status::default()
+        };
+        self.storage.report(&mut status);
+        status
     }
 
     /// Commits a batch of jobs, and returns the number of changed keys.
     fn commit(&mut self, jobs: impl Iterator<Item = (Instant, Job)>) -> Result<usize> {
         let (mut batch, mut replies, mut done_until) =
             (self.store.write(), Vec::<Reply>::new(), self.opened.elapsed());
-        let mut renewals = Vec::new();
+        let (mut renewals, mut inquiries, storage) = (Vec::new(), Vec::new(), &mut *self.storage);
         for (number, (called, job)) in (1..).zip(jobs) {
             let called = called.duration_since(self.opened);
             match job {
                 Job::Transact(work) => {
                     let (Ok(reply) | Err(reply)) =
-                        Txn::run(&mut batch, &mut self.lessor, self.opened.elapsed(), work);
+                        Txn::run(&mut batch, &mut self.lessor, self.opened.elapsed(), |txn| {
+                            work(txn, storage)
+                        });
                     replies.push(reply);
                 }
                 Job::Renew(lease, reply) => {
@@ -139,6 +169,7 @@ impl Writer {
                     replies.push(Box::new(move || drop(reply.send(renewed))));
                 }
                 Job::Watch(work) => work(&mut self.hub),
+                Job::Status(reply) => inquiries.push(reply),
                 Job::Wake => {}
                 Job::Close => self.is_closing = true,
             }
@@ -148,13 +179,22 @@ impl Writer {
             }
         }
         for lease in self.lessor.expired(done_until, BATCH_JOBS) {
-            Txn::run(&mut batch, &mut self.lessor, done_until, |txn| txn.revoke(lease))?;
+            let expire = |txn: &mut Txn<'_, '_>| txn.revoke(lease).and_then(|()| txn.admit(storage));
+            match Txn::run(&mut batch, &mut self.lessor, done_until, expire) {
+                // The lessor returns the lease again after a few seconds.
+                Err(Error::NoSpace) => {}
+                expired => expired?,
+            }
         }
-        // Watchers still need the history of this batch.
-        let oldest = self.hub.revision() - self.history;
-        if oldest >= batch.compact_revision() + i64::from(COMPACTION_STEP) {
+        // Watchers still need the history of this batch, so it is counted afterwards.
+        let (published, compacted) = (self.hub.revision(), batch.compact_revision());
+        if let Some(oldest) = self.retention.due(published, compacted, storage.is_short())
+            && oldest > compacted
+            && storage.admit(Purpose::AutomaticCompaction, batch.tx()).is_ok()
+        {
             batch.compact(oldest)?;
         }
+        self.retention.count(&batch, published);
         let commit = batch.commit()?;
         for (lease, called) in renewals {
             // This fails if a later job has revoked the lease.
@@ -163,6 +203,9 @@ impl Writer {
         replies.into_iter().for_each(|reply| reply());
         if !commit.changes.is_empty() {
             self.hub.publish(&commit).map_err(Error::storage)?;
+        }
+        for reply in inquiries {
+            reply.send(self.status()).ok();
         }
         Ok(commit.changes.iter().map(|request| request.changes.len()).sum())
     }
@@ -176,7 +219,11 @@ mod tests {
     #[test]
     fn a_renewal_in_time_counts_from_its_response() {
         for (called, lives) in [(999, true), (1001, false)] {
-            let mut writer = Writer::open(&(Arc::new(backend::MemBackend::new()) as _), 0).unwrap();
+            let (storage, limits) = (
+                std::sync::Arc::new(backend::MemBackend::new()),
+                HistoryLimits { revisions: 0, bytes: None },
+            );
+            let mut writer = Writer::open(Box::new(storage), limits, &ReadAccess::default()).unwrap();
             let (lease, at) = (LeaseId::new(1), Duration::from_secs);
             writer.lessor.grant(&mut backend::WriteTx::new(), lease, 1000, at(0)).unwrap();
             writer.opened -= at(5000);

@@ -93,18 +93,18 @@ impl Follower {
                 }
                 self.membership.send_replace(membership);
             }
-            let term_applied =
-                self.applied.borrow_and_update().is_some_and(|last| last.term == leadership.term);
-            if leadership.is_leader && term_applied {
-                let index = stored.log_id().as_ref().map(|log_id| log_id.index);
+            // A removed member may have applied entries that this one has not, so the membership must be applied, too.
+            let index = stored.log_id().as_ref().map(|log_id| log_id.index);
+            let is_applied = (self.applied.borrow_and_update())
+                .is_some_and(|last| last.term == leadership.term && Some(last.index) >= index);
+            if leadership.is_leader && is_applied {
                 self.sole_voter.begin(leadership.term, index, stored.membership());
             }
             let is_alone = self.sole_voter.leads();
             let ended = tokio::select! {
                 changed = metrics.changed() => changed.is_err(),
-                // Check after each batch until the first entry of the term is applied, then only after
-                // changes.
-                applied = self.applied.changed(), if leadership.is_leader && !term_applied => applied.is_err(),
+                // Check after each batch until those entries are applied, then only after changes.
+                applied = self.applied.changed(), if leadership.is_leader && !is_applied => applied.is_err(),
                 // A new leader becomes visible by an acknowledgement (on the leader itself) or by its first
                 // message (on the others).
                 acknowledged = acknowledgements.changed(), if leads && !leadership.is_leader => acknowledged.is_err(),

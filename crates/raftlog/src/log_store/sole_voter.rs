@@ -49,7 +49,7 @@ impl SoleVoter {
     }
 
     /// Called when openraft's metrics show that this member leads this term with this membership, and
-    /// everything up to the first entry of the term has been applied.
+    /// everything up to the first entry of the term and to that membership has been applied.
     pub(crate) fn begin(&self, term: u64, index: Option<u64>, membership: &RaftMembership) {
         let newest = self.newest();
         let vote_is_newest = newest

@@ -165,6 +165,17 @@ pub trait Application: Send + 'static {
         Err(format!("this application does not support snapshots (requested in {})", dir.display()).into())
     }
 
+    /// Like [`snapshot`](Self::snapshot), for an application that sends its last flushed state, and returns that position.
+    /// `None` stands for the applied position.
+    ///
+    /// # Errors
+    ///
+    /// As `snapshot`.
+    #[doc(hidden)]
+    fn snapshot_of_flushed(&mut self, dir: &Path) -> Result<Option<Applied>, ApplicationError> {
+        self.snapshot(dir).map(|()| None)
+    }
+
     /// Replaces the state with one that another member's [`snapshot`](Self::snapshot) wrote into `dir`,
     /// durably and atomically: a crash leaves either the old state or the new one. Returns the applied
     /// position of the new state.

@@ -194,8 +194,8 @@ impl<A: Application> ApplyWorker<A> {
             Command::Flush { reply } => self.flush(reply)?,
             Command::Snapshot { dir, reply } => {
                 let written = empty(&dir).map_err(ApplicationError::from);
-                let written = written.and_then(|()| self.application.snapshot(&dir));
-                let written = written.map(|()| self.applied.clone());
+                let written = written.and_then(|()| self.application.snapshot_of_flushed(&dir));
+                let written = written.map(|flushed| flushed.unwrap_or_else(|| self.applied.clone()));
                 drop(reply.send(written.map_err(|error| failed("writing a snapshot", error))));
             }
             Command::Install { dir, reply } => {

@@ -12,20 +12,32 @@ use crate::log_store::roster::RosterRecord;
 use crate::network::headers::{self, Greeting, Location, Parties};
 use crate::network::wire::{AppendRequest, AppendResponse, SnapshotOffer, VoteMessage};
 use crate::replica::change_handler::ChangeRequest;
+use crate::replica::replica_entry::ReplicaEntry;
+use crate::replica::standing::MemberReport;
 use crate::replica::state_file;
 use crate::types::record::{self, Identity};
 
 const AGAIN: &str = "an encoded record decodes";
 
-/// Decodes the file of a replica, an applied position, a roster, its header, and a change of the membership.
+/// Decodes the file, an entry and the calls of a replica, an applied position, a roster and its header.
 pub fn replica(bytes: &[u8]) {
     let sealed = [bytes, &crc32c::crc32c(bytes).to_be_bytes()].concat();
     if let Ok(applied) = crate::Applied::from_bytes(&sealed) {
         assert_eq!(applied.to_bytes(), sealed);
     }
-    let rest = |from: &mut dyn std::io::Read| std::io::copy(from, &mut std::io::sink());
-    if let Ok((applied, rest)) = state_file::decode(std::io::Cursor::new(&sealed), rest) {
-        assert_eq!(16 + applied.to_bytes().len() as u64 + rest, bytes.len() as u64);
+    let decode = |bytes: &[u8]| {
+        let mut content = Vec::new();
+        let file = state_file::decode(std::io::Cursor::new(bytes), |_, from| from.read_to_end(&mut content));
+        Some((file.ok()?.header, content))
+    };
+    if let Some((header, content)) = decode(&sealed) {
+        let mut again = Vec::new();
+        state_file::encode(&mut again, &header, |to| to.write_all(&content))
+            .expect("a vector grows as needed");
+        assert_eq!(decode(&again), Some((header, content)));
+    }
+    if let Some(entry) = ReplicaEntry::decode(bytes) {
+        assert_eq!(entry.encode(), bytes);
     }
     if let Ok(value) = HeaderValue::from_bytes(bytes) {
         let logs = headers::logs(&HeaderMap::from_iter([(HeaderName::from_static("raftlog-logs"), value)]));
@@ -33,7 +45,7 @@ pub fn replica(bytes: &[u8]) {
         headers::write_logs(&mut again, &logs);
         assert_eq!(headers::logs(&again.into_headers()), logs);
     }
-    drop((RosterRecord::decode(bytes), ChangeRequest::decode(bytes)));
+    drop((RosterRecord::decode(bytes), ChangeRequest::decode(bytes), MemberReport::decode(bytes)));
 }
 
 /// Decodes an entry, a vote, a position, a membership or an identity, depending on the first byte.

@@ -147,7 +147,7 @@ pub use log_store::check::check_log;
 pub use log_store::memory::MemoryLog;
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 pub use node::{Node, Status};
-pub use replica::{Machine, Replica, ReplicaBuilder, ReplicaError};
+pub use replica::{Machine, Replica, ReplicaBuilder, ReplicaError, SaveMetrics};
 pub use service::PeerService;
 pub use settings::Settings;
 pub use tls::Settings as TlsSettings;

@@ -42,6 +42,7 @@ use crate::writes::forward::Proposer;
 use crate::writes::proposal_queue::ProposalQueue;
 
 mod change_guard;
+mod for_replica;
 mod force_new_cluster;
 mod founding;
 mod greetings;
@@ -186,7 +187,12 @@ impl Node {
     ) -> Result<Self> {
         let settings: Settings = settings.into();
         let config = &settings.config;
-        let openraft = Arc::new(config.openraft()?);
+        let mut openraft = config.openraft()?;
+        if settings.application_pauses {
+            // openraft does nothing while this queue is full. Its items are only ranges of the log.
+            openraft.state_machine_channel_size = Some(1 << 20);
+        }
+        let openraft = Arc::new(openraft);
         runtime::raise_min_timeout(config.confirm_timeout());
         let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(config.id));

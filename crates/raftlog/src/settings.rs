@@ -22,6 +22,9 @@ pub struct Settings {
     /// Whether [`check_log`](crate::check_log) has just accepted the log. The start then does not read all entries again.
     #[doc(hidden)]
     pub is_log_checked: bool,
+    /// Whether the application may apply nothing for seconds. As the leader, the node then keeps serving the other members.
+    #[doc(hidden)]
+    pub application_pauses: bool,
 }
 
 impl From<Config> for Settings {
@@ -32,6 +35,7 @@ impl From<Config> for Settings {
             contacts: BTreeMap::new(),
             received_bytes_max: 64 << 20,
             is_log_checked: false,
+            application_pauses: false,
         }
     }
 }

@@ -404,12 +404,8 @@ impl Links {
     /// Returns the number of the process that runs a member at this URL. An open connection may lead to an earlier
     /// process, so the call has a new one.
     pub(super) async fn identify(&self, member: u64, url: &str) -> Result<u64, String> {
-        let urls = Urls::default();
-        urls.set(&[url.to_owned()]);
-        let channel = self.connector.channel(member, urls, Route::Direct, self.traffic(member));
-        let request = self.request(member, PingMessage {});
-        let response =
-            tokio::time::timeout(2 * self.connector.timeout, call(channel, wire::IDENTIFY, request));
+        let response = self.unary_at(member, url, wire::IDENTIFY, PingMessage {});
+        let response = tokio::time::timeout(2 * self.connector.timeout, response);
         match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
             Ok(IdentifyResponse { process }) => Ok(process),
             Err(status)
@@ -420,6 +416,24 @@ impl Links {
             Err(status) if cause::<NoConnection>(&status).is_some() => Err(Reasons(&status).to_string()),
             Err(status) => Err(format!("member {member:x} does not respond at {url} ({:?})", status.code())),
         }
+    }
+
+    /// Like [`unary`](Self::unary), on a new connection to this URL.
+    pub(crate) async fn unary_at<Q, A>(
+        &self,
+        to: u64,
+        url: &str,
+        path: &'static str,
+        message: Q,
+    ) -> Result<A, Status>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let urls = Urls::default();
+        urls.set(&[url.to_owned()]);
+        let channel = self.connector.channel(to, urls, Route::Direct, self.traffic(to));
+        call(channel, path, self.request(to, message)).await
     }
 
     /// Makes a unary call, without a timeout.

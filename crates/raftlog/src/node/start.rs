@@ -62,7 +62,8 @@ pub(super) async fn start(
     sole_voter: Arc<SoleVoter>,
     queue: Arc<ApplyQueue>,
 ) -> Result<Inner> {
-    let Settings { config, skip_url_verification, contacts, received_bytes_max, .. } = settings;
+    let Settings { config, skip_url_verification, contacts, received_bytes_max, application_pauses, .. } =
+        settings;
     let log = parts.log.clone();
     let state = application.applied();
     log.state_flushed(state.last);
@@ -117,6 +118,7 @@ pub(super) async fn start(
         stopped: parts.stopped(),
         runtime: Handle::current(),
         leader_timeout: config.proposal_timeout,
+        responds_at_commit: application_pauses,
     });
     let (proposal_queue, forwarding) = ProposalQueue::new(Arc::clone(&proposer));
     parts.spawn("proposals", forwarding);

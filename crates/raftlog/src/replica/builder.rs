@@ -2,24 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use host::JoinedThread;
 use tokio::net::TcpListener;
 use tokio::runtime::{self, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 
-use super::Replica;
 use super::change_handler::ChangeHandler;
-use super::machine::{Machine, MachineApplication};
-use crate::application::Application as _;
+use super::gate::Gate;
+use super::machine::Machine;
+use super::machine_application::MachineApplication;
+use super::origin::Origin;
+use super::{Replica, ReplicaParts, tasks};
 use crate::config::{Config, Member};
 use crate::dial::Tls;
 use crate::error::{Error, Result};
-use crate::log_store::check::check_log;
 use crate::node::Node;
+use crate::settings::Settings;
 
 pub(super) const NO_LISTENER: &str = "a replica with other members needs `ReplicaBuilder::listen`";
 
@@ -46,6 +50,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Sets [`Config::bootstrap`]: the ids and URLs of the first voters, which must be the same on each of them.
+    /// Later starts ignore the list, but a sole voter takes its own URL from it. So that member can move.
     pub fn bootstrap<U: Into<String>>(mut self, voters: impl IntoIterator<Item = (u64, U)>) -> Self {
         let voters = voters.into_iter().map(|(id, url)| (id, Member { peer_urls: vec![url.into()] }));
         self.config.bootstrap = voters.collect();
@@ -63,21 +68,44 @@ impl<M: Machine> ReplicaBuilder<M> {
         Self { tls: Some(settings), ..self }
     }
 
-    /// How long [`Replica::add_voter`] and [`Replica::remove`] may take. Default: a minute.
+    /// How long a change of the membership may take. Default: a minute.
     pub fn change_timeout(self, change_timeout: Duration) -> Self {
         Self { change_timeout, ..self }
     }
 
-    /// Loads the saved machine, replays the log, and joins the cluster. `initial` is the state of a new cluster, and must be
-    /// the same on its first voters. Later starts and added members ignore it.
+    /// Loads the saved machine, replays the log, and joins the cluster. `initial` is the state of a new cluster. If it
+    /// differs between the first voters, all take that of one of them. Later starts and added members ignore it.
     ///
     /// A sole member with a `bootstrap` list may have lost its directory. If it listens, this call waits two election
     /// timeouts for a call from its earlier cluster.
     ///
     /// # Errors
     ///
-    /// As [`Node::open`]. Also fails if the saved machine or a certificate cannot be loaded.
-    pub async fn open(mut self, initial: M) -> Result<Replica<M>> {
+    /// As [`Node::open`]. Also fails if the saved machine or a certificate cannot be loaded, or if the state needs a newer
+    /// [`Machine::VERSION`].
+    pub async fn open(self, initial: M) -> Result<Replica<M>> {
+        self.spawn(Origin::Initial(initial)).await
+    }
+
+    /// Like [`open`](Self::open), for a new cluster with the state of a [backup](Replica::backup). Call it on each member of
+    /// the `bootstrap` list, with the same file and a new directory. Ids and URLs may differ from those of the old cluster,
+    /// whose members are refused.
+    ///
+    /// A repeated call opens the restored member with its later commands. Later starts may also use `open`.
+    ///
+    /// # Errors
+    ///
+    /// As `open`. Also fails if the backup is damaged, or if the directory has other data. That data stays unchanged.
+    pub async fn restore(self, backup: impl Into<PathBuf>) -> Result<Replica<M>> {
+        if !self.config.bootstrap.contains_key(&self.config.id) {
+            let why =
+                "a restore creates a cluster, so `bootstrap` must list this member; added members use `open`";
+            return Err(Error::Config(why.to_owned()));
+        }
+        self.spawn(Origin::Backup(backup.into())).await
+    }
+
+    async fn spawn(mut self, origin: Origin<M>) -> Result<Replica<M>> {
         self.check()?;
         let listener = self.listener.take().map(TcpListener::into_std).transpose().map_err(cannot_start)?;
         let ((opened, ready), (stop, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
@@ -88,7 +116,7 @@ impl<M: Machine> ReplicaBuilder<M> {
                 Err(error) => return drop(opened.send(Err(cannot_start(error)))),
             };
             runtime.block_on(async {
-                let started = Box::pin(self.start(listener, initial)).await;
+                let started = Box::pin(self.start(listener, origin)).await;
                 drop(opened.send(started.clone()));
                 if let Ok(replica) = started {
                     dropped.await.ok();
@@ -104,6 +132,9 @@ impl<M: Machine> ReplicaBuilder<M> {
     fn check(&self) -> Result<()> {
         let config = &self.config;
         config.openraft()?;
+        if M::VERSION == 0 {
+            return Err(Error::Config("`Machine::VERSION` begins with 1".to_owned()));
+        }
         if config.answer.is_some() || config.force_new_cluster.as_ref().is_some_and(|data| !data.is_empty()) {
             let why =
                 "a replica takes no `Config::answer`, and only empty bytes as `Config::force_new_cluster`";
@@ -113,50 +144,91 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Runs on the thread of the replica, so it may block.
-    async fn start(self, listener: Option<std::net::TcpListener>, initial: M) -> Result<Replica<M>> {
+    async fn start(self, listener: Option<std::net::TcpListener>, origin: Origin<M>) -> Result<Replica<M>> {
         let Self { mut config, tls, change_timeout, .. } = self;
         let listener = listener.map(TcpListener::from_std).transpose().map_err(cannot_start)?;
-        let (has_tls, timeout, election_timeout) =
-            (tls.is_some(), config.proposal_timeout, config.election_timeout);
+        let (listens, has_tls, timeout) = (listener.is_some(), tls.is_some(), config.proposal_timeout);
         // The node gives up first, because it knows whether a leader has taken the command.
         config.proposal_timeout -= timeout / 10;
         if let Some(settings) = &tls {
             config.dial = Arc::new(Tls::new(settings.clone())?);
         }
-        let mut application = MachineApplication::open(config.dir.clone(), initial)?;
-        let (saved, is_founder) = (application.applied(), config.bootstrap.contains_key(&config.id));
-        if is_founder && saved.last.is_none() && !check_log(&config, &saved).await? {
-            application.found(&config.bootstrap)?;
-        }
-        let handler = Arc::new(ChangeHandler::new(election_timeout, application.founders.clone()));
+        let machine = origin.open(&config).await?;
+        let handler = Arc::new(ChangeHandler {
+            node: OnceLock::new(),
+            election_timeout: config.election_timeout,
+            founders: machine.founders.clone(),
+            version: M::VERSION,
+            standing: machine.standing.subscribe(),
+        });
         config.answer = Some(Arc::clone(&handler) as _);
-        let machine = Arc::clone(&application.shared);
-        let node = Arc::new(Box::pin(Node::open(config, application)).await?);
-        handler.connect(&node);
-        let (runtime, thread, listening) = (Handle::current(), None, None);
-        let mut replica =
-            Replica { node, machine, listening, has_tls, timeout, change_timeout, runtime, thread };
-        let joined = async {
-            let (node, mut membership) = (&replica.node, replica.node.membership());
-            if saved.membership.is_some() || is_founder {
-                drop(membership.wait_for(|now| !now.members.is_empty()).await);
-            }
-            let members = membership.borrow().members.clone();
-            check_members(&members, listener.is_some(), has_tls)?;
-            let Some(listener) = listener else { return Ok(()) };
-            replica.listening =
-                Some(node.peer_service().listen(listener, tls).await?.map(drop).boxed().shared());
-            if is_founder && members.len() == 1 {
-                // The other members call at least once per election timeout, and stop a member whose log is new to them.
-                return tokio::time::timeout(2 * election_timeout, node.failed()).await.map_or(Ok(()), Err);
-            }
-            Ok(())
+        let settings = Settings { application_pauses: true, ..config.clone().into() };
+        let node = Arc::new(Node::open_with(settings, MachineApplication::new(Arc::clone(&machine))).await?);
+        handler.node.get_or_init(|| Arc::downgrade(&node));
+        let listening = match listen(&node, &config, listener, tls).await {
+            Ok(listening) => listening,
+            Err(error) => return node.shutdown().await.and(Err(error)),
         };
-        match joined.await {
+        let (metrics, saves) = watch::channel(Default::default());
+        let running =
+            tasks::run(Node::clone(&node), config.clone(), Arc::clone(&machine), metrics, listening);
+        let parts = ReplicaParts {
+            stopped: tokio::spawn(running).map(|ended| ended.map_err(Error::of_task)?).boxed().shared(),
+            gate: Gate::start(Node::clone(&node), &config, machine.standing.subscribe()),
+            runtime: Handle::current(),
+            node,
+            machine,
+            saves,
+            listens,
+            has_tls,
+            timeout,
+            change_timeout,
+        };
+        let replica = Replica { parts: Arc::new(parts), thread: None };
+        match settle_alone(&replica, &config).await {
             Ok(()) => Ok(replica),
             Err(error) => replica.shutdown().await.and(Err(error)),
         }
     }
+}
+
+/// Checks the membership, and serves the other members.
+async fn listen(
+    node: &Node,
+    config: &Config,
+    listener: Option<TcpListener>,
+    tls: Option<tls::Settings>,
+) -> Result<Option<JoinHandle<()>>> {
+    // Entry 1 has the first membership.
+    if node.status().last.is_some_and(|last| last.index > 0) {
+        drop(node.membership().wait_for(|now| !now.members.is_empty()).await);
+    }
+    let mut members = node.newest_membership().members;
+    members.extend(new_url(node, config).map(|url| (config.id, Member { peer_urls: vec![url] })));
+    check_members(&members, listener.is_some(), tls.is_some())?;
+    let Some(listener) = listener else { return Ok(None) };
+    node.peer_service().listen(listener, tls).await.map(Some)
+}
+
+/// The URL to which a sole voter moves. A member with other voters needs their consent, because it may be a copy.
+fn new_url(node: &Node, config: &Config) -> Option<String> {
+    let (membership, urls) = (node.newest_membership(), &config.bootstrap.get(&config.id)?.peer_urls);
+    let known = &membership.members.get(&config.id)?.peer_urls;
+    urls.first().filter(|url| membership.voters.iter().eq([&config.id]) && !known.contains(url)).cloned()
+}
+
+/// The steps of a member without other voters.
+async fn settle_alone<M: Machine>(replica: &Replica<M>, config: &Config) -> Result<()> {
+    if replica.parts.listens
+        && config.bootstrap.contains_key(&config.id)
+        && replica.membership().members.len() == 1
+    {
+        // The other members call at least once per election timeout, and stop a member whose log is new to them.
+        tokio::time::timeout(2 * config.election_timeout, replica.failed()).await.map_or(Ok(()), Err)?;
+    }
+    let Some(url) = new_url(&replica.parts.node, config) else { return Ok(()) };
+    let moved = replica.update_url(config.id, &url).await;
+    moved.map_err(|error| Error::Config(format!("cannot move this member to {url}: {error}")))
 }
 
 fn cannot_start(error: std::io::Error) -> Error {

@@ -1,19 +1,21 @@
 //! Passes a change of the membership from any replica to the leader.
 //!
 //! A request names the wanted result, and the leader takes the steps that are missing. So a request can be repeated
-//! after any failure. A late one undoes nothing, because the id of a removed member is refused.
+//! after any failure. A late one adds no member again, because the id of a removed member is refused.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use prost::Message;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::ReplicaError;
 use super::founders::Founders;
+use super::standing::{MemberReport, Standing};
 use crate::config::Member;
 use crate::dial::RequestHandler;
 use crate::error::{CallError, Error};
@@ -30,12 +32,15 @@ const BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct ChangeRequest {
     #[prost(uint64, required, tag = "1")]
     pub(super) id: u64,
-    /// The URL of a new voter; `None` removes the member.
+    /// The URL of the member; `None` removes the member.
     #[prost(string, optional, tag = "2")]
     pub(super) url: Option<String>,
     /// An earlier attempt may have removed the member.
     #[prost(bool, tag = "3")]
     pub(super) is_repeated: bool,
+    /// The member exists, and only gets the URL.
+    #[prost(bool, tag = "4")]
+    pub(super) is_update: bool,
 }
 
 impl ChangeRequest {
@@ -70,7 +75,12 @@ impl ChangeRequest {
     }
 
     /// Takes the missing steps on the leader.
-    async fn execute(self, node: &Node, election_timeout: Duration) -> Result<(), ReplicaError> {
+    async fn execute(
+        self,
+        node: &Node,
+        election_timeout: Duration,
+        cluster_version: u32,
+    ) -> Result<(), ReplicaError> {
         let waits = |error: ChangeError| ReplicaError::Unfinished(error.to_string());
         let failed = |error| match error {
             ChangeError::Refused(why) => ReplicaError::Refused(why),
@@ -102,10 +112,20 @@ impl ChangeRequest {
                 .map(drop)
                 .map_err(failed);
         };
+        if self.is_update {
+            return match membership.members.iter().find(|(_, member)| member.peer_urls.contains(&url)) {
+                Some((&owner, _)) if owner == id => Ok(()),
+                Some((owner, _)) => refuse(format!("member {owner:x} exists already, at {url}")),
+                None => {
+                    let change = Change::Update { id, member: Member { peer_urls: vec![url] } };
+                    node.change_membership_after(basis, change, Bytes::new()).await.map(drop).map_err(failed)
+                }
+            };
+        }
         for (&other, member) in &membership.members {
             if member.peer_urls.is_empty() {
                 return refuse(format!(
-                    "member {other:x} has no URL; a cluster that grows needs URLs in its `bootstrap`"
+                    "member {other:x} has no URL; give it one with `bootstrap` or `update_url`"
                 ));
             }
             if (other == id) != member.peer_urls.contains(&url) {
@@ -113,37 +133,57 @@ impl ChangeRequest {
             }
         }
         if !membership.members.contains_key(&id) {
-            let change = Change::AddLearner { id, member: Member { peer_urls: vec![url] } };
+            let change = Change::AddLearner { id, member: Member { peer_urls: vec![url.clone()] } };
             node.guard_change(&change).await.map_err(failed)?;
+            // As a learner, a member with older code would stop before it is asked.
+            if cluster_version > 1
+                && let Some(report) = node.call_at(id, &url, election_timeout).await
+            {
+                check_report(id, report, cluster_version)?;
+            }
             node.change_membership_after(basis, change, Bytes::new()).await.map_err(failed)?;
         }
         if !membership.voters.contains(&id) {
-            // An empty request only shows the caller why the new member does not respond.
-            if let Err(error) = node.call(id, Bytes::new(), CALL_TIMEOUT / 2).await {
+            let report = node.call(id, Bytes::new(), CALL_TIMEOUT / 2).await.map_err(|error| {
                 let why = format!("learner {id:x}: {error}");
-                return if why.contains(MISMATCH) { refuse(why) } else { Err(ReplicaError::Unfinished(why)) };
-            }
+                if why.contains(MISMATCH) {
+                    ReplicaError::Refused(why)
+                } else {
+                    ReplicaError::Unfinished(why)
+                }
+            })?;
+            check_report(id, report, cluster_version)?;
             node.change_membership(Change::Promote { id }, Bytes::new()).await.map_err(waits)?;
         }
         Ok(())
     }
 }
 
-pub(super) struct ChangeHandler {
-    /// The node owns its handler, and must stop with the last handle of the application.
-    node: OnceLock<Weak<Node>>,
-    election_timeout: Duration,
-    founders: Founders,
+/// Finds the reason why a new member cannot catch up.
+fn check_report(id: u64, report: Bytes, cluster_version: u32) -> Result<(), ReplicaError> {
+    let MemberReport { version, missing_bytes, .. } = MemberReport::decode(report).unwrap_or_default();
+    if version < cluster_version {
+        return Err(ReplicaError::Refused(format!(
+            "member {id:x} runs version {version} of the machine, but the cluster needs version {cluster_version}"
+        )));
+    }
+    if missing_bytes > 0 {
+        let mib = missing_bytes.div_ceil(1 << 20);
+        return Err(ReplicaError::Unfinished(format!(
+            "learner {id:x} needs {mib} MiB more disk space for the state"
+        )));
+    }
+    Ok(())
 }
 
-impl ChangeHandler {
-    pub(super) fn new(election_timeout: Duration, founders: Founders) -> Self {
-        Self { node: OnceLock::new(), election_timeout, founders }
-    }
-
-    pub(super) fn connect(&self, node: &Arc<Node>) {
-        self.node.get_or_init(|| Arc::downgrade(node));
-    }
+/// Also responds to an empty request with a [`MemberReport`].
+pub(super) struct ChangeHandler {
+    /// The node owns its handler, and must stop with the last handle of the application.
+    pub(super) node: OnceLock<Weak<Node>>,
+    pub(super) election_timeout: Duration,
+    pub(super) founders: Founders,
+    pub(super) version: u32,
+    pub(super) standing: watch::Receiver<Standing>,
 }
 
 impl RequestHandler for ChangeHandler {
@@ -157,13 +197,18 @@ impl RequestHandler for ChangeHandler {
 
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (node, election_timeout) = (self.node.get().and_then(Weak::upgrade), self.election_timeout);
+        let (standing, version) = (self.standing.clone(), self.version);
         async move {
             if request.is_empty() {
-                return Ok(request);
+                let missing_bytes = node.map_or(0, |node| node.snapshot_missing_bytes());
+                return Ok(standing.borrow().report(version, missing_bytes).encode_to_vec().into());
             }
             let request = ChangeRequest::decode(request).map_err(|error| error.to_string())?;
             let Some(node) = node else { return Ok("the leader has stopped".into()) };
-            match request.execute(&node, election_timeout).await {
+            let Standing { is_founded: true, cluster_version, .. } = *standing.borrow() else {
+                return Ok("the first voters have not agreed on the initial state".into());
+            };
+            match request.execute(&node, election_timeout, cluster_version).await {
                 Ok(()) => Ok(Bytes::new()),
                 Err(ReplicaError::Unfinished(obstacle)) => Ok(obstacle.into()),
                 Err(error) => Err(error.to_string()),

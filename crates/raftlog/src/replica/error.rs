@@ -28,12 +28,34 @@ pub enum ReplicaError {
     /// The member has stopped. [`Replica::shutdown`](crate::Replica::shutdown) returns the reason.
     #[error("the member has stopped")]
     Stopped,
+    /// The command was not proposed, because a member may not know it. Repeat it after the upgrade.
+    #[error(
+        "the command needs version {needed} of the machine (see `Machine::command_version`), but the members \
+         {outdated:x?} run an older one or do not respond"
+    )]
+    #[non_exhaustive]
+    NeedsVersion {
+        /// The [version of the command](crate::Machine::command_version).
+        needed: u32,
+        /// The members that must be upgraded or removed.
+        outdated: Vec<u64>,
+    },
+    /// The file of a backup could not be written. The member runs on.
+    #[error("cannot write the backup {0}")]
+    Backup(String),
 }
 
 impl ReplicaError {
     /// Whether the command may have been applied, or may still be. A retry could then apply it a second time.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {
-        !matches!(self, Self::NoLeader | Self::Overloaded | Self::Refused(_))
+        !matches!(
+            self,
+            Self::NoLeader
+                | Self::Overloaded
+                | Self::Refused(_)
+                | Self::NeedsVersion { .. }
+                | Self::Backup(_)
+        )
     }
 }

@@ -1,39 +1,39 @@
-//! Runs a [`Machine`] as an [`Application`].
-//!
-//! An entry is a random tag and a command. The tag leads the result to the caller that waits for it.
+//! The interface of a state in memory.
 
-use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use bytes::Bytes;
-use host::Host;
-use tokio::sync::RwLock;
-
-use super::founders::Founders;
-use super::state_file;
-use crate::application::{Application, ApplicationError, Applied, Entry, LogId};
-use crate::config::Member;
-use crate::error::{Error, Result};
 
 /// A state in memory that a [`Replica`](crate::Replica) replicates.
 ///
-/// The methods run on a thread of the replica, so they may block. A panic stops the member.
+/// The methods with a state run on threads of the replica, so they may block. A panic stops the member.
+///
+/// # Upgrades
+///
+/// Raise [`VERSION`](Self::VERSION) with each change of `apply` or `save`. The *cluster version* is part of the replicated
+/// state. It rises when all members run a newer version, and never falls. A member with older code stops before that entry.
+///
+/// | the new version | implement |
+/// |---|---|
+/// | still takes old commands during the upgrade | [`command_version`](Self::command_version) |
+/// | applies the same bytes differently | [`apply_as`](Self::apply_as) |
+/// | saves the old format | [`state_version`](Self::state_version) |
+/// | saves a new format | [`load_as`](Self::load_as) |
 pub trait Machine: Sized + Send + Sync + 'static {
     /// The result of a command.
     type Output: Send + 'static;
+
+    /// The version of this code, from 1 on.
+    const VERSION: u32 = 1;
 
     /// Applies a command. The new state must depend only on the old state and the command: not on clocks, random numbers
     /// or the order of a hash map. Report an invalid command in the result, because a panic would stop all members.
     fn apply(&mut self, command: &[u8]) -> Self::Output;
 
-    /// Writes the whole state. Commands wait meanwhile.
+    /// Writes the whole state. Equal states may give different bytes. Without [`snapshot`](Self::snapshot), the commands and
+    /// linearizable reads of this member wait meanwhile.
     ///
     /// # Errors
     ///
-    /// An error stops the member.
+    /// An error stops the member, unless the disk is full or the call is for a backup.
     fn save(&self, to: &mut dyn Write) -> io::Result<()>;
 
     /// Reads what [`save`](Self::save) has written on this member or another one. The replica has verified a checksum.
@@ -42,146 +42,54 @@ pub trait Machine: Sized + Send + Sync + 'static {
     ///
     /// An error stops the member.
     fn load(from: &mut dyn Read) -> io::Result<Self>;
-}
 
-/// The number of the replica, and the number of its command.
-type CommandTag = [u8; 16];
-
-/// What the apply thread shares with the callers.
-pub(super) struct SharedMachine<M: Machine> {
-    /// `None` after a panic, which may have left half a command.
-    machine: RwLock<Option<M>>,
-    outputs: Mutex<Outputs<M::Output>>,
-}
-
-struct Outputs<T> {
-    next_tag: u128,
-    awaited: BTreeMap<CommandTag, Option<T>>,
-}
-
-/// The place for the result of a command. Dropping it frees the place.
-pub(super) struct Ticket<M: Machine> {
-    shared: Arc<SharedMachine<M>>,
-    tag: CommandTag,
-}
-
-impl<M: Machine> SharedMachine<M> {
-    fn outputs(&self) -> MutexGuard<'_, Outputs<M::Output>> {
-        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns a copy of the state, which the replica saves while commands go on. Later commands must not change the copy.
+    /// Commands wait for this call, so share large parts, for example with `Arc::make_mut`.
+    fn snapshot(&self) -> Option<Self> {
+        None
     }
 
-    /// Returns the entry for a command.
-    pub(super) fn register(self: &Arc<Self>, command: &[u8]) -> (Bytes, Ticket<M>) {
-        let mut outputs = self.outputs();
-        let tag = outputs.next_tag.to_be_bytes();
-        outputs.next_tag += 1;
-        outputs.awaited.insert(tag, None);
-        drop(outputs);
-        ([&tag[..], command].concat().into(), Ticket { shared: Arc::clone(self), tag })
+    /// The oldest version that knows a command. [`Replica::propose`](crate::Replica::propose) refuses the command until the
+    /// cluster has that version. By default an upgraded member refuses all commands until the others are upgraded.
+    fn command_version(command: &[u8]) -> u32 {
+        let _ = command;
+        Self::VERSION
     }
 
-    pub(super) async fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
-        self.machine.read().await.as_ref().map(read)
+    /// Applies a command as the code of `cluster_version` does. The replica calls only this method, and all members pass
+    /// the same version for an entry.
+    ///
+    /// Implement it if a command gets another effect, or if an old member may propose a new command that it takes for
+    /// invalid. That happens if a service passes on the bytes of its clients unchecked.
+    fn apply_as(&mut self, cluster_version: u32, command: &[u8]) -> Self::Output {
+        let _ = cluster_version;
+        self.apply(command)
+    }
+
+    /// The oldest version that loads what [`save`](Self::save) writes now. Older code refuses the file: it cannot be rolled
+    /// back to, and an old member stops if it needs a snapshot from this one.
+    fn state_version(&self) -> u32 {
+        Self::VERSION
+    }
+
+    /// Reads a state that was saved with this [`state_version`](Self::state_version). The replica calls only this method.
+    ///
+    /// # Errors
+    ///
+    /// An error stops the member.
+    fn load_as(state_version: u32, from: &mut dyn Read) -> io::Result<Self> {
+        let _ = state_version;
+        Self::load(from)
     }
 }
 
-impl<M: Machine> Ticket<M> {
-    pub(super) fn output(self) -> Option<M::Output> {
-        self.shared.outputs().awaited.get_mut(&self.tag)?.take()
+/// Refuses data that needs newer code.
+pub(super) fn check_version<M: Machine>(what: &str, needed: u32) -> io::Result<()> {
+    if needed <= M::VERSION {
+        return Ok(());
     }
-}
-
-impl<M: Machine> Drop for Ticket<M> {
-    fn drop(&mut self) {
-        self.shared.outputs().awaited.remove(&self.tag);
-    }
-}
-
-pub(super) struct MachineApplication<M: Machine> {
-    pub(super) shared: Arc<SharedMachine<M>>,
-    pub(super) founders: Founders,
-    dir: PathBuf,
-    applied: Applied,
-    _lock: File,
-}
-
-const PANICKED: &str = "the machine has panicked";
-
-impl<M: Machine> MachineApplication<M> {
-    pub(super) fn open(dir: PathBuf, initial: M) -> Result<Self> {
-        let (lock, founders) = (state_file::lock(&dir)?, Founders::default());
-        let saved = Self::load(&dir, &founders);
-        let saved = saved.map_err(|error| Error::Application {
-            operation: "loading the machine",
-            source: Arc::new(error),
-        })?;
-        let (applied, machine) = saved.unwrap_or((Applied::default(), initial));
-        let outputs = Outputs { next_tag: u128::from(Host::REAL.random()) << 64, awaited: BTreeMap::new() };
-        let shared = SharedMachine { machine: RwLock::new(Some(machine)), outputs: Mutex::new(outputs) };
-        Ok(Self { shared: Arc::new(shared), founders, dir, applied, _lock: lock })
-    }
-
-    /// Saves the initial state as entry 0 of a new cluster. Added members then get it in a snapshot.
-    pub(super) fn found(&mut self, voters: &BTreeMap<u64, Member>) -> Result<()> {
-        self.founders.learn(Founders::checksum(voters));
-        self.applied.last = Some(LogId { term: 1, index: 0 });
-        self.save(&self.dir)
-            .map_err(|error| Error::Application { operation: "saving the machine", source: error.into() })
-    }
-
-    fn load(dir: &Path, founders: &Founders) -> io::Result<Option<(Applied, M)>> {
-        state_file::read(dir, |mut from| {
-            founders.learn(state_file::array(&mut from)?);
-            M::load(from)
-        })
-    }
-
-    fn save(&self, dir: &Path) -> Result<(), ApplicationError> {
-        // Only this thread takes the lock for writing.
-        let machine = self.shared.machine.try_read()?;
-        let machine = machine.as_ref().ok_or(PANICKED)?;
-        Ok(state_file::write(dir, &self.applied, |to| {
-            to.write_all(&self.founders.get()).and_then(|()| machine.save(to))
-        })?)
-    }
-}
-
-impl<M: Machine> Application for MachineApplication<M> {
-    fn applied(&self) -> Applied {
-        self.applied.clone()
-    }
-
-    fn apply(&mut self, batch: &[Entry]) -> Result<(), ApplicationError> {
-        let mut place = self.shared.machine.blocking_write();
-        let mut machine = place.take().ok_or(PANICKED)?;
-        for entry in batch {
-            if !entry.data.is_empty() {
-                let (tag, command): (&CommandTag, _) =
-                    entry.data.split_first_chunk().ok_or("the entry was not proposed by a replica")?;
-                let output = machine.apply(command);
-                if let Some(awaited) = self.shared.outputs().awaited.get_mut(tag) {
-                    *awaited = Some(output);
-                }
-            }
-            self.applied.advance(entry);
-        }
-        *place = Some(machine);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> Result<Applied, ApplicationError> {
-        self.save(&self.dir).map(|()| self.applied())
-    }
-
-    fn snapshot(&mut self, dir: &Path) -> Result<(), ApplicationError> {
-        self.save(dir)
-    }
-
-    fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
-        let (applied, machine) =
-            Self::load(dir, &self.founders)?.ok_or("the snapshot was not written by a replica")?;
-        *self.shared.machine.blocking_write() = Some(machine);
-        self.applied = applied;
-        self.flush()
-    }
+    Err(io::Error::other(format!(
+        "{what} needs version {needed} of the machine, but this program has version {}: upgrade the program",
+        M::VERSION
+    )))
 }

@@ -1,90 +1,98 @@
-//! The file in which a replica saves its machine.
+//! The format of a saved machine and of a backup.
 //!
 //! ```text
-//! "machine2" │ length: u64 │ applied position │ checksum of the founders: u32 │ what the machine has written │ CRC-32C of all that: u32
+//! "machine3" │ length: u64 │ applied position │ checksum of the founders: u32 │ cluster version: u32 │ state version: u32 │
+//! what the machine has written │ CRC-32C of all that: u32
 //! ```
+//!
+//! While both versions are 1, the file omits them and begins with "machine2". Version 0.1.1 of this crate reads that.
 
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use crc32c::Crc32cWriter;
 
 use crate::application::Applied;
-use crate::error::Error;
 
-const NAME: &str = "raftlog-machine";
-const FORMAT: [u8; 8] = *b"machine2";
+const UNVERSIONED: [u8; 8] = *b"machine2";
+const VERSIONED: [u8; 8] = *b"machine3";
+const BUFFER_BYTES: usize = 64 << 10;
 
-/// Creates and locks `dir`. The file is read, and first written, before the log takes its own lock.
-pub(super) fn lock(dir: &Path) -> Result<File, Error> {
-    let path = || dir.to_owned();
-    let failed =
-        |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
-    durable::create_dirs(dir, 0o700).map_err(failed)?;
-    let file = File::open(dir).map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Error::Locked { path: path() }),
-        Err(TryLockError::Error(error)) => Err(failed(error)),
-    }
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StateHeader {
+    pub(super) applied: Applied,
+    pub(super) founders: [u8; 4],
+    pub(super) cluster_version: u32,
+    pub(super) state_version: u32,
 }
 
-/// Replaces the file in `dir` atomically and durably.
-pub(super) fn write(
-    dir: &Path,
-    applied: &Applied,
+pub(crate) struct StateFile<T> {
+    pub(crate) header: StateHeader,
+    pub(super) content: T,
+    pub(super) checksum: u32,
+}
+
+/// Returns the checksum.
+pub(crate) fn encode(
+    to: &mut dyn Write,
+    header: &StateHeader,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<()> {
-    let path = dir.join(NAME);
-    let temporary = path.with_extension("tmp");
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    let (mut to, applied) = (BufWriter::new(Crc32cWriter::new(&file)), applied.to_bytes());
-    to.write_all(&[&FORMAT[..], &(applied.len() as u64).to_be_bytes(), &applied].concat())?;
+) -> io::Result<u32> {
+    let (mut to, applied) =
+        (BufWriter::with_capacity(BUFFER_BYTES, Crc32cWriter::new(to)), header.applied.to_bytes());
+    let (format, versions) = match [header.cluster_version, header.state_version] {
+        [1, 1] => (UNVERSIONED, Vec::new()),
+        versions => (VERSIONED, versions.map(u32::to_be_bytes).concat()),
+    };
+    let length = (applied.len() as u64).to_be_bytes();
+    to.write_all(&[&format[..], &length, &applied, &header.founders, &versions].concat())?;
     save(&mut to)?;
     to.flush()?;
-    (&file).write_all(&to.get_ref().crc32c().to_be_bytes())?;
-    durable::publish(&file, &temporary, &path)
+    let checksum = to.get_ref().crc32c();
+    to.get_mut().write_all(&checksum.to_be_bytes()).map(|()| checksum)
 }
 
-/// Reads the file in `dir`, if there is one.
-pub(super) fn read<M>(
-    dir: &Path,
-    load: impl FnOnce(&mut dyn Read) -> io::Result<M>,
-) -> io::Result<Option<(Applied, M)>> {
-    let path = dir.join(NAME);
-    let decoded = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        // A killed process may not have synced the name, and the log is purged up to this state.
-        file => durable::sync_name(&path).and(file).and_then(|file| decode(BufReader::new(file), load)),
-    };
-    decoded.map(Some).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+pub(super) fn read<T>(
+    path: &Path,
+    load: impl FnOnce(&StateHeader, &mut dyn Read) -> io::Result<T>,
+) -> io::Result<StateFile<T>> {
+    let decoded =
+        File::open(path).and_then(|file| decode(BufReader::with_capacity(BUFFER_BYTES, file), load));
+    decoded.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 
-pub(crate) fn decode<M>(
+pub(crate) fn decode<T>(
     mut file: impl Read + Seek,
-    load: impl FnOnce(&mut dyn Read) -> io::Result<M>,
-) -> io::Result<(Applied, M)> {
+    load: impl FnOnce(&StateHeader, &mut dyn Read) -> io::Result<T>,
+) -> io::Result<StateFile<T>> {
     let invalid = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
-    let (length, mut checksum) =
-        (file.seek(SeekFrom::End(0))?.saturating_sub(4), Crc32cWriter::new(io::sink()));
+    let mut format = Vec::new();
+    file.by_ref().take(8).read_to_end(&mut format)?;
+    if format != UNVERSIONED && format != VERSIONED {
+        return invalid(
+            "the file has an unknown format: it is no saved machine, is damaged, or needs a newer library",
+        );
+    }
+    let (length, mut summed) = (file.seek(SeekFrom::End(-4))?, Crc32cWriter::new(io::sink()));
     file.rewind()?;
-    io::copy(&mut file.by_ref().take(length), &mut checksum)?;
-    if array(&mut file)? != checksum.crc32c().to_be_bytes() {
+    io::copy(&mut file.by_ref().take(length), &mut summed)?;
+    let checksum = u32::from_be_bytes(array(&mut file)?);
+    if checksum != summed.crc32c() {
         return invalid("the file is damaged: its checksum is wrong");
     }
     file.rewind()?;
-    let (mut content, mut applied) = (file.take(length), Vec::new());
-    if array(&mut content)? != FORMAT {
-        return invalid("the file has an unknown format");
-    }
-    let length = u64::from_be_bytes(array(&mut content)?);
-    content.by_ref().take(length).read_to_end(&mut applied)?;
-    Ok((Applied::from_bytes(&applied)?, load(&mut content)?))
+    let (mut rest, mut applied) = (file.take(length), Vec::new());
+    let has_versions = array(&mut rest)? == VERSIONED;
+    let length = u64::from_be_bytes(array(&mut rest)?);
+    rest.by_ref().take(length).read_to_end(&mut applied)?;
+    let (applied, founders) = (Applied::from_bytes(&applied)?, array(&mut rest)?);
+    let mut version = || if has_versions { array(&mut rest).map(u32::from_be_bytes) } else { Ok(1) };
+    let header = StateHeader { applied, founders, cluster_version: version()?, state_version: version()? };
+    Ok(StateFile { content: load(&header, &mut rest)?, header, checksum })
 }
 
-pub(super) fn array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
+fn array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     from.read_exact(&mut bytes).map(|()| bytes)
 }
@@ -95,15 +103,22 @@ mod tests {
 
     #[test]
     fn every_damaged_or_cut_file_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        write(dir.path(), &Applied::default(), |to| to.write_all(b"state")).unwrap();
-        let file = std::fs::read(dir.path().join(NAME)).unwrap();
-        let decode = |bytes: &[u8]| decode(io::Cursor::new(bytes), |from| io::read_to_string(from));
-        assert_eq!(decode(&file).unwrap(), (Applied::default(), "state".to_owned()));
-        for at in 0..file.len() {
-            let mut damaged = file.clone();
-            damaged[at] ^= 1;
-            assert!(decode(&damaged).is_err() && decode(&file[..at]).is_err(), "byte {at}");
+        for (cluster_version, state_version, format) in
+            [(1, 1, "machine2"), (1, 2, "machine3"), (3, 1, "machine3")]
+        {
+            let header =
+                StateHeader { applied: Applied::default(), founders: [7; 4], cluster_version, state_version };
+            let mut file = Vec::new();
+            let checksum = encode(&mut file, &header, |to| to.write_all(b"state")).unwrap();
+            assert!(file.starts_with(format.as_bytes()));
+            let decode = |bytes: &[u8]| decode(io::Cursor::new(bytes), |_, from| io::read_to_string(from));
+            let decoded = decode(&file).unwrap();
+            assert_eq!((decoded.header, &*decoded.content, decoded.checksum), (header, "state", checksum));
+            for at in 0..file.len() {
+                let mut damaged = file.clone();
+                damaged[at] ^= 1;
+                assert!(decode(&damaged).is_err() && decode(&file[..at]).is_err(), "byte {at}");
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
@@ -126,25 +127,36 @@ fn failure(error: &ClientWriteError<TypeConfig>) -> ProposeError {
 /// of the limit.
 pub(crate) struct Responder<T> {
     outcome: Outcome<T>,
-    share: Share,
+    share: Option<Share>,
 }
 
 enum Outcome<T> {
     Notify(oneshot::Sender<T>),
     Call(Box<dyn FnOnce(T) + Send>),
+    /// The first sender gets the position at the commit. The second one gets an earlier failure.
+    Commit(Option<oneshot::Sender<LogId>>, oneshot::Sender<T>),
 }
 
 impl<T> openraft::raft::responder::Responder<TypeConfig, T> for Responder<T>
 where
     T: Send + 'static,
 {
+    fn on_commit(&mut self, log_id: types::RaftLogId) {
+        if let Outcome::Commit(committed, _) = &mut self.outcome
+            && let Some(committed) = committed.take()
+        {
+            self.share = None;
+            committed.send(types::from_raft(&log_id)).ok();
+        }
+    }
+
     fn on_complete(self, result: T) {
         // Release the share first: the proposer may propose again at once, and needs the room.
         let Self { outcome, share } = self;
         drop(share);
         match outcome {
             // Sending fails if the proposer no longer waits.
-            Outcome::Notify(sender) => drop(sender.send(result)),
+            Outcome::Notify(sender) | Outcome::Commit(_, sender) => drop(sender.send(result)),
             Outcome::Call(callback) => callback(result),
         }
     }
@@ -153,11 +165,18 @@ where
 impl<T> Responder<T> {
     pub(crate) fn notify(share: Share) -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { outcome: Outcome::Notify(sender), share }, receiver)
+        (Self { outcome: Outcome::Notify(sender), share: Some(share) }, receiver)
     }
 }
 
 impl Responder<ClientWriteResult<TypeConfig>> {
+    /// The proposal resolves, and releases its share, when the entry is committed.
+    pub(crate) fn until_commit(share: Share) -> (Self, Proposal) {
+        let ((commit, committed), (complete, completed)) = (oneshot::channel(), oneshot::channel());
+        let proposal = Proposal::routed(committed.or_else(|_| Proposal::waiting(completed)));
+        (Self { outcome: Outcome::Commit(Some(commit), complete), share: Some(share) }, proposal)
+    }
+
     /// Calls `callback` only if the proposal fails.
     pub(crate) fn on_failure(share: Share, callback: impl FnOnce(ProposeError) + Send + 'static) -> Self {
         let mut armed = Armed(Some(callback));
@@ -165,7 +184,7 @@ impl Responder<ClientWriteResult<TypeConfig>> {
             Ok(_) => drop(armed.0.take()),
             Err(error) => armed.fire(failure(&error)),
         };
-        Self { outcome: Outcome::Call(Box::new(callback)), share }
+        Self { outcome: Outcome::Call(Box::new(callback)), share: Some(share) }
     }
 }
 

@@ -47,6 +47,9 @@ pub(crate) struct Proposer {
     pub(crate) runtime: Handle,
     /// How long a proposal waits for a leader.
     pub(crate) leader_timeout: Duration,
+    /// Whether a forwarded proposal gets its response before this member has applied it. That is safe: a committed entry
+    /// is final, the sender waits for its own application, and a read index is at least the commit position.
+    pub(crate) responds_at_commit: bool,
 }
 
 impl Proposer {
@@ -65,6 +68,18 @@ impl Proposer {
             Ok(()) => Proposal::waiting(outcome),
             Err(error) => Proposal::refused(error),
         }
+    }
+
+    /// Like [`propose_here`](Self::propose_here), for the entry of another member.
+    fn propose_forwarded(&self, data: Bytes) -> Proposal {
+        if !self.responds_at_commit {
+            return self.propose_here(data);
+        }
+        let proposed = self.pending.take(data.len()).and_then(|share| {
+            let (responder, proposal) = Responder::until_commit(share);
+            self.send(data, responder).map(|()| proposal)
+        });
+        proposed.unwrap_or_else(Proposal::refused)
     }
 
     /// Proposes an entry; see [`Node::submit_awaited`](crate::Node::submit_awaited).
@@ -185,8 +200,8 @@ impl Proposer {
             // If a caller still waits, the sender retries.
             return ProposeResponse { not_leader: true, ..ProposeResponse::default() };
         }
-        let first = self.propose_here(request.data);
-        let proposals: Vec<_> = request.more.into_iter().map(|data| self.propose_here(data)).collect();
+        let first = self.propose_forwarded(request.data);
+        let proposals: Vec<_> = request.more.into_iter().map(|data| self.propose_forwarded(data)).collect();
         let mut response = Self::response(first.await);
         for proposal in proposals {
             response.more.push(Self::response(proposal.await));

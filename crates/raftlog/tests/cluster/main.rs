@@ -12,7 +12,6 @@ mod elections;
 mod membership;
 mod peers;
 mod proposals;
-mod replicas;
 mod snapshots;
 mod tunnels;
 

@@ -1,4 +1,4 @@
-//! Replicas, with real ports. The kills and lost disks are in the crate `e2e`.
+//! Starts, commands, changes of the membership and stops.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use raftlog::{Config, Error, Machine, Replica, ReplicaBuilder, ReplicaError};
 use tokio::net::TcpListener;
 
-use crate::{TIMEOUT, soon};
+use crate::{ReplicaPort, TIMEOUT, soon};
 
 #[derive(Default)]
 struct Tape(Vec<u8>);
@@ -96,24 +96,11 @@ async fn a_single_replica_takes_commands_at_once_and_hides_the_state_after_a_pan
     replica.shutdown().await.unwrap_err();
 }
 
-/// A port that stays taken while its member restarts.
-struct ReplicaPort(std::net::TcpListener);
-
 impl ReplicaPort {
-    fn new() -> Self {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        Self(listener)
-    }
-
-    fn url(&self) -> String {
-        format!("http://{}", self.0.local_addr().unwrap())
-    }
-
     fn member(&self, id: u64, dir: &Path, election_timeout: Duration) -> ReplicaBuilder<Tape> {
         let config = Config::new(id, 7, dir.join(id.to_string()));
         Replica::builder(Config { proposal_timeout: TIMEOUT, election_timeout, ..config })
-            .listen(TcpListener::from_std(self.0.try_clone().unwrap()).unwrap())
+            .listen(self.listener())
     }
 }
 

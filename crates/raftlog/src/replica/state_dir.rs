@@ -1,0 +1,139 @@
+//! The place of the saved machine in the directory of a member.
+//!
+//! The file is never changed, only replaced by one with a later position. So the log may be purged up to any position
+//! that was read here, and a hard link is a complete snapshot.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::partial_file::PartialFile;
+use crate::application::Applied;
+use crate::error::Error;
+
+pub(super) const NAME: &str = "raftlog-machine";
+const SAVING: &str = "raftlog-machine.tmp";
+const INSTALLING: &str = "raftlog-machine.new";
+
+pub(super) struct StateDir {
+    dir: PathBuf,
+    /// The lock of the directory, until it is closed. A save holds the mutex.
+    lock: Mutex<Option<File>>,
+    /// The position of the file.
+    saved: Mutex<Applied>,
+}
+
+impl StateDir {
+    /// Creates and locks `dir`. The file is read, and first written, before the log takes its own lock.
+    pub(super) fn lock(dir: &Path) -> Result<Self, Error> {
+        let path = || dir.to_owned();
+        let failed =
+            |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
+        durable::create_dirs(dir, 0o700).map_err(failed)?;
+        let file = File::open(dir).map_err(failed)?;
+        file.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => Error::Locked { path: path() },
+            TryLockError::Error(error) => failed(error),
+        })?;
+        // A killed process may not have synced the name, and the log is purged up to this state.
+        file.sync_all().map_err(failed)?;
+        Ok(Self { dir: path(), lock: Mutex::new(Some(file)), saved: Mutex::default() })
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        self.dir.join(NAME)
+    }
+
+    /// Whether `path` names the saved machine.
+    pub(super) fn has(&self, path: &Path) -> bool {
+        path.canonicalize().is_ok_and(|path| self.path().canonicalize().is_ok_and(|own| own == path))
+    }
+
+    fn position(&self) -> MutexGuard<'_, Applied> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn saved(&self) -> Applied {
+        self.position().clone()
+    }
+
+    /// Records the position of the loaded file, and deletes the remains of interrupted writes, which may fill the disk.
+    pub(super) fn loaded(&self, applied: Applied) {
+        *self.position() = applied;
+        for name in [SAVING, INSTALLING] {
+            fs::remove_file(self.dir.join(name)).ok();
+        }
+    }
+
+    /// Replaces the file. `write` returns the position of what it has written.
+    pub(super) fn save(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<Applied>) -> io::Result<()> {
+        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        lock.as_ref().ok_or_else(|| io::Error::other("the member has stopped"))?;
+        let mut file = PartialFile::create(self.dir.join(SAVING))?;
+        let applied = file.fill(write)?;
+        self.replace(file.path(), &applied)
+    }
+
+    /// Replaces the file with a received one, which is synced.
+    pub(super) fn install(&self, received: &Path, applied: &Applied) -> io::Result<()> {
+        fs::set_permissions(received, Permissions::from_mode(0o600)).ok();
+        match self.replace(received, applied) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                let mut copy = PartialFile::create(self.dir.join(INSTALLING))?;
+                copy.fill(|to| io::copy(&mut File::open(received)?, to))?;
+                self.replace(copy.path(), applied)
+            }
+            replaced => replaced,
+        }
+    }
+
+    fn replace(&self, complete: &Path, applied: &Applied) -> io::Result<()> {
+        // Freeing a large file takes long. With this handle it happens after the mutex is released.
+        let _replaced = File::open(self.path());
+        let mut saved = self.position();
+        // A snapshot may have been installed during a save.
+        if applied.last > saved.last {
+            fs::rename(complete, self.path())?;
+            durable::sync_name(&self.path())?;
+            saved.clone_from(applied);
+        }
+        Ok(())
+    }
+
+    /// Puts the file into `dir`, and returns its position.
+    pub(super) fn link_into(&self, dir: &Path) -> io::Result<Applied> {
+        let (saved, link) = (self.position(), dir.join(NAME));
+        fs::hard_link(self.path(), &link).or_else(|_| fs::copy(self.path(), &link).map(drop))?;
+        Ok(saved.clone())
+    }
+
+    /// Waits for a save in flight, and unlocks the directory.
+    pub(super) fn close(&self) {
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::application::LogId;
+
+    #[test]
+    fn a_save_does_not_replace_a_snapshot_that_was_installed_meanwhile() {
+        let at = |index| Applied { last: Some(LogId { term: 1, index }), membership: None };
+        for (saved, winner) in [(5, "received"), (12, "saved")] {
+            let dir = tempfile::tempdir().unwrap();
+            let (state_dir, received) = (StateDir::lock(dir.path()).unwrap(), dir.path().join("received"));
+            fs::write(&received, "received").unwrap();
+            let write = |to: &mut dyn Write| {
+                state_dir.install(&received, &at(9))?;
+                to.write_all(b"saved").map(|()| at(saved))
+            };
+            state_dir.save(write).unwrap();
+            assert_eq!(fs::read_to_string(state_dir.path()).unwrap(), winner);
+            assert_eq!((state_dir.saved(), fs::read_dir(dir.path()).unwrap().count()), (at(saved.max(9)), 1));
+        }
+    }
+}

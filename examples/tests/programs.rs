@@ -47,11 +47,12 @@ fn raft_alone_restores_its_list_from_the_log() {
 #[test]
 fn durable_store_gives_the_job_to_one_worker_until_its_lease_ends() {
     let expected = r#"ada: Ok(())
-ben: Err(Aborted("the job is taken"))
-at first: Some(b"waiting")
-Put b"job/1/owner" b"ada"
-Put b"job/1" b"running"
-Delete b"job/1/owner" b""
+ben: Err("the job is taken")
+at first: b"waiting"
+3: Put b"job/1/owner" b"ada"
+3: Put b"job/1" b"running"
+4: Delete b"job/1/owner" b""
+keys: 1
 "#;
     assert_eq!(printed("durable_store", &[], ""), expected);
 }

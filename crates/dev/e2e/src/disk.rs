@@ -23,11 +23,11 @@ pub struct SmallDisk {
 
 impl SmallDisk {
     /// Creates a disk of this size, which is mounted at `directory` for programs that are started with
-    /// [`inside`](Self::inside).
+    /// `inside`.
     ///
     /// # Panics
     /// If mounting is not permitted.
-    pub(crate) fn new(directory: &Path, bytes: u64) -> Self {
+    pub fn new(directory: &Path, bytes: u64) -> Self {
         let script = format!("mount -t tmpfs -o size={bytes} tmpfs \"$1\" && echo mounted && exec cat");
         let mut holder = Command::new("unshare")
             .args(["--map-root-user", "--mount", "sh", "-c", &script, "sh"])
@@ -56,7 +56,8 @@ impl SmallDisk {
     /// # Panics
     /// On any other error than a full disk.
     pub fn fill(&self) {
-        let mut ballast = File::create(self.ballast()).expect("the disk is there");
+        let mut ballast =
+            File::options().append(true).create(true).open(self.ballast()).expect("the disk is there");
         for piece in [1 << 20, 4096, 1] {
             let bytes = vec![0; piece];
             let full = loop {
@@ -88,10 +89,14 @@ impl SmallDisk {
         fs::remove_file(self.ballast()).expect("it was filled");
     }
 
-    /// The path of the ballast file as seen from outside the namespace.
     fn ballast(&self) -> PathBuf {
+        self.path().join("ballast")
+    }
+
+    /// The path of the disk as seen from outside the namespace.
+    pub fn path(&self) -> PathBuf {
         let directory = self.directory.strip_prefix("/").expect("an absolute path");
-        PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(directory).join("ballast")
+        PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(directory)
     }
 }
 

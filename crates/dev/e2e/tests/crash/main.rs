@@ -4,9 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
 mod damage;
+mod db_disk;
 mod disk;
 mod embedded;
 mod power;
+mod replica_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -12,7 +12,7 @@ mod machine;
 mod machine_application;
 mod origin;
 mod outputs;
-mod partial_file;
+mod paced_writer;
 pub(crate) mod replica_entry;
 mod saver;
 mod shared_machine;

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, RwLock, watch};
 use super::founders::Founders;
 use super::machine::{Machine, check_version};
 use super::outputs::Outputs;
-use super::partial_file::PartialFile;
+use super::paced_writer::fill;
 use super::standing::Standing;
 use super::state_dir::StateDir;
 use super::state_file::{self, StateFile, StateHeader};
@@ -118,15 +118,9 @@ impl<M: Machine> SharedMachine<M> {
         if self.dir.has(path) {
             return Err(io::Error::other("the member keeps its own state in this file"));
         }
-        if path.metadata().is_ok_and(|found| !found.is_file()) {
-            return Err(io::Error::other("the path is not that of a regular file"));
-        }
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".part");
-        let mut file = PartialFile::create(temporary.into())?;
-        let applied = file.fill(|to| self.write(to))?;
-        std::fs::rename(file.path(), path)?;
-        durable::sync_name(path).map(|()| applied)
+        let file = durable::PartialFile::beside(path)?;
+        let applied = fill(&file, |to| self.write(to))?;
+        file.publish(path).map(|()| applied)
     }
 
     /// Writes the state from a snapshot if the machine makes one, and returns its position.

@@ -9,7 +9,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::partial_file::PartialFile;
+use durable::PartialFile;
+
+use super::paced_writer::fill;
 use crate::application::Applied;
 use crate::error::Error;
 
@@ -71,8 +73,8 @@ impl StateDir {
     pub(super) fn save(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<Applied>) -> io::Result<()> {
         let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         lock.as_ref().ok_or_else(|| io::Error::other("the member has stopped"))?;
-        let mut file = PartialFile::create(self.dir.join(SAVING))?;
-        let applied = file.fill(write)?;
+        let file = PartialFile::create(self.dir.join(SAVING))?;
+        let applied = fill(&file, write)?;
         self.replace(file.path(), &applied)
     }
 
@@ -81,8 +83,8 @@ impl StateDir {
         fs::set_permissions(received, Permissions::from_mode(0o600)).ok();
         match self.replace(received, applied) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-                let mut copy = PartialFile::create(self.dir.join(INSTALLING))?;
-                copy.fill(|to| io::copy(&mut File::open(received)?, to))?;
+                let copy = PartialFile::create(self.dir.join(INSTALLING))?;
+                fill(&copy, |to| io::copy(&mut File::open(received)?, to))?;
                 self.replace(copy.path(), applied)
             }
             replaced => replaced,

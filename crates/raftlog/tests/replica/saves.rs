@@ -158,14 +158,7 @@ async fn a_failed_save_stops_the_member_and_a_failed_backup_does_not() {
     let (sites, (initial, brake)) = (Sites { snapshot_entries: 20, ..Sites::new() }, braked(4, false));
     let (replica, backup) = (sites.single(1).open(initial).await.unwrap(), sites.path("backup"));
     replica.propose("").await.unwrap();
-    let held = brake.lock.write().await;
-    let second = async {
-        until("a backup", || brake.begun() > 0).await;
-        let refused = replica.backup(&backup).await.unwrap_err().to_string();
-        assert!(refused.contains("another call is writing"), "{refused}");
-        drop(held);
-    };
-    tokio::join!(replica.backup(&backup), second).0.unwrap();
+    tokio::try_join!(replica.backup(&backup), replica.backup(&backup)).unwrap();
 
     *brake.error.lock().unwrap() = Some(io::ErrorKind::InvalidInput);
     assert!(matches!(replica.backup(&backup).await, Err(ReplicaError::Backup(_))));

@@ -2,10 +2,15 @@
 //!
 //! [`write()`] does all four steps. A caller that writes a large file or a directory itself ends with [`publish`].
 
+mod partial_file;
+
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
+
+#[doc(hidden)]
+pub use self::partial_file::PartialFile;
 
 /// Replaces a small file, by way of a file with the extension `tmp`. `mode` has the permissions, before the umask.
 ///

@@ -1,4 +1,4 @@
-//! Writes the [journal](super::journal).
+//! Writes the [journal].
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

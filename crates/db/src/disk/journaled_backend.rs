@@ -1,4 +1,4 @@
-//! A backend whose commits are durable on return, with one sync of the [journal](super::journal).
+//! A backend whose commits are durable on return, with one sync of the [journal].
 //!
 //! The journal has its space already, so a commit needs none. RocksDB takes no more writes once it has met a full disk. The
 //! backend is then *stalled* until it is opened again: it flushes nothing, and keeps its commits in the [`Overlay`].

@@ -266,9 +266,9 @@ impl LogMetrics {
     }
 
     /// The space that is missing for a snapshot, unless another leader's entries have replaced the snapshot.
-    pub(crate) fn snapshot_missing_bytes(&self, applied: u64) -> u64 {
+    pub(crate) fn snapshot_missing_bytes(&self, applied: Option<u64>) -> u64 {
         let (index, missing_bytes) = *self.offer.lock().unwrap_or_else(PoisonError::into_inner);
-        if applied < index { missing_bytes } else { 0 }
+        if applied < Some(index) { missing_bytes } else { 0 }
     }
 
     pub(crate) fn fsync(&self) -> Histogram {

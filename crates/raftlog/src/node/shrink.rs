@@ -50,7 +50,7 @@ impl Node {
     /// The disk space that this member lacks for a snapshot that it needs; 0 if it has refused none.
     #[doc(hidden)]
     pub fn snapshot_missing_bytes(&self) -> u64 {
-        let applied = self.inner.applied.borrow().map_or(0, |last| last.index);
+        let applied = self.inner.applied.borrow().map(|last| last.index);
         self.inner.log.metrics().snapshot_missing_bytes(applied)
     }
 

@@ -157,6 +157,8 @@ pub(crate) enum LoadName {
     Soak,
     /// The library `Db` beside redb: durable commits of 1 and 64 writers, and files and memory over a million commits.
     Embedded,
+    /// The library `Replica` with a state of 200 MB: the longest command during saves and while a member joins.
+    Replicas,
     /// A large store: start, reads, compaction, a new member, backups and a large delete. Runs only if it is named.
     Large,
 }

@@ -22,6 +22,7 @@ mod machine;
 mod messages;
 mod plot;
 mod proc;
+mod replicas;
 mod report;
 mod results;
 mod server;
@@ -82,9 +83,15 @@ async fn bench(flags: &Flags) -> Result<()> {
         let table = embedded::measure(flags).await?;
         println!("{table}");
         fs::write(flags.out.join("embedded.md"), table)?;
-        if flags.only.len() == 1 {
-            return Ok(fs::remove_dir_all(&flags.data)?);
-        }
+    }
+    if flags.wants(LoadName::Replicas) {
+        let table = replicas::measure(flags).await?;
+        println!("{table}");
+        fs::write(flags.out.join("replicas.md"), table)?;
+    }
+    let is_library = |load: &LoadName| matches!(load, LoadName::Embedded | LoadName::Replicas);
+    if !flags.only.is_empty() && flags.only.iter().all(is_library) {
+        return Ok(fs::remove_dir_all(&flags.data)?);
     }
     let products = products(flags)?;
     let mut verdict = Ok(());
@@ -95,7 +102,7 @@ async fn bench(flags: &Flags) -> Result<()> {
         verdict = verdict.and(load::large::all(flags, &products).await);
     }
     let has_own_table =
-        |load: &LoadName| matches!(load, LoadName::Embedded | LoadName::Safeguards | LoadName::Large);
+        |load: &LoadName| is_library(load) || matches!(load, LoadName::Safeguards | LoadName::Large);
     if !flags.only.is_empty() && flags.only.iter().all(has_own_table) {
         fs::remove_dir_all(&flags.data)?;
         return verdict;
@@ -218,7 +225,9 @@ async fn measure(
         Comparison => load::standby::comparison(bench).await,
         Standby => load::standby::all(bench).await,
         Soak => load::soak::all(bench).await,
-        LoadName::Embedded | LoadName::Safeguards | LoadName::Large => bail!("this load is in no group"),
+        LoadName::Embedded | LoadName::Replicas | LoadName::Safeguards | LoadName::Large => {
+            bail!("this load is in no group")
+        }
         Memory => load::memory::all(bench).await,
     }?;
     if flags.shut_down { bench.server.stop("TERM").await } else { Ok(()) }

@@ -19,22 +19,36 @@ pub(super) struct Digest {
     dir: PathBuf,
     hash: u64,
     applied: Applied,
+    flushed: Applied,
 }
 
 impl Digest {
     pub(super) fn open(world: &'static World, id: u64, dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
-        let mut digest = Self { world, id, dir: dir.to_owned(), hash: 0, applied: Applied::default() };
+        let mut digest = Self {
+            world,
+            id,
+            dir: dir.to_owned(),
+            hash: 0,
+            applied: Applied::default(),
+            flushed: Applied::default(),
+        };
         if dir.join(FILE).exists() {
             digest.load(dir)?;
         }
         Ok(digest)
     }
 
+    /// Whether the node runs as that of a `Replica` does: it responds at the commit, and sends its last saved state.
+    pub(super) fn acts_as_replica(&self) -> bool {
+        self.id.is_multiple_of(2)
+    }
+
     fn load(&mut self, dir: &Path) -> io::Result<()> {
         let bytes = fs::read(dir.join(FILE))?;
         let (hash, applied) = bytes.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
         (self.hash, self.applied) = (u64::from_be_bytes(*hash), Applied::from_bytes(applied)?);
+        self.flushed = self.applied();
         self.compare();
         Ok(())
     }
@@ -71,17 +85,28 @@ impl Application for Digest {
     }
 
     fn flush(&mut self) -> Result<Applied, ApplicationError> {
-        self.save(&self.dir)?;
-        Ok(self.applied())
+        let index = |applied: &Applied| applied.last.map_or(0, |last| last.index);
+        if !self.acts_as_replica()
+            || index(&self.applied) >= index(&self.flushed) + self.world.scenario.snapshot_entries
+        {
+            self.save(&self.dir)?;
+            self.flushed = self.applied();
+        }
+        Ok(self.flushed.clone())
     }
 
-    fn snapshot(&mut self, dir: &Path) -> Result<(), ApplicationError> {
-        Ok(self.save(dir)?)
+    fn snapshot_of_flushed(&mut self, dir: &Path) -> Result<Option<Applied>, ApplicationError> {
+        if !self.acts_as_replica() {
+            return Ok(self.save(dir).map(|()| None)?);
+        }
+        fs::write(dir.join(FILE), fs::read(self.dir.join(FILE))?)?;
+        Ok(Some(self.flushed.clone()))
     }
 
     fn install(&mut self, dir: &Path) -> Result<Applied, ApplicationError> {
         trace::count("node: installed a snapshot");
         self.load(dir)?;
-        self.flush()
+        self.save(&self.dir)?;
+        Ok(self.applied())
     }
 }

@@ -46,10 +46,10 @@ pub struct Config {
     /// Whether a leader is replaced at once when a majority of the voters finds its port closed. Otherwise its
     /// followers wait for an election timeout.
     pub immediate_failover: bool,
-    /// The number of applied entries after which the application is flushed and the log is purged.
+    /// The number of applied entries after which the application is flushed and the log is purged. Default: 100,000.
     pub snapshot_entries: u64,
     /// The number of applied bytes after which the same happens. This limits the time to read the log at
-    /// startup if entries are large.
+    /// startup if entries are large. Default: 256 MiB.
     pub snapshot_bytes: u64,
     /// The number of entries kept in the log before the flushed position, for members that are slightly
     /// behind.
@@ -68,7 +68,7 @@ pub struct Config {
     /// states.
     pub answer: Option<Arc<dyn RequestHandler>>,
     /// After this time a proposal fails as soon as there is no leader. The proposals and reads of a
-    /// [`Replica`](crate::Replica) fail then in any case.
+    /// [`Replica`](crate::Replica) fail then in any case. Default: 7 s.
     pub proposal_timeout: Duration,
     /// Makes this member the only one in its cluster when it opens, whatever the membership was. The bytes
     /// become the data of the entry that does this. Use it if the majority of a cluster is lost permanently.

@@ -525,6 +525,13 @@ impl Links {
         drop(known);
         match failure.filter(|_| !is_active) {
             None => tracing::info!(peer_id = %format!("{to:x}"), "peer became active"),
+            // Applications with a roster have none of the server's flags.
+            Some(status) if is_misplaced(status) && self.roster.is_some() => tracing::warn!(
+                peer_id = %format!("{to:x}"),
+                error = status.message(),
+                "peer does not find this process at the URL of its member: if the member has moved, use \
+                 `Replica::update_url` or `Change::Update` on the others; if this is a copy of its directory, stop it"
+            ),
             Some(status) if is_misplaced(status) => tracing::warn!(
                 peer_id = %format!("{to:x}"),
                 error = status.message(),

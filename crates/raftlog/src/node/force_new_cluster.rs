@@ -39,6 +39,17 @@ pub(crate) async fn force(
             member = known.clone();
         }
     }
+    // The log may have newer URLs. The snapshot with which this member joined may not list it at all.
+    let mut next = applied.last.map_or(0, |last| last.index + 1);
+    while next <= end.index {
+        let entries = log.read(next, end.index + 1).await?;
+        next = entries.last().map_or(end.index, |entry| entry.index) + 1;
+        if let Some(known) =
+            entries.iter().rev().find_map(|entry| entry.payload.membership.as_ref()?.get_node(&id))
+        {
+            member = known.clone();
+        }
+    }
     tracing::warn!(member = %format!("{id:x}"), after = %end, "forcing a new cluster with this member only");
     let membership = RaftMembership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
         .map_err(|error| Error::Core(error.to_string()))?;

@@ -17,7 +17,7 @@ use super::change_handler::ChangeHandler;
 use super::gate::Gate;
 use super::machine::Machine;
 use super::machine_application::MachineApplication;
-use super::origin::Origin;
+use super::origin::ReplicaOrigin;
 use super::{Replica, ReplicaParts, tasks};
 use crate::config::{Config, Member};
 use crate::dial::Tls;
@@ -84,7 +84,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// As [`Node::open`]. Also fails if the saved machine or a certificate cannot be loaded, or if the state needs a newer
     /// [`Machine::VERSION`].
     pub async fn open(self, initial: M) -> Result<Replica<M>> {
-        self.spawn(Origin::Initial(initial)).await
+        self.spawn(ReplicaOrigin::Initial(initial)).await
     }
 
     /// Like [`open`](Self::open), for a new cluster with the state of a [backup](Replica::backup). Call it on each member of
@@ -102,10 +102,10 @@ impl<M: Machine> ReplicaBuilder<M> {
                 "a restore creates a cluster, so `bootstrap` must list this member; added members use `open`";
             return Err(Error::Config(why.to_owned()));
         }
-        self.spawn(Origin::Backup(backup.into())).await
+        self.spawn(ReplicaOrigin::Backup(backup.into())).await
     }
 
-    async fn spawn(mut self, origin: Origin<M>) -> Result<Replica<M>> {
+    async fn spawn(mut self, origin: ReplicaOrigin<M>) -> Result<Replica<M>> {
         self.check()?;
         let listener = self.listener.take().map(TcpListener::into_std).transpose().map_err(cannot_start)?;
         let ((opened, ready), (stop, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
@@ -144,7 +144,11 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Runs on the thread of the replica, so it may block.
-    async fn start(self, listener: Option<std::net::TcpListener>, origin: Origin<M>) -> Result<Replica<M>> {
+    async fn start(
+        self,
+        listener: Option<std::net::TcpListener>,
+        origin: ReplicaOrigin<M>,
+    ) -> Result<Replica<M>> {
         let Self { mut config, tls, change_timeout, .. } = self;
         let listener = listener.map(TcpListener::from_std).transpose().map_err(cannot_start)?;
         let (listens, has_tls, timeout) = (listener.is_some(), tls.is_some(), config.proposal_timeout);

@@ -51,6 +51,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
 
     /// The oldest version that knows a command. [`Replica::propose`](crate::Replica::propose) refuses the command until the
     /// cluster has that version. By default an upgraded member refuses all commands until the others are upgraded.
+    /// A number above `VERSION` refuses a command that this code does not know.
     fn command_version(command: &[u8]) -> u32 {
         let _ = command;
         Self::VERSION

@@ -44,7 +44,8 @@ impl<M: Machine> MachineApplication<M> {
                 let file = state_file::decode(io::Cursor::new(file), load)?;
                 if state.initial_checksum.take() != Some(file.checksum) {
                     tracing::warn!(
-                        "taking the initial state of another first voter, whose saved bytes differ"
+                        "taking the initial state of another first voter, whose saved bytes differ; that is harmless \
+                         if the states are equal and only saved in another order"
                     );
                 }
                 state.machine = file.content;

@@ -1,5 +1,6 @@
 //! Finds the state with which a replica starts: the saved one, the initial one, or that of a backup.
 
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,10 +17,12 @@ use crate::log_store::check::check_log;
 
 /// A first voter saves its state at this position. Added members then get the state in a snapshot.
 const ENTRY_0: Applied = Applied { last: Some(LogId { term: 1, index: 0 }), membership: None };
+/// An empty file from the start of a restore until its end. It tells a failed restore from a new directory.
+const RESTORING: &str = "raftlog-restoring";
 const READING_BACKUP: &str = "reading the backup";
 
 /// What a new cluster begins with.
-pub(super) enum Origin<M> {
+pub(super) enum ReplicaOrigin<M> {
     Initial(M),
     Backup(PathBuf),
 }
@@ -28,7 +31,7 @@ fn failed(operation: &'static str) -> impl Fn(io::Error) -> Error {
     move |error| Error::Application { operation, source: Arc::new(error) }
 }
 
-impl<M: Machine> Origin<M> {
+impl<M: Machine> ReplicaOrigin<M> {
     /// Locks the directory, and blocks while it reads and writes there.
     pub(super) async fn open(self, config: &Config) -> Result<Arc<SharedMachine<M>>> {
         let (dir, loading) = (StateDir::lock(&config.dir)?, failed("loading the machine"));
@@ -50,6 +53,7 @@ impl<M: Machine> Origin<M> {
             config.bootstrap.contains_key(&config.id) && !check_log(config, &Applied::default()).await?;
         let file = match self {
             Self::Initial(machine) => {
+                check_new(config)?;
                 let mut header = StateHeader {
                     applied: Applied::default(),
                     founders: founders::UNKNOWN,
@@ -72,8 +76,30 @@ impl<M: Machine> Origin<M> {
     }
 }
 
+/// Refuses the initial state where the caller expects earlier data.
+fn check_new(config: &Config) -> Result<()> {
+    let dir = config.dir.display();
+    if config.bootstrap.contains_key(&config.id) && config.dir.join(RESTORING).exists() {
+        return Err(Error::Config(format!(
+            "the restore into {dir} is incomplete: repeat it, or use another directory"
+        )));
+    }
+    if config.force_new_cluster.is_some() {
+        let why =
+            format!("`force_new_cluster` needs the directory of a member, but {dir} has no saved machine");
+        // A program with one member may have that setting from its first start on.
+        if !config.bootstrap.keys().eq([&config.id]) {
+            return Err(Error::Config(why));
+        }
+        tracing::warn!("{why}; creating a cluster with the initial state");
+    }
+    Ok(())
+}
+
 /// Copies the bytes of the machine instead of saving it, so that the first voters find their states equal.
 fn restore<M: Machine>(dir: &StateDir, path: &Path, config: &Config) -> Result<StateFile<M>> {
+    let marker = config.dir.join(RESTORING);
+    durable::write(&marker, &[], 0o600).map_err(failed("starting the restore"))?;
     let backup = state_file::read(path, load).map_err(failed(READING_BACKUP))?;
     let founders = Founders::checksum(&config.bootstrap, Some(backup.checksum));
     let header = StateHeader { applied: ENTRY_0, founders, ..backup.header };
@@ -83,6 +109,8 @@ fn restore<M: Machine>(dir: &StateDir, path: &Path, config: &Config) -> Result<S
         }
         Ok(())
     })?;
+    // Beside a saved machine, the marker has no effect.
+    fs::remove_file(marker).ok();
     Ok(StateFile { header, content: backup.content, checksum })
 }
 

@@ -56,6 +56,8 @@ async fn a_restore_can_be_repeated_and_refuses_other_data_and_unusable_files() {
         let refused = sites.single::<Counter<1>>(2).restore(sites.path(name)).await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{refused}");
     }
+    let refused = sites.single(2).open(Counter::<1>(0)).await.unwrap_err().to_string();
+    assert!(refused.contains("is incomplete"), "{refused}");
     for expected in [21, 22] {
         let restored = sites.single::<Counter<3>>(2).restore(&backup).await.unwrap();
         assert_eq!(restored.propose("add").await, Ok(Some(expected)));

@@ -35,6 +35,26 @@ async fn a_single_member_gets_a_url_and_grows() {
     assert_eq!(new.propose("add").await, Ok(Some(6)));
 }
 
+#[tokio::test]
+async fn a_forced_cluster_needs_a_member_and_keeps_the_url_from_its_log() {
+    let sites = Sites::new();
+    let forced = |id| {
+        let config = Config { force_new_cluster: Some(Default::default()), ..sites.config(id) };
+        Replica::builder(config).listen(sites.port(id).listener())
+    };
+    let refused = forced(4).open(Counter::<1>(0)).await.unwrap_err().to_string();
+    assert!(refused.contains("has no saved machine"), "{refused}");
+
+    let first = forced(1).bootstrap([(1, sites.url(1))]).open(Counter::<1>(5)).await.unwrap();
+    let new = sites.member(4).open(Counter::<1>(0)).await.unwrap();
+    first.add_voter(4, sites.url(4)).await.unwrap();
+    // Without a command, both keep the file of entry 0, which has no membership.
+    tokio::try_join!(first.shutdown(), new.shutdown()).unwrap();
+    let survivor = forced(4).open(Counter::<1>(0)).await.unwrap();
+    assert_eq!(count(&survivor).await, 5);
+    assert_eq!(survivor.membership().members[&4].peer_urls, [sites.url(4)]);
+}
+
 /// Regression: the survivor kept its old URL, so new members refused it.
 #[tokio::test]
 async fn the_survivor_of_a_lost_quorum_grows_at_another_url() {

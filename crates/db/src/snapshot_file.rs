@@ -1,12 +1,12 @@
 //! Writes a snapshot in etcd's format to a file.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use backend::ReadTx;
 use boltdb::Writer;
+use durable::PartialFile;
 use snapshot::{ClusterRecords, HashingSink};
 
 use crate::disk::directory::{JOURNAL, RESERVE, RESTORING, STATE};
@@ -27,39 +27,14 @@ pub(crate) fn save(
     if path.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(Error::Invalid(format!("{} is not a regular file", path.display())));
     }
-    let mut partial = path.as_os_str().to_owned();
-    partial.push(".part");
-    let partial = PathBuf::from(partial);
     let save = || {
-        let file = create_alone(&partial).map_err(boltdb::Error::Io)?;
-        let publish = || {
-            let revision = write(&*backend.read()?, &file, host::free_disk_bytes(&partial), is_cancelled)?;
-            durable::publish(&file, &partial, path).map_err(boltdb::Error::Io)?;
-            Ok(revision)
-        };
-        publish().inspect_err(|_| drop(fs::remove_file(&partial)))
+        let partial = PartialFile::beside(path).map_err(boltdb::Error::Io)?;
+        let free_bytes = host::free_disk_bytes(partial.path());
+        let revision = write(&*backend.read()?, partial.file(), free_bytes, is_cancelled)?;
+        partial.publish(path).map_err(boltdb::Error::Io)?;
+        Ok(revision)
     };
     save().map_err(snapshot_failure("write the snapshot", path))
-}
-
-/// Waits for other snapshots to the same path, and replaces what a crash has left there.
-fn create_alone(path: &Path) -> io::Result<File> {
-    loop {
-        let no_links = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .custom_flags(no_links)
-            .mode(0o600)
-            .open(path)?;
-        file.lock()?;
-        // The previous holder of the lock has renamed or deleted its file.
-        let inode = file.metadata()?.ino();
-        if path.metadata().is_ok_and(|named| named.ino() == inode) {
-            return file.set_len(0).map(|()| file);
-        }
-    }
 }
 
 /// Reads the data twice, because the hash begins with pages that depend on all others.

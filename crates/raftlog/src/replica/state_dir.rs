@@ -92,14 +92,15 @@ impl StateDir {
     }
 
     fn replace(&self, complete: &Path, applied: &Applied) -> io::Result<()> {
-        // Freeing a large file takes long. With this handle it happens after the mutex is released.
-        let _replaced = File::open(self.path());
         let mut saved = self.position();
         // A snapshot may have been installed during a save.
         if applied.last > saved.last {
+            let replaced = File::options().write(true).open(self.path());
             fs::rename(complete, self.path())?;
             durable::sync_name(&self.path())?;
             saved.clone_from(applied);
+            drop(saved);
+            replaced.and_then(|file| host::free_deleted_file(&file)).ok();
         }
         Ok(())
     }

@@ -19,6 +19,7 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod deleted_file;
 mod disk;
 mod joined_thread;
 mod thread;
@@ -30,6 +31,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::task::JoinHandle;
 
+#[doc(hidden)]
+pub use deleted_file::free_deleted_file;
 #[doc(hidden)]
 pub use disk::free_disk_bytes;
 pub use joined_thread::JoinedThread;

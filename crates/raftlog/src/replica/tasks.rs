@@ -29,7 +29,7 @@ pub(super) async fn run<M: Machine>(
     let saver = Saver { node: &node, config: &config, shared: &shared, metrics: &metrics };
     let agreeing = async {
         Box::pin(agree(&node, &config, &shared)).await;
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let asked = async { drop(shared.standing.subscribe().wait_for(|now| now.is_stopping).await) };
     tokio::select! {

@@ -75,34 +75,37 @@ impl StateDir {
         lock.as_ref().ok_or_else(|| io::Error::other("the member has stopped"))?;
         let file = PartialFile::create(self.dir.join(SAVING))?;
         let applied = fill(&file, write)?;
-        self.replace(file.path(), &applied)
+        if let Some(replaced) = self.replace(file.path(), &applied)? {
+            host::free_deleted_file(&replaced).ok();
+        }
+        Ok(())
     }
 
-    /// Replaces the file with a received one, which is synced.
+    /// Replaces the file with a received one, which is synced. Commands wait for this, so the old file is freed at once.
     pub(super) fn install(&self, received: &Path, applied: &Applied) -> io::Result<()> {
         fs::set_permissions(received, Permissions::from_mode(0o600)).ok();
         match self.replace(received, applied) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
                 let copy = PartialFile::create(self.dir.join(INSTALLING))?;
                 fill(&copy, |to| io::copy(&mut File::open(received)?, to))?;
-                self.replace(copy.path(), applied)
+                self.replace(copy.path(), applied).map(drop)
             }
-            replaced => replaced,
+            replaced => replaced.map(drop),
         }
     }
 
-    fn replace(&self, complete: &Path, applied: &Applied) -> io::Result<()> {
+    /// Returns the old file, so that it is freed after the mutex is released.
+    fn replace(&self, complete: &Path, applied: &Applied) -> io::Result<Option<File>> {
         let mut saved = self.position();
         // A snapshot may have been installed during a save.
-        if applied.last > saved.last {
-            let replaced = File::options().write(true).open(self.path());
-            fs::rename(complete, self.path())?;
-            durable::sync_name(&self.path())?;
-            saved.clone_from(applied);
-            drop(saved);
-            replaced.and_then(|file| host::free_deleted_file(&file)).ok();
+        if applied.last <= saved.last {
+            return Ok(None);
         }
-        Ok(())
+        let replaced = File::options().write(true).open(self.path()).ok();
+        fs::rename(complete, self.path())?;
+        durable::sync_name(&self.path())?;
+        saved.clone_from(applied);
+        Ok(replaced)
     }
 
     /// Puts the file into `dir`, and returns its position.

@@ -20,8 +20,9 @@ async fn a_learner_that_is_not_running_does_not_block_writes() {
     cluster.open(2).await;
     let last = soon("a proposal", node.propose("with two".into())).await.unwrap();
     applied(&cluster.node(2), last.index).await;
-    assert!(node.progress()[&2].matched.is_some());
+    // The learner's acknowledgement may still be on its way. The promotion waits for it.
     soon("promoting", node.change_membership(Change::Promote { id: 2 }, Bytes::new())).await.unwrap();
+    assert!(node.progress()[&2].matched >= Some(last));
     assert_eq!(node.membership().borrow().voters, [1, 2].into());
     assert_eq!(cluster.data(2), ["add 2", "goes on", "with two"]);
     cluster.shutdown().await;

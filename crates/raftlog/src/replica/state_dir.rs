@@ -73,7 +73,7 @@ impl StateDir {
     pub(super) fn save(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<Applied>) -> io::Result<()> {
         let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         lock.as_ref().ok_or_else(|| io::Error::other("the member has stopped"))?;
-        let file = PartialFile::create(self.dir.join(SAVING))?;
+        let file = PartialFile::create(&self.dir.join(SAVING))?;
         let applied = fill(&file, write)?;
         if let Some(replaced) = self.replace(file.path(), &applied)? {
             host::free_deleted_file(&replaced).ok();
@@ -86,7 +86,7 @@ impl StateDir {
         fs::set_permissions(received, Permissions::from_mode(0o600)).ok();
         match self.replace(received, applied) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-                let copy = PartialFile::create(self.dir.join(INSTALLING))?;
+                let copy = PartialFile::create(&self.dir.join(INSTALLING))?;
                 fill(&copy, |to| io::copy(&mut File::open(received)?, to))?;
                 self.replace(copy.path(), applied).map(drop)
             }

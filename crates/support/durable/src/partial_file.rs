@@ -1,11 +1,13 @@
 //! A large file that gets its name only when it is complete.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// A private file with one writer. Dropping it deletes the file, unless that was renamed.
+///
+/// A lock keeps other writers out. On a file system without locks, the caller must do that.
 #[derive(Debug)]
 pub struct PartialFile {
     file: File,
@@ -13,31 +15,57 @@ pub struct PartialFile {
 }
 
 impl PartialFile {
+    /// Returns `PATH.part`.
+    pub fn name_for(path: &Path) -> PathBuf {
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(".part");
+        partial.into()
+    }
+
     /// Creates `PATH.part`.
     ///
     /// # Errors
     /// As [`create`](Self::create). Also if `path` is a directory or a device, which a rename would not write to.
     pub fn beside(path: &Path) -> io::Result<Self> {
         check_regular(path, path.metadata())?;
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(".part");
-        Self::create(partial.into())
+        Self::create(&Self::name_for(path))
     }
 
     /// Waits for another writer of `path`, and replaces the remains of a killed one.
     ///
     /// # Errors
-    /// The file cannot be created or locked, or is a symbolic link.
-    pub fn create(path: PathBuf) -> io::Result<Self> {
+    /// The file cannot be created, or is a symbolic link.
+    pub fn create(path: &Path) -> io::Result<Self> {
         loop {
-            check_regular(&path, path.symlink_metadata())?;
-            let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
-            file.lock()?;
-            // The earlier holder of the lock has renamed or deleted its file.
-            if is_at(&file, &path) {
-                return file.set_len(0).map(|()| Self { file, path });
+            check_regular(path, path.symlink_metadata())?;
+            if let Some(created) = Self::open(path, |file| file.lock().map_err(TryLockError::Error))? {
+                return Ok(created);
             }
         }
+    }
+
+    /// As [`create`](Self::create), but returns `None` instead of waiting, and follows a symbolic link.
+    ///
+    /// # Errors
+    /// The file cannot be created.
+    pub fn try_create(path: &Path) -> io::Result<Option<Self>> {
+        Self::open(path, File::try_lock)
+    }
+
+    fn open(path: &Path, lock: impl FnOnce(&File) -> Result<(), TryLockError>) -> io::Result<Option<Self>> {
+        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        let is_busy = match lock(&file) {
+            Ok(()) => false,
+            Err(TryLockError::WouldBlock) => true,
+            // Any other error means that the file system has no locks, which must not prevent a backup.
+            Err(TryLockError::Error(error)) => error.kind() == io::ErrorKind::Interrupted,
+        };
+        // The earlier holder of the lock may have renamed or deleted its file.
+        if is_busy || !is_at(&file, path) {
+            return Ok(None);
+        }
+        file.set_len(0)?;
+        Ok(Some(Self { file, path: path.to_owned() }))
     }
 
     /// The open file.
@@ -79,7 +107,7 @@ fn check_regular(path: &Path, found: io::Result<fs::Metadata>) -> io::Result<()>
 
 fn is_at(file: &File, path: &Path) -> bool {
     let identity = |found: io::Result<fs::Metadata>| found.ok().map(|found| (found.dev(), found.ino()));
-    identity(file.metadata()).is_some_and(|open| Some(open) == identity(path.symlink_metadata()))
+    identity(file.metadata()).is_some_and(|open| Some(open) == identity(path.metadata()))
 }
 
 #[cfg(test)]
@@ -87,6 +115,17 @@ mod tests {
     use std::io::Write as _;
 
     use super::*;
+
+    #[test]
+    fn a_writer_goes_on_without_locks_but_not_after_an_interrupted_wait() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file.part");
+        let open = |kind: io::ErrorKind| PartialFile::open(&path, |_| Err(TryLockError::Error(kind.into())));
+        let first = open(io::ErrorKind::Unsupported).unwrap().unwrap();
+        first.file().write_all(b"first").unwrap();
+        assert!(open(io::ErrorKind::Interrupted).unwrap().is_none());
+        assert_eq!(fs::read(&path).unwrap(), b"first");
+    }
 
     #[test]
     fn concurrent_writers_publish_only_complete_files() {

@@ -25,7 +25,7 @@ async fn new_key(invocation: Invocation) -> Outcome {
     let given = files::path(&parsed.positionals[0]);
     let (name, path) = (go::printable(&parsed.positionals[0]), fs::canonicalize(&given).unwrap_or(given));
     let failed = |error: std::io::Error| Failure::error(format!("{name}: {}", go::os_error(&error)));
-    let mut part = PartFile::create(&path).await?;
+    let part = PartFile::create(&path).await?;
     let old = match fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         old => old.map_err(failed)?,
@@ -35,12 +35,12 @@ async fn new_key(invocation: Invocation) -> Outcome {
     }
     // The user of `backup run` must still be able to read the file.
     if let Ok(metadata) = fs::metadata(&path) {
-        fchown(&part.file, Some(metadata.uid()), Some(metadata.gid())).map_err(failed)?;
-        part.file.set_permissions(metadata.permissions()).map_err(failed)?;
+        fchown(part.file(), Some(metadata.uid()), Some(metadata.gid())).map_err(failed)?;
+        part.file().set_permissions(metadata.permissions()).map_err(failed)?;
     }
     let text = (Keys::new_line() + &tls::key_text(&old)).into_bytes();
     let ids = Keys::parse(&text)?.ids();
-    part.file.write_all(&text).map_err(failed)?;
+    part.file().write_all(&text).map_err(failed)?;
     part.finish()?;
     let id = format!("{:016x}", ids[0]);
     say(match (session.format(), ids.len()) {

@@ -63,11 +63,11 @@ fn too_late() -> Failure {
 
 /// Receives a snapshot, and returns the version of the server.
 async fn save(client: &Client, path: &Path) -> Outcome<String> {
-    let mut part = PartFile::create(path).await?;
+    let part = PartFile::create(path).await?;
     let started = Instant::now();
     let endpoint = client.endpoints().join(",");
     info("fetching snapshot", &[("endpoint", &endpoint)]);
-    let (bytes, version) = receive(client, &mut part.file).await?;
+    let (bytes, version) = receive(client, part.file()).await?;
     if bytes % SECTOR != TRAILER {
         return Err(Failure::interrupted(format!("sha256 checksum not found [bytes: {bytes}]")));
     }
@@ -81,7 +81,7 @@ async fn save(client: &Client, path: &Path) -> Outcome<String> {
     Ok(version)
 }
 
-async fn receive(client: &Client, file: &mut File) -> Outcome<(u64, String)> {
+async fn receive(client: &Client, mut file: &File) -> Outcome<(u64, String)> {
     let mut waiting = Some(ElapsedTime::show("waiting while the member measures the snapshot"));
     let mut pieces = client.snapshot().await.map_err(refused)?;
     let (mut bytes, mut version) = (0, String::new());

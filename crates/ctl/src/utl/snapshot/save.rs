@@ -50,7 +50,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let part = PartFile::create(&path).await?;
     let copy = MemberCopy::read(&dir, &log, database::lock_timeout(&parsed)).await?;
     let shown = ElapsedTime::show("saving");
-    copy.save(&part.file).map_err(Failure::error)?;
+    copy.save(part.file()).map_err(Failure::error)?;
     part.finish()?;
     drop(shown);
     if session.format() == Format::Json {

@@ -12,7 +12,7 @@ use raftlog::{Io, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Server;
-use super::start::Starting;
+use super::starting::Starting;
 use super::tasks::Tasks;
 use crate::audit::AuditLog;
 use crate::cluster::membership::Membership;

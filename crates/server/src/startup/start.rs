@@ -1,14 +1,12 @@
-//! Starts a member: opens its log with its state, registers it in its cluster, and then serves clients.
+//! Starts a member: opens its log with its state. [`Starting`] does the rest.
 //!
 //! The log and the handler for requests of other members refer to each other, and keep the data directory
 //! locked. So any failure after the log is open must end in a shutdown.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ::migrate::data_dir::private_dir;
 use ::migrate::{DataDir, Origin};
-use ::serve::{Listen as _, Wire};
 use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
@@ -16,111 +14,36 @@ use backend::{Backend, DiskBackend, Size};
 use raftlog::{Dial, MemoryLog, Node};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::ports::Ports;
 use super::root_password::RootPassword;
-use super::running_member::{GONE, RunningMember, Threads, first_failure, reason};
+use super::running_member::{GONE, RunningMember, Threads};
+use super::starting::{Joined, Serving, Starting, limits};
 use super::tasks::Tasks;
 use super::{Environment, Server, check_files, memory_limit};
-use crate::admission::Admission;
 use crate::apply::Applier;
 use crate::audit::{AuditFile, AuditLog};
 use crate::cluster::bootstrap;
 use crate::cluster::clock_drift;
-use crate::cluster::divergence::Checker;
-use crate::cluster::downgrade;
-use crate::cluster::leader_log;
-use crate::cluster::leaderless::Leaderless;
 use crate::cluster::membership::Membership;
 use crate::cluster::membership::joining::JoinHandler;
-use crate::cluster::peer::{self, PeerPort};
+use crate::cluster::peer;
 use crate::cluster::peer_client::PeerClient;
-use crate::cluster::publish;
 use crate::cluster::versions;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
-use crate::grpc::GrpcMetrics;
-use crate::maintenance::flush;
-use crate::maintenance::leases::{self, LeaseExpirer};
-use crate::maintenance::space::{Space, limit_log};
-use crate::maintenance::{auto_compaction, v2_compaction};
-use crate::net::Access;
-use crate::net::listener::{Binding, Listener, Network};
-use crate::net::security::Security;
-use crate::net::serve::{self, Capacity, MemoryLimit, Traffic};
-use crate::propose::read;
-use crate::services::activity::Activity;
+use crate::net::listener::Listener;
+use crate::net::serve;
+use crate::services::CertificateLogin;
 use crate::services::peer_handler::PeerHandler;
-use crate::services::{self, CertificateLogin, GrpcServer, Limits};
-use crate::spans::Tracer;
-use crate::standby::{SourceDialer, Standby, first_copy};
+use crate::standby::{SourceDialer, first_copy};
 use crate::state::MemberState;
-use crate::state::compactor::Worker;
 use crate::state::disk::Disk;
 use crate::state::life;
 use crate::state::parts::Parts;
-use crate::watch_hub::{SharedLines, Watches};
 
 /// The size of the recent log entries kept in memory, from which they are applied.
 const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
-/// An old index is dropped if no client has read a page from it for once or twice this time.
-const PAGE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often waiting requests are checked for timeouts.
-const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
-/// How many bytes a request may have on the wire beyond the limit, as in etcd: the limit applies to the
-/// replicated request.
-const RECEIVE_OVERHEAD_BYTES: usize = 512 * 1024;
-
-/// The listeners of a member. They are bound before anything else is done.
-pub(super) struct Ports {
-    peers: PeerPort,
-    clients: Vec<(Listener, Traffic)>,
-    /// Listeners that only serve metrics and health.
-    metrics: Vec<Listener>,
-    /// The maximum number of connections for each client listener.
-    connections_max: usize,
-    memory: MemoryLimit,
-}
-
-impl Ports {
-    /// # Errors
-    /// Fails if an address cannot be used.
-    pub(super) fn bind(
-        config: &Config,
-        security: &Security,
-        capacity: Capacity,
-        network: Option<&dyn Network>,
-    ) -> Result<Self> {
-        let binding = Binding { reuse_port: config.socket_reuse_port, network };
-        let memory = MemoryLimit::default();
-        let peers = PeerPort::open(
-            &config.listen_peer_urls,
-            security.peer.as_ref(),
-            binding,
-            capacity.peers,
-            &memory,
-        )?;
-        let bind = |urls: &[String]| Listener::bind_all(urls, security.client.as_ref(), binding);
-        let http = bind(&config.listen_client_http_urls)?;
-        let traffic = if http.is_empty() { Traffic::Both } else { Traffic::Grpc };
-        let clients = bind(&config.listen_client_urls)?.into_iter().map(|listener| (listener, traffic));
-        let clients: Vec<_> =
-            clients.chain(http.into_iter().map(|listener| (listener, Traffic::Http))).collect();
-        let metrics = bind(&config.listen_metrics_urls)?;
-        let connections_max = capacity.clients / clients.len().max(1);
-        Ok(Self { peers, clients, metrics, connections_max, memory })
-    }
-
-    /// Makes a member without TLS and without other members advertise the addresses that it has bound.
-    pub(super) fn advertise(&self, config: &mut Config) -> Result<()> {
-        let url = |address| format!("http://{address}");
-        let clients = self.clients.iter().filter_map(|(listener, _)| listener.address().transpose());
-        config.advertise_client_urls = clients.map(|address| address.map(url)).collect::<Result<_>>()?;
-        config.initial_advertise_peer_urls = self.peers.addresses.iter().copied().map(url).collect();
-        let peers = config.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
-        config.initial_cluster = peers.collect::<Vec<_>>().join(",");
-        Ok(())
-    }
-}
 
 /// Starts a member, and returns when it serves clients.
 ///
@@ -385,7 +308,7 @@ fn log_config(config: &Config, data_dir: &DataDir, member: &MemberState) -> raft
 fn hub(config: &Config, member: &MemberState) -> ::watch::Hub {
     let identity = ::watch::Identity { cluster_id: member.cluster_id, member_id: member.member_id };
     let mut options = ::watch::Options::new(identity);
-    options.fragment_bytes = config.max_request_bytes.saturating_add(RECEIVE_OVERHEAD_BYTES);
+    options.fragment_bytes = limits(config).receive_bytes;
     options.history_bytes = member.host.limit("history bytes", options.history_bytes / 16) * 16;
     ::watch::Hub::new(member.reader.clone(), options)
 }
@@ -412,296 +335,16 @@ fn own_record(config: &Config, member: &MemberState) -> Member {
     }
 }
 
-/// A member whose log is open, but which does not serve clients yet.
-pub(super) struct Starting {
-    joined: Joined,
-    /// The initial members, if this member bootstraps a new cluster.
-    founders: Vec<Member>,
-    /// Whether the data directory was used before.
-    initialized: bool,
-    root_password: Option<RootPassword>,
-    hub: ::watch::Hub,
-    compactor: Worker,
-    serving: Serving,
-}
-
-/// The components of a member that use the log.
-struct Joined {
-    config: Arc<Config>,
-    certificate_login: CertificateLogin,
-    member: Arc<MemberState>,
-    node: Node,
-    membership: Arc<Membership>,
-    peer_client: PeerClient,
-    /// The memory that the connections of all ports hold.
-    memory: MemoryLimit,
-}
-
-/// The listeners and the state needed to serve clients.
-struct Serving {
-    clients: Vec<(Listener, Traffic)>,
-    in_process: Listener,
-    connections_max: usize,
-    /// Becomes true when the member begins to stop.
-    stop: watch::Receiver<bool>,
-    /// Cloned for each call. The channel closes when the last call has ended, so that the shutdown can wait
-    /// for it.
-    alive: mpsc::Sender<()>,
-}
-
-impl Starting {
-    /// Completes the start. If this fails, everything in `self` is dropped and the caller shuts the member
-    /// down.
-    pub(super) async fn finish(
-        self,
-        server: &mut RunningMember,
-        metrics: oneshot::Receiver<Vec<Listener>>,
-        source_dialer: SourceDialer,
-    ) -> Result<()> {
-        let Self { joined, founders, initialized, root_password, hub, compactor, serving } = self;
-        joined.start_threads(server, hub, compactor)?;
-        let Serving { clients, in_process, connections_max, stop, alive } = serving;
-        server.tracer = Tracer::start(&joined.config.tracing)?;
-        let grpc_server = joined.grpc_server(server, source_dialer, stop.clone(), alive);
-        // Serve metrics and health first, because the member may wait long for others.
-        for listener in metrics.await.unwrap_or_default() {
-            tracing::info!(address = listener.to_string(), "serving metrics");
-            let grpc_server = Arc::clone(&grpc_server);
-            let answer = move |request| crate::http::serve_metrics(Arc::clone(&grpc_server), request);
-            server.start_listener(serve::metrics(listener, joined.memory.clone(), answer, stop.clone()));
-        }
-        joined.get_ready(server, founders, initialized).await?;
-        joined.check_role().await?;
-        if let Some(root_password) = root_password {
-            Box::pin(root_password.enforce(&joined.member)).await?;
-        }
-        joined.start_tasks(server)?;
-        server.tasks.spawn_finite("standby", Arc::clone(&grpc_server.standby).run());
-        server.tasks.spawn_finite("v2 expiry", services::expire_directories(Arc::clone(&grpc_server)));
-        joined.member.signals.set_ready();
-        tracing::info!("ready to serve client requests");
-        for (listener, traffic) in clients {
-            joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
-        }
-        let answer = move |request| crate::http::answer(Traffic::Grpc, Arc::clone(&grpc_server), request);
-        let port = serve::client_port(&joined.config, Traffic::Grpc, connections_max);
-        server.start_listener(port.serve(in_process, joined.memory.clone(), answer, stop));
-        Ok(())
-    }
-}
-
-impl Joined {
-    /// Starts the threads of the watch hub, the flusher and the compactor.
-    fn start_threads(&self, server: &mut RunningMember, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
-        let (host, member) = (self.member.host, Arc::clone(&self.member));
-        let interval = self.config.watch_progress_notify_interval;
-        server.start_thread(host, "watch-hub", async move {
-            Watches::run(member.watch_source(), hub, interval).await
-        })?;
-        let (member, (flusher, running)) = (Arc::clone(&self.member), oneshot::channel());
-        server.threads.flusher = Some(flusher);
-        server.start_thread(host, "flusher", async move { flush::run(&member, running).await })?;
-        server.start_thread(host, "compactor", compactor.run())
-    }
-
-    /// Registers the member in its cluster. Returns when it may serve clients.
-    async fn get_ready(
-        &self,
-        server: &mut RunningMember,
-        founders: Vec<Member>,
-        initialized: bool,
-    ) -> Result<()> {
-        let Self { config, member, node, membership, peer_client, .. } = self;
-        member.signals.leader.follow(node.leadership());
-        server.tasks.spawn("leader log", leader_log::follow(member.member_id.get(), node.leadership()));
-        let (caller, pause) = (peer_client.clone(), config.election_timeout);
-        server
-            .tasks
-            .spawn_finite("peer log", super::peer_log::log_first_response(Arc::clone(member), caller, pause));
-        let proposals = Arc::clone(&member.proposals);
-        server.tasks.spawn("request timeouts", async move {
-            loop {
-                tokio::time::sleep(EXPIRE_INTERVAL).await;
-                proposals.expire();
-            }
-        });
-        let checker =
-            Checker { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
-        server.tasks.spawn("divergence", checker.clone().run(Arc::clone(config)));
-        // The leader's reconciler promotes new members to voters in the log. It must run before clients are
-        // served.
-        server.tasks.spawn("reconciler", Arc::clone(membership).reconcile());
-        // The log and the state also grow while the member catches up.
-        server.tasks.spawn("log size", limit_log(member.host, node.clone()));
-        let space = Space::new(Arc::clone(member), node.clone());
-        server.tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
-        let ready = async {
-            publish::publish(config, member, node, founders).await?;
-            if config.initial_corrupt_check && initialized {
-                checker.check_initially().await?;
-            }
-            Ok(())
-        };
-        // A diverged member may never become ready.
-        let mut diverged = member.diverged.subscribe();
-        tokio::select! {
-            biased;
-            Some(why) = reason(&mut diverged) => Err(Error::Diverged(why)),
-            ready = ready => ready,
-            error = first_failure(node, &mut server.tasks) => Err(error),
-        }
-    }
-
-    /// A cluster that ignored `--standby-of` would take writes beside the source.
-    async fn check_role(&self) -> Result<()> {
-        let was_never_standby = || self.member.standby.record().generation == 0;
-        while !self.config.standby.of.is_empty() && was_never_standby() {
-            // This member may lag behind `standby follow`.
-            match read::barrier(&self.node, self.config.request_timeout()).await {
-                Ok(()) if was_never_standby() => {
-                    return Err(Error::config(
-                        "--standby-of is set, but this cluster has its own data and is not a standby. Remove the flag, \
-                         or choose an empty --data-dir for a new standby",
-                    ));
-                }
-                Err(api::status::STOPPED) => return Err(self.node.failed().await.into()),
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// Starts the background tasks.
-    fn start_tasks(&self, server: &mut RunningMember) -> Result<()> {
-        let Self { config, member, node, peer_client, .. } = self;
-        let tasks = &mut server.tasks;
-        let swept = Arc::clone(member);
-        tasks.spawn("token expiry", async move { swept.authenticator.sweep(&swept.users.tokens).await });
-        let reader = member.reader.clone();
-        tasks.spawn("old indexes", async move {
-            loop {
-                tokio::time::sleep(PAGE_INTERVAL).await;
-                reader.expire_old_indexes();
-            }
-        });
-        tasks.spawn_finite("publication", publish::repeat_after_upgrades(Arc::clone(member)));
-        tasks
-            .spawn("cluster version", versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
-        if let Some(retention) = config.auto_compaction.retention()? {
-            tasks.spawn("auto-compaction", auto_compaction::run(Arc::clone(member), node.clone(), retention));
-        } else if config.enable_v2 && config.compact_v2_history {
-            tasks.spawn(
-                "v2 compaction",
-                v2_compaction::run(Arc::clone(member), node.clone(), config.quota_backend_bytes),
-            );
-        }
-        if !config.downgrade_check_time.is_zero() {
-            let interval = config.downgrade_check_time;
-            tasks.spawn(
-                "downgrade",
-                downgrade::watch(Arc::clone(member), node.clone(), peer_client.clone(), interval),
-            );
-        }
-        // `new` takes the first step, so that a leader can renew leases when the first client connects.
-        let expirer = LeaseExpirer::new(Arc::clone(member), node.clone(), config.election_timeout);
-        tasks.spawn("lease clock", Arc::clone(&expirer).follow());
-        tasks.spawn("lease expiry", leases::expire(expirer));
-        Ok(())
-    }
-
-    /// Creates the handler for client requests.
-    fn grpc_server(
-        &self,
-        server: &mut RunningMember,
-        source_dialer: SourceDialer,
-        stopping: watch::Receiver<bool>,
-        alive: mpsc::Sender<()>,
-    ) -> Arc<GrpcServer> {
-        let Self { config, member, node, membership, peer_client, .. } = self;
-        let (leaderless, counting) = Leaderless::new(node.leadership(), config.election_timeout);
-        server.tasks.spawn("time without a leader", counting);
-        let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
-        let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
-        server.tasks.spawn("activity", recorded);
-        let budget = member.memory.last().budget;
-        Arc::new(GrpcServer {
-            config: Arc::clone(config),
-            metrics,
-            activity,
-            tracer: server.tracer.clone(),
-            member: Arc::clone(member),
-            node: node.clone(),
-            peer_client: peer_client.clone(),
-            membership: Arc::clone(membership),
-            standby: Arc::new(Standby::new(
-                config,
-                Arc::clone(member),
-                node.clone(),
-                peer_client.clone(),
-                source_dialer,
-            )),
-            limits: limits(config),
-            gateway_lines: SharedLines::default(),
-            v2: config.enable_v2.then(v2::Service::default),
-            certificate_login: self.certificate_login,
-            access: Access::new(&config.cors, &config.host_whitelist),
-            admission: Arc::new(
-                Admission::new(member.host, budget.responses).with_request_bytes(budget.requests),
-            ),
-            stopping,
-            leaderless,
-            health: watch::Sender::new(true),
-            alive,
-        })
-    }
-
-    /// Serves clients on one of the listeners.
-    fn serve(
-        &self,
-        server: &mut RunningMember,
-        listener: Listener,
-        traffic: Traffic,
-        grpc_server: &Arc<GrpcServer>,
-        connections_max: usize,
-        stop: &watch::Receiver<bool>,
-    ) -> Result<()> {
-        let address = listener.to_string();
-        if !matches!(listener.wire(), Wire::Tls(_)) {
-            tracing::info!(
-                traffic = traffic.name(),
-                address,
-                "serving client traffic insecurely; this is strongly discouraged!"
-            );
-        }
-        if !matches!(listener.wire(), Wire::Plain) {
-            tracing::info!(traffic = traffic.name(), address, "serving client traffic securely");
-        }
-        server.addresses.extend(listener.address()?);
-        let grpc_server = Arc::clone(grpc_server);
-        let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
-        let port = serve::client_port(&self.config, traffic, connections_max);
-        server.start_listener(port.serve(listener, self.memory.clone(), answer, stop.clone()));
-        Ok(())
-    }
-}
-
-fn limits(config: &Config) -> Limits {
-    Limits {
-        receive_bytes: config.max_request_bytes.saturating_add(RECEIVE_OVERHEAD_BYTES),
-        request_bytes: config.max_request_bytes,
-        txn_ops: config.max_txn_ops,
-        request_timeout: config.request_timeout(),
-        slow: config.warning_unary_request_duration,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::time::Duration;
 
     use backend::Table;
 
     use super::*;
+    use crate::net::security::Security;
+    use crate::net::serve::{Capacity, Traffic};
 
     /// Starts a member that must fail, and returns the error text.
     async fn refuses(config: &Config) -> String {

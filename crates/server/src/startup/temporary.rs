@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use host::JoinedThread;
 use tokio::sync::oneshot;
 
+use super::ports::Ports;
 use super::running_member::GONE;
-use super::start::{self, Ports};
+use super::start;
 use super::{Environment, Server};
 use crate::config::Config;
 use crate::error::{Error, Result};

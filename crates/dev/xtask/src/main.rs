@@ -7,6 +7,7 @@ mod codegen;
 mod dist;
 mod hosts;
 mod layers;
+mod links;
 mod public_api;
 mod tidy;
 mod type_names;

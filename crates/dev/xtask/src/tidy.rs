@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{layers, public_api, type_names, weight};
+use crate::{layers, links, public_api, type_names, weight};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
@@ -199,6 +199,7 @@ pub(crate) fn run() -> Result<(), String> {
     }
     readme_per_crate(&files, &mut violations);
     layers::check(&files, &mut violations);
+    links::check(&root, &files, &mut violations);
     type_names::check(&files, &mut violations);
     weight::check(&root, &mut violations)?;
     violations.extend(public_api::check(&root, &files)?);

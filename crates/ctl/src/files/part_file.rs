@@ -41,11 +41,11 @@ impl PartFile {
 
     /// Syncs the file and gives it its name.
     pub(crate) fn finish(self) -> Outcome {
-        let (file, part, path) = (self.file(), self.partial.path(), &self.path);
+        let Self { partial, path } = self;
+        let part = partial.path().to_owned();
         // A full disk may show only now, and must not be reported as a failed rename.
-        file.sync_all().map_err(|error| could_not("sync", "sync", &[part], &error))?;
-        durable::publish(file, part, path)
-            .map_err(|error| could_not("rename", "rename", &[part, path], &error))
+        partial.file().sync_all().map_err(|error| could_not("sync", "sync", &[&part], &error))?;
+        partial.publish(&path).map_err(|error| could_not("rename", "rename", &[&part, &path], &error))
     }
 }
 

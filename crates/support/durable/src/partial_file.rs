@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 
 /// A private file with one writer. Dropping it deletes the file, unless that was renamed.
 ///
-/// A lock keeps other writers out. On a file system without locks, the caller must do that.
+/// A lock keeps other writers out. On a file system without locks, a later writer takes the name for a new
+/// file, and the earlier one cannot publish.
 #[derive(Debug)]
 pub struct PartialFile {
     file: File,
     path: PathBuf,
+    is_locked: bool,
 }
 
 impl PartialFile {
@@ -54,18 +56,30 @@ impl PartialFile {
 
     fn open(path: &Path, lock: impl FnOnce(&File) -> Result<(), TryLockError>) -> io::Result<Option<Self>> {
         let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        let is_busy = match lock(&file) {
-            Ok(()) => false,
-            Err(TryLockError::WouldBlock) => true,
-            // Any other error means that the file system has no locks, which must not prevent a backup.
-            Err(TryLockError::Error(error)) => error.kind() == io::ErrorKind::Interrupted,
-        };
-        // The earlier holder of the lock may have renamed or deleted its file.
-        if is_busy || !is_at(&file, path) {
-            return Ok(None);
+        match lock(&file) {
+            // The earlier holder of the lock may have renamed or deleted its file.
+            Ok(()) if is_at(&file, path) => {
+                file.set_len(0)?;
+                Ok(Some(Self { file, path: path.to_owned(), is_locked: true }))
+            }
+            // The file system has no locks, which must not prevent a backup.
+            Err(TryLockError::Error(error)) if error.kind() != io::ErrorKind::Interrupted => {
+                drop(file);
+                Self::take_name(path)
+            }
+            _ => Ok(None),
         }
-        file.set_len(0)?;
-        Ok(Some(Self { file, path: path.to_owned() }))
+    }
+
+    /// The file at `path` may still have a writer, so it is not reused.
+    fn take_name(path: &Path) -> io::Result<Option<Self>> {
+        let create = || File::options().write(true).create_new(true).mode(0o600).open(path);
+        match fs::remove_file(path).and_then(|()| create()) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) => {
+                Ok(None)
+            }
+            file => Ok(Some(Self { file: file?, path: path.to_owned(), is_locked: false })),
+        }
     }
 
     /// The open file.
@@ -81,9 +95,17 @@ impl PartialFile {
     /// Makes the file durable as `path`.
     ///
     /// # Errors
-    /// As [`publish`](crate::publish).
+    /// As [`publish`](crate::publish). Also if a later writer has taken the temporary name.
     pub fn publish(self, path: &Path) -> io::Result<()> {
-        crate::publish(&self.file, &self.path, path)
+        // The sync may take long, so the check follows it.
+        self.file.sync_all()?;
+        if !self.is_locked && !is_at(&self.file, &self.path) {
+            return Err(io::Error::other(
+                "another writer has begun the same file, and the file system has no locks",
+            ));
+        }
+        fs::rename(&self.path, path)?;
+        crate::sync_name(path)
     }
 }
 
@@ -116,15 +138,23 @@ mod tests {
 
     use super::*;
 
+    /// Regression: both wrote into one file, and the first to finish published the mixture.
     #[test]
-    fn a_writer_goes_on_without_locks_but_not_after_an_interrupted_wait() {
+    fn without_locks_only_the_later_of_two_writers_publishes() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file.part");
-        let open = |kind: io::ErrorKind| PartialFile::open(&path, |_| Err(TryLockError::Error(kind.into())));
-        let first = open(io::ErrorKind::Unsupported).unwrap().unwrap();
-        first.file().write_all(b"first").unwrap();
-        assert!(open(io::ErrorKind::Interrupted).unwrap().is_none());
-        assert_eq!(fs::read(&path).unwrap(), b"first");
+        let (path, part) = (dir.path().join("file"), dir.path().join("file.part"));
+        let open = |kind: io::ErrorKind| {
+            PartialFile::open(&part, |_| Err(TryLockError::Error(kind.into()))).unwrap()
+        };
+        fs::write(&part, "left by a killed writer").unwrap();
+        let [earlier, later] = [io::ErrorKind::Unsupported; 2].map(|kind| open(kind).unwrap());
+        later.file().write_all(b"later").unwrap();
+        earlier.file().write_all(b"earlier").unwrap();
+        assert!(earlier.publish(&path).unwrap_err().to_string().contains("another writer"));
+        assert!(open(io::ErrorKind::Interrupted).is_none(), "a signal does not mean that locks are missing");
+        later.publish(&path).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"later");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]

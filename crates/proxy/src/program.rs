@@ -5,6 +5,7 @@
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -12,6 +13,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::flags::{GatewayOptions, GrpcProxyOptions, with_go_switches};
 use crate::{Gateway, GrpcProxy, Result};
+
+const PRINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command line of a proxy.
 #[derive(Debug, Parser)]
@@ -140,7 +143,13 @@ impl Command {
         match outcome {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("{error}");
+                // A blocked output must not keep the process alive, since it no longer reacts to SIGTERM.
+                let ((printed, done), text) = (std::sync::mpsc::channel::<()>(), error.to_string());
+                std::thread::spawn(move || {
+                    eprintln!("{text}");
+                    drop(printed);
+                });
+                done.recv_timeout(PRINT_TIMEOUT).ok();
                 ExitCode::FAILURE
             }
         }

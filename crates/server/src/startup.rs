@@ -30,7 +30,7 @@ pub use self::memory_limit::of_process as process_memory_limit;
 use self::ports::Ports;
 pub use self::program::main;
 use self::running_member::GONE;
-use crate::config::logging::FATAL;
+use crate::config::logging::{self, FATAL};
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::net::security::Security;
@@ -266,6 +266,7 @@ fn broken_off(signal: &str) -> ExitCode {
 fn ended_by(signal: &str) -> ExitCode {
     let signal =
         if signal == "interrupt" { signal_hook::consts::SIGINT } else { signal_hook::consts::SIGTERM };
+    logging::flush();
     if std::process::id() != 1
         && let Err(error) = signal_hook::low_level::emulate_default_handler(signal)
     {

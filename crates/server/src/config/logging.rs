@@ -5,17 +5,17 @@
 //! are identical to etcd's. `--log-format=console` writes the same in tab-separated columns for people, with
 //! the fields as an object at the end.
 //!
-//! Lines are written synchronously, even while a request is handled. So for each place in the code, only the
-//! first hundred lines in a second are written, and then every hundredth, as in etcd. This prevents clients
-//! from filling the disk with log lines.
+//! Each output has a queue and a thread. For each place in the code, only the first hundred lines in a
+//! second are written, and then every hundredth, as in etcd. This prevents clients from filling the disk with log lines.
 
 #![allow(clippy::disallowed_methods, reason = "the log belongs to the process, not to a member")]
 
 pub(crate) mod output;
+mod queue;
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::callsite::Identifier;
@@ -28,16 +28,23 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::output::Output;
+use self::queue::LineQueue;
 use crate::config::{Config, LogFormat};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The target of an error after which the process exits. Its line has the level `fatal`, which tracing lacks.
 pub(crate) const FATAL: &str = "etcd_rs::fatal";
 /// The name of a field whose value is a JSON object. The line gets the fields of that object, because the names
 /// of tracing's own fields are fixed at compile time.
 const FLATTENED: &str = "flattened";
+/// An exiting process gives up an output that accepts no line for this long.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+static QUEUES: OnceLock<Vec<Arc<LineQueue>>> = OnceLock::new();
 
 /// Sets up logging for the process. Further calls, for example by a second embedded member, have no effect.
+///
+/// A thread writes the lines. The process waits for them when it exits or panics.
 ///
 /// # Errors
 /// An output cannot be opened. The log is then written to standard error, so that the error can be logged.
@@ -49,10 +56,42 @@ pub fn init(config: &Config) -> Result<()> {
         Ok(outputs) => (outputs, Ok(())),
         Err(error) => (vec![Output::stderr()], Err(error)),
     };
-    let lines =
-        LogLines { format: config.log_format, counts: Mutex::default(), outputs: Mutex::new(outputs) };
-    drop(tracing_subscriber::registry().with(lines.with_filter(filter(config.log_level))).try_init());
+    if QUEUES.get().is_some() {
+        return opened;
+    }
+    let queues: std::io::Result<Vec<_>> =
+        outputs.into_iter().map(|output| LineQueue::start(output, config.log_format)).collect();
+    let queues = queues.map_err(Error::io("start the thread of the log"))?;
+    QUEUES.get_or_init(|| {
+        let lines = LogLines { format: config.log_format, counts: Mutex::default(), queues: queues.clone() };
+        if tracing_subscriber::registry().with(lines.with_filter(filter(config.log_level))).try_init().is_ok()
+        {
+            flush_at_exit();
+        }
+        queues
+    });
     opened
+}
+
+/// Waits for the queued lines. A caller that ends the process without `exit` must call this first.
+pub(crate) extern "C" fn flush() {
+    QUEUES.get().into_iter().flatten().for_each(|queue| queue.flush(FLUSH_TIMEOUT));
+}
+
+#[expect(unsafe_code, reason = "callers of `init` hold no guard, and Rust has no other hook for the exit")]
+fn flush_at_exit() {
+    // SAFETY: `flush` uses only a static that is never dropped, and does not call `exit`.
+    unsafe { libc::atexit(flush) };
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        flush();
+        report(panic);
+    }));
+}
+
+/// The number of lines that the outputs have not accepted.
+pub(crate) fn dropped_lines() -> u64 {
+    QUEUES.get().into_iter().flatten().map(|queue| queue.dropped()).sum()
 }
 
 /// The filter for a log level. Other libraries log internal details, so only their warnings and errors are
@@ -73,8 +112,7 @@ struct LogLines {
     format: LogFormat,
     /// The number of lines from each place in the code. The lock is held only for counting.
     counts: Mutex<HashMap<Identifier, Count>>,
-    /// The outputs. The lock prevents lines from being mixed. No other lock is taken while it is held.
-    outputs: Mutex<Vec<Output>>,
+    queues: Vec<Arc<LineQueue>>,
 }
 
 impl<S: Subscriber> Layer<S> for LogLines {
@@ -82,15 +120,8 @@ impl<S: Subscriber> Layer<S> for LogLines {
         if !self.is_written(event.metadata().callsite()) {
             return;
         }
-        let line = render(self.format, event);
-        let level = *event.metadata().level();
-        let mut outputs = self.outputs.lock().unwrap_or_else(PoisonError::into_inner);
-        for output in outputs.iter_mut() {
-            if output.write(level, &line).is_err() {
-                // If standard error fails, too, the line is lost.
-                drop(Output::stderr().write(level, &line));
-            }
-        }
+        let line: Arc<str> = render(self.format, event).into();
+        self.queues.iter().for_each(|queue| queue.push(*event.metadata().level(), Arc::clone(&line)));
     }
 }
 
@@ -125,12 +156,21 @@ impl Count {
 fn render(format: LogFormat, event: &Event<'_>) -> String {
     let mut parts = EventFields::default();
     event.record(&mut parts);
-    let mut line = String::with_capacity(256);
     let metadata = event.metadata();
-    let file = metadata.file().unwrap_or("");
-    let caller = file.rsplit_once("/src/").map_or(file, |(_, path)| path);
-    let caller = format!("{caller}:{}", metadata.line().unwrap_or(0));
     let level = if metadata.target() == FATAL { "fatal" } else { level(*metadata.level()) };
+    render_parts(format, level, (metadata.file().unwrap_or(""), metadata.line().unwrap_or(0)), &parts)
+}
+
+/// The line that stands in the place of dropped ones.
+fn render_gap(format: LogFormat, lines: u64) -> String {
+    let message = "dropped log lines because the output was blocked".to_owned();
+    let parts = EventFields { message, fields: format!(",\"dropped-lines\":{lines}") };
+    render_parts(format, "warn", (file!(), line!()), &parts)
+}
+
+fn render_parts(format: LogFormat, level: &str, (file, number): (&str, u32), parts: &EventFields) -> String {
+    let mut line = String::with_capacity(256);
+    let caller = format!("{}:{number}", file.rsplit_once("/src/").map_or(file, |(_, path)| path));
     match format {
         LogFormat::Json => {
             line.push_str("{\"level\":\"");
@@ -281,8 +321,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let output = Output::open(&LogOutput::File(path.clone()), None).unwrap();
-        let lines = LogLines { format, counts: Mutex::default(), outputs: Mutex::new(vec![output]) };
+        let queue = LineQueue::start(output, format).unwrap();
+        let lines = LogLines { format, counts: Mutex::default(), queues: vec![Arc::clone(&queue)] };
         tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), say);
+        queue.flush(Duration::from_secs(600));
         std::fs::read_to_string(path).unwrap()
     }
 

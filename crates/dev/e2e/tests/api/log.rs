@@ -1,9 +1,15 @@
 //! What the log says about clients without any flag, beside etcd's log.
 
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::process::Command;
+
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use e2e::{Member, Session, Target, delete, get, put};
 use etcd_rs_e2e as e2e;
+use rustix::fs::OFlags;
 
 /// The words of one line each.
 const LINES: [&[&str]; 15] = [
@@ -79,4 +85,40 @@ fn a_real_etcd_logs_the_same() {
     if Target::Real.is_since("3.7", "the log") {
         e2e::run_alone(async { drop(check_log(Target::Real).await) });
     }
+}
+
+/// Regression: one denied read stopped all puts while nothing read the log.
+#[test]
+fn a_member_serves_while_its_log_is_blocked_and_writes_the_lines_before_it_exits() {
+    e2e::run_alone(async {
+        let mut member = Member::stopped(Target::Binary);
+        let path = member.scratch().join("pipe");
+        assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+        let never_waits = OFlags::NONBLOCK.bits().cast_signed();
+        let mut filler =
+            File::options().read(true).write(true).custom_flags(never_waits).open(&path).unwrap();
+        while filler.write(b"\n").is_ok() {}
+        member.add_flags([format!("--log-outputs=stderr,{}", path.display())]);
+        member.launch().await;
+        for _ in 0..8 {
+            member.kv().put(pb::PutRequest { lease: 7, ..put("leased", "") }).await.unwrap_err();
+            member.put("written", "").await;
+        }
+        let (pipe, other) = (File::open(&path).unwrap(), member.log());
+        drop(filler);
+        let read_at_exit = std::thread::spawn(move || {
+            let is_closed = async || std::fs::read_to_string(&other).ok()?.find("closed etcd server");
+            e2e::run_alone(async {
+                e2e::eventually("the last line in the other output", is_closed).await;
+            });
+            std::io::read_to_string(pipe).unwrap()
+        });
+        member.stop("TERM").await;
+        let log = read_at_exit.join().unwrap();
+        assert!(
+            log.matches("lease not found").count() >= 8 && log.contains("closed etcd server"),
+            "{}",
+            log.trim()
+        );
+    });
 }

@@ -133,7 +133,7 @@ fn a_password_file_with_a_second_line_causes_a_warning_and_still_logs_in() {
         std::fs::write(&file, TEXT).unwrap();
         member.add_flags([format!("--auth-root-password-file={file}"), "--bcrypt-cost=4".to_owned()]);
         member.launch().await;
-        assert!(std::fs::read_to_string(member.log()).unwrap().contains(WARNING));
+        e2e::eventually(WARNING, async || std::fs::read_to_string(member.log()).ok()?.find(WARNING)).await;
         // The second call shows that the first one has kept the password.
         for (text, warns) in [(TEXT, true), ("secret\r\n", false)] {
             std::fs::write(&file, text).unwrap();

@@ -172,6 +172,7 @@ async fn warns_of_an_open_directory(target: Target) {
         server.serves().await;
         let mode = fs::metadata(server.data()).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, if is_open { 0o755 } else { 0o700 });
+        server.says(&["ready to serve client requests"]).await;
         assert_eq!(server.log().contains("check file permission"), is_open, "{}", server.log());
     }
 }

@@ -200,6 +200,7 @@ async fn replaced_certificates_apply_to_new_connections() {
     let mut outdated = certificates.known();
     outdated[0] = format!("--cacert={}", old_ca.display());
     server.fails(&theirs(), &outdated, "get after");
+    eventually("a line", async || server.lines("reloaded TLS files").pop()).await;
     assert_eq!(server.lines("reloaded TLS files").len(), 1, "{}", server.log());
 
     // A renewal by the same CA does not affect the clients.

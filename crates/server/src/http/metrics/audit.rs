@@ -1,10 +1,16 @@
-//! The metric of the audit log.
+//! The metrics of lost lines, in the log and in the audit log.
 
 use super::page::Page;
 use crate::audit::Loss;
+use crate::config::logging;
 use crate::state::MemberState;
 
 pub(super) fn write(page: &mut Page, member: &MemberState) {
+    page.counter(
+        "etcd_rs_log_dropped_lines_total",
+        "Log lines that an output did not accept.",
+        logging::dropped_lines(),
+    );
     page.about(
         "etcd_rs_audit_lost_total",
         "counter",

@@ -1,4 +1,4 @@
-//! The parts of a certificate that etcd's rules use besides its chain: names, addresses, serial number.
+//! The parts of a certificate that etcd's rules use besides its chain: names and addresses.
 
 use std::net::IpAddr;
 
@@ -14,14 +14,13 @@ pub(crate) enum Usage {
     Server,
 }
 
-/// The names, addresses and serial number of a certificate.
+/// The names and addresses of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {
     pub(crate) common_name: String,
     pub(crate) dns: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) uris: Vec<String>,
-    pub(crate) serial: Vec<u8>,
 }
 
 pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Rustls> {
@@ -33,7 +32,7 @@ pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'
 impl Names {
     pub(crate) fn of(der: &CertificateDer<'_>) -> Result<Self, Rustls> {
         let certificate = parse(der)?;
-        let mut names = Self { serial: certificate.raw_serial().to_vec(), ..Self::default() };
+        let mut names = Self::default();
         // As in Go, the last common name counts.
         if let Some(name) = certificate.subject().iter_common_name().last() {
             names.common_name = name.as_str().unwrap_or_default().to_owned();

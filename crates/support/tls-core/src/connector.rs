@@ -76,6 +76,7 @@ impl Connector {
             files.extend([pair.cert.to_owned(), pair.key.to_owned()]);
         }
         files.extend(settings.trusted_ca_file.clone());
+        files.extend(settings.revocation_list().cloned());
         let config = Reloaded::new(files, move || load_config(protocol, &settings))?;
         Ok(Self { config, server_name, limit })
     }

@@ -86,7 +86,7 @@ pub(crate) fn certified_key(pair: Pair<'_>, provider: &CryptoProvider) -> Result
 
 /// The serial numbers of revoked certificates, without leading zeros.
 #[derive(Debug, Default)]
-pub(crate) struct Revoked(HashSet<Vec<u8>>);
+pub(crate) struct Revoked(Vec<(String, HashSet<Vec<u8>>)>);
 
 impl Revoked {
     /// Reads one revocation list in DER, or any number of them in PEM. As in etcd, the signatures of the
@@ -101,17 +101,22 @@ impl Revoked {
         if lists.is_empty() {
             return Err(content(path, "the file contains no revocation list"));
         }
-        let mut serials = HashSet::new();
+        let mut by_issuer = Vec::new();
         for list in &lists {
             let (_, list) = CertificateRevocationList::from_der(list)
                 .map_err(|error| content(path, format!("not a revocation list: {error}")))?;
-            serials.extend(list.iter_revoked_certificates().map(|revoked| trimmed(revoked.raw_serial())));
+            let serials = list.iter_revoked_certificates().map(|revoked| trimmed(revoked.raw_serial()));
+            by_issuer.push((list.issuer().to_string(), serials.collect()));
         }
-        Ok(Self(serials))
+        Ok(Self(by_issuer))
     }
 
-    pub(crate) fn contains(&self, serial: &[u8]) -> bool {
-        self.0.contains(&trimmed(serial))
+    /// Whether a list of this issuer has the serial number. Without an issuer, all lists count.
+    pub(crate) fn contains(&self, issuer: Option<&str>, serial: &[u8]) -> bool {
+        let serial = trimmed(serial);
+        self.0
+            .iter()
+            .any(|(name, serials)| issuer.is_none_or(|issuer| issuer == name) && serials.contains(&serial))
     }
 }
 

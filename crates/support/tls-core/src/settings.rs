@@ -62,7 +62,7 @@ pub struct Settings {
     pub client_key_file: Option<PathBuf>,
     /// The PEM file with the trusted CAs. Default: the CAs that the system trusts.
     pub trusted_ca_file: Option<PathBuf>,
-    /// A file with revocation lists in PEM, or one in DER. Revoked client certificates are refused.
+    /// A file with revocation lists in PEM, or one in DER. Revoked certificates of clients and servers are refused.
     pub crl_file: Option<PathBuf>,
     /// Whether clients must present a certificate. They must also if `trusted_ca_file` is set.
     pub client_cert_auth: bool,
@@ -129,6 +129,11 @@ impl Settings {
     #[must_use]
     pub fn verifies_clients(&self) -> bool {
         self.client_cert_auth || self.trusted_ca_file.is_some()
+    }
+
+    /// The revocation list has no effect where any client may connect without a certificate.
+    pub(crate) fn revocation_list(&self) -> Option<&PathBuf> {
+        self.crl_file.as_ref().filter(|_| self.verifies_clients())
     }
 
     /// Checks that the settings do not contradict each other. Reads no files.

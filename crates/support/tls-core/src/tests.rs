@@ -36,10 +36,14 @@ struct Files {
 
 impl Authority {
     fn new() -> Self {
+        Self::named("an authority")
+    }
+
+    fn named(name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.distinguished_name.push(DnType::CommonName, "an authority");
+        params.distinguished_name.push(DnType::CommonName, name);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let authority = Self { dir: tempfile::tempdir().unwrap(), issuer };
         fs::write(authority.path("ca.pem"), authority.issuer.pem()).unwrap();
@@ -320,6 +324,25 @@ async fn only_allowed_common_names_or_host_names_may_connect() {
     assert_eq!(meet(hosts, client("c", "a.svc.example", &["b.other"])).await, failed);
 }
 
+/// Regression: members dialed a revoked member, which then wrote through their tunnels.
+#[tokio::test]
+async fn a_server_is_refused_only_if_its_own_ca_has_revoked_it() {
+    let (ours, other) = (Authority::new(), Authority::named("the CA of clients"));
+    let list = ours.path("crl");
+    write(&list, ours.revoke(&[8]).der());
+    let acceptor = Acceptor::new(ours.server(), Side::Client).unwrap();
+    let connector = Connector::new(Settings { crl_file: Some(list.clone()), ..ours.client() }).unwrap();
+    for (ca, serial, is_refused) in [(&ours, 9, false), (&ours, 6, true), (&other, 6, false)] {
+        write(&list, ca.revoke(&[0x80, serial]).der());
+        let expected =
+            if is_refused { refused("transport: certificate serial 8006 revoked") } else { Ok(()) };
+        assert_eq!(
+            shake(&acceptor, &connector, "127.0.0.1").await.1.map_err(|error| error.to_string()),
+            expected
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_revoked_certificate_is_refused_at_the_next_handshake() {
     let ours = Authority::new();
@@ -456,6 +479,6 @@ fn files_are_read_as_editors_save_them() {
         Acceptor::new(files.settings(), Side::Client).unwrap();
         assert_eq!(crate::load::certificates(&files.cert).unwrap().len(), 2);
         let revoked = crate::load::Revoked::read(&list).unwrap();
-        assert!(revoked.contains(&[1]) && revoked.contains(&[2]));
+        assert!(revoked.contains(None, &[1]) && revoked.contains(None, &[2]));
     }
 }

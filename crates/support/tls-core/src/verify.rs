@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error as Rustls, OtherError, SignatureScheme,
 };
 
-use crate::certificate::{Names, Usage};
+use crate::certificate::{self, Names, Usage};
 use crate::compatible::Compatible;
 use crate::error::Result;
 use crate::host;
@@ -51,28 +51,29 @@ pub(crate) fn reason() -> String {
 }
 
 /// The checks after the chain.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Rules {
+    usage: Usage,
     revoked: Revoked,
     cns: Vec<String>,
     hostnames: Vec<String>,
 }
 
 impl Rules {
-    fn new(settings: &Settings) -> Result<Self> {
-        let revoked = match &settings.crl_file {
+    fn new(settings: &Settings, usage: Usage) -> Result<Self> {
+        let revoked = match settings.revocation_list() {
             Some(path) => Revoked::read(path)?,
             None => Revoked::default(),
         };
         let (cns, hostnames) = (settings.allowed_cns.clone(), settings.allowed_hostnames.clone());
-        Ok(Self { revoked, cns, hostnames })
+        Ok(Self { usage, revoked, cns, hostnames })
     }
 
     fn check(&self, certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Rustls> {
         let names = Names::of(certificate)?;
-        self.check_serial(&names.serial)?;
+        self.check_serial(certificate)?;
         for other in others {
-            self.check_serial(&Names::of(other)?.serial)?;
+            self.check_serial(other)?;
         }
         let allowed = if !self.cns.is_empty() {
             self.cns.contains(&names.common_name)
@@ -90,8 +91,12 @@ impl Rules {
         }
     }
 
-    fn check_serial(&self, serial: &[u8]) -> Result<(), Rustls> {
-        if !self.revoked.contains(serial) {
+    fn check_serial(&self, certificate: &CertificateDer<'_>) -> Result<(), Rustls> {
+        let certificate = certificate::parse(certificate)?;
+        let serial = certificate.raw_serial();
+        // etcd compares only the serial number of a client. Servers may have another CA, which uses the same numbers.
+        let issuer = (self.usage == Usage::Server).then(|| certificate.issuer().to_string());
+        if !self.revoked.contains(issuer.as_deref(), serial) {
             return Ok(());
         }
         let hex: String = trimmed(serial).iter().map(|byte| format!("{byte:02x}")).collect();
@@ -110,7 +115,7 @@ pub(crate) struct ClientVerifier {
 impl ClientVerifier {
     pub(crate) fn new(settings: &Settings, provider: &CryptoProvider) -> Result<Self> {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
-        Ok(Self { hints: trusted.names(), trusted, rules: Rules::new(settings)? })
+        Ok(Self { hints: trusted.names(), trusted, rules: Rules::new(settings, Usage::Client)? })
     }
 }
 
@@ -165,9 +170,8 @@ pub(crate) struct ServerVerifier {
 impl ServerVerifier {
     pub(crate) fn new(settings: &Settings, provider: &CryptoProvider) -> Result<Self> {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
-        // As in etcd, revocation lists only apply to client certificates.
-        let (cns, hostnames) = (settings.allowed_cns.clone(), settings.allowed_hostnames.clone());
-        let rules = Rules { revoked: Revoked::default(), cns, hostnames };
+        // etcd checks no server for revocation. But a member that is dialed gets the log, and can call back in a tunnel.
+        let rules = Rules::new(settings, Usage::Server)?;
         Ok(Self { trusted: Arc::new(trusted), rules: Arc::new(rules), host: String::new() })
     }
 

@@ -97,6 +97,8 @@ impl Compaction {
         }
         let mut progress = lock(&self.shared.progress);
         if progress.saved.finished < self.revision {
+            let deleting = &self.shared.deleting_revision;
+            deleting.store(self.revision.max(deleting.load(Ordering::Acquire)), Ordering::Release);
             progress.advance(self, limit.max(1))?;
         }
         Ok(progress.saved.finished < self.revision)

@@ -220,13 +220,13 @@ impl Shared {
         last: i64,
         mut visit: impl FnMut(Revision, Change, u64) -> bool,
     ) -> Result<()> {
-        self.check_compacted(from.main())?;
+        self.check_stored(from.main())?;
         compaction::scan(self, from, last, usize::MAX, |revision, record, place| {
             let change = change(revision, record).ok_or_else(|| corrupt_record(place))?;
             let size = record.kv.len() as u64 + record.predecessor.map_or(0, |predecessor| predecessor.len);
             Ok(visit(revision, change, size))
         })?;
-        self.check_compacted(from.main())
+        self.check_stored(from.main())
     }
 }
 

@@ -189,13 +189,27 @@ impl Reader {
         max_bytes: usize,
         request_bytes_max: usize,
     ) -> Result<Option<Vec<Changes>>> {
+        self.current.load().check_compacted(from.max(0))?;
+        self.stored_changes(from, max_revisions, max_bytes, request_bytes_max)
+    }
+
+    /// Like [`small_changes`](Self::small_changes), but also reads compacted history until its
+    /// [`Compaction`](crate::Compaction) begins to run.
+    #[doc(hidden)]
+    pub fn stored_changes(
+        &self,
+        from: i64,
+        max_revisions: usize,
+        max_bytes: usize,
+        request_bytes_max: usize,
+    ) -> Result<Option<Vec<Changes>>> {
         let shared = self.current.load();
         let revision = shared.view.load().revision;
         shared.changes((from.max(0), revision), max_revisions, max_bytes, request_bytes_max)
     }
 
     /// Returns about `max_bytes` of one committed request from the change `from` on, and the change after them. A put
-    /// that creates its key has no previous record here.
+    /// that creates its key has no previous record here. It reads what [`stored_changes`](Self::stored_changes) reads.
     #[doc(hidden)]
     pub fn part_of_request(&self, from: Revision, max_bytes: usize) -> Result<(Changes, Option<Revision>)> {
         self.current.load().part_of_request(from, max_bytes)

@@ -65,6 +65,7 @@ impl Store {
             backend,
             view: ArcSwap::from_pointee(View { tree: tree.clone(), revision: state.revision }),
             compact_revision: AtomicI64::new(state.scheduled),
+            deleting_revision: AtomicI64::new(state.scheduled),
             written: AtomicU64::new(state.written),
             deleted: AtomicU64::new(saved.deleted),
             failed: AtomicBool::new(false),

@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     /// commit and before any record is deleted for it. So a reader that misses a record and then loads this
     /// value can tell whether the record was compacted.
     pub(crate) compact_revision: AtomicI64,
+    /// The last compaction that may have deleted records. It is stored before the first of them is deleted.
+    pub(crate) deleting_revision: AtomicI64,
     /// Total size of all records ever written, maintained by the writer.
     pub(crate) written: AtomicU64,
     /// Total size of all records ever deleted, maintained by compaction.
@@ -70,6 +72,11 @@ impl Shared {
     /// The revision has been compacted.
     pub(crate) fn check_compacted(&self, revision: i64) -> Result<()> {
         if revision < self.compact_revision() { Err(Error::Compacted) } else { Ok(()) }
+    }
+
+    /// Like [`check_compacted`](Self::check_compacted), but passes until the compaction begins to delete.
+    pub(crate) fn check_stored(&self, revision: i64) -> Result<()> {
+        if revision < self.deleting_revision.load(Ordering::Acquire) { Err(Error::Compacted) } else { Ok(()) }
     }
 
     pub(crate) fn check_failed(&self) -> Result<()> {

@@ -112,7 +112,11 @@ impl Applier {
         if observer.has_skipped.get() || outcome.bulk_deleted > 0 {
             // The hub reads what is left of these changes from the history.
             outcome.commit.changes.clear();
-            self.member.watches.installed();
+            if observer.has_skipped.get() {
+                self.member.watches.installed();
+            } else {
+                self.member.watches.publish_stored(outcome.commit.revision);
+            }
         }
         self.publish(outcome, began);
         Ok(applied)

@@ -9,9 +9,12 @@
 //! the history instead of events. So a client that does not read uses at most the memory of its outbox.
 //! Large events are not copied into the buffer: all outboxes share one copy.
 //!
-//! The inbox is also bounded. If the hub cannot keep up, commits are dropped and all watchers catch up from
-//! the history, many of them with one scan. And no further requests are read from a stream while too many of
-//! its requests are queued.
+//! The inbox is also bounded. If the hub cannot keep up, commits are dropped and the hub reads them from the store, as it
+//! does a large delete. And no further requests are read from a stream while too many of its requests are queued.
+//!
+//! A compaction deletes its records only when the hub has [published](Watches::published) its revision, so it cancels no
+//! watcher that has kept up. The hub waits for no client, so no client can delay a compaction. No event depends on this
+//! wait: the store reports deleted history as compacted, and the watchers that need it are cancelled.
 
 mod inbox;
 mod outbox;
@@ -74,6 +77,18 @@ impl Watches {
         if self.streams() > 0 || waiting >= IDLE_COMMITS {
             self.hub_handle.wake.notify_one();
         }
+    }
+
+    /// Like [`publish`](Self::publish), for a commit whose changes do not fit into memory.
+    pub(crate) fn publish_stored(&self, revision: i64) {
+        self.hub_handle.send(Message::Stored(revision));
+    }
+
+    /// Waits until the hub has published a committed revision, or has stopped.
+    pub(crate) async fn published(&self, revision: i64) {
+        let (sender, dropped) = oneshot::channel();
+        self.hub_handle.send(Message::Await(revision, sender));
+        dropped.await.ok();
     }
 
     /// Notifies the hub that a snapshot replaced the state or that revisions were skipped, so the revisions in between

@@ -136,7 +136,7 @@ impl Hub {
     }
 
     /// Cancels ready watchers that need a revision older than `compacted`.
-    fn cancel_compacted(&mut self, compacted: i64) {
+    pub(crate) fn cancel_compacted(&mut self, compacted: i64) {
         while let Some((next, at)) = self.ready.first().copied()
             && next < compacted
         {

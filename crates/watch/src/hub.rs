@@ -129,12 +129,17 @@ impl Hub {
     /// Switches to another history, after the installation of a snapshot. Every watcher gets the events that
     /// it has not been sent yet from there, or is cancelled if they are compacted.
     pub fn reset(&mut self, reader: Reader) {
+        self.advance_unsynced(reader.revision());
+        self.reader = reader;
+    }
+
+    /// Counts the revisions up to `last` as published. The watchers that need them become ready.
+    pub(crate) fn advance_unsynced(&mut self, last: i64) {
         for watcher in self.groups.watchers() {
             let member = self.leave_group(watcher);
             self.make_ready(watcher, member.from.max(self.revision + 1));
         }
-        self.revision = self.revision.max(reader.revision());
-        self.reader = reader;
+        self.revision = self.revision.max(last);
         self.join_future_watchers();
     }
 
@@ -198,7 +203,8 @@ impl Hub {
         Stream::at(&mut self.streams, stream.0).watchers.insert(id, at);
         let created = Control { created: true, ..Control::default() };
         self.push_control(stream, id, current, created);
-        if next > self.revision {
+        // The published revision may be older than the compacted one.
+        if next > self.revision && (next > current || next >= self.reader.compact_revision()) {
             self.join_group(at, next);
         } else {
             self.make_ready(at, next);

@@ -38,6 +38,13 @@ impl Hub {
         self.oversized
     }
 
+    /// Publishes the next revision. The synced watchers are ready only during this call, unless their stream is full.
+    pub(crate) fn publish_large(&mut self, revision: i64) -> Result<()> {
+        self.cancel_compacted(self.reader.compact_revision());
+        self.advance_unsynced(revision);
+        self.serve_large(revision)
+    }
+
     /// Serves the ready watchers whose next revision is this one.
     pub(crate) fn serve_large(&mut self, revision: i64) -> Result<()> {
         let mut header = Vec::new();

@@ -1,6 +1,6 @@
 //! Delivers commits to synced watchers.
 
-use mvcc::{Changes, Commit, Reader};
+use mvcc::{Changes, Commit, Error as StoreError, Reader};
 
 use crate::batch::{Batch, Body};
 use crate::group::{Group, Member};
@@ -39,6 +39,37 @@ impl Hub {
         self.publish_in_runs(history, JOINED_BYTES_MAX)
     }
 
+    /// Publishes the next chunk of the revisions up to `last` from the store, for a caller that does not have their commits.
+    /// Call it until the [revision](Self::revision) is `last`.
+    ///
+    /// Synced watchers stay synced, even if these revisions are compacted. If the [`Compaction`](mvcc::Compaction) has
+    /// begun to run, this [resets](Self::reset) the hub instead.
+    ///
+    /// # Errors
+    /// The history could not be read.
+    pub fn publish_stored(&mut self, last: i64) -> Result<()> {
+        let (from, revisions, bytes) =
+            (self.revision + 1, self.options.history_revisions, self.options.history_bytes);
+        if self.groups.is_empty() || from > last {
+            self.revision = self.revision.max(last);
+        } else {
+            match self.reader.stored_changes(from, revisions, bytes, bytes) {
+                Ok(Some(history)) => {
+                    let run = &history[..history.partition_point(|changes| changes.main <= last)];
+                    self.revision = run.last().map_or(last, |changes| changes.main);
+                    if !run.is_empty() {
+                        self.fan_out(run, true)?;
+                    }
+                }
+                Ok(None) => self.publish_large(from)?,
+                Err(StoreError::Compacted) => self.reset(self.reader.clone()),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.answer_delayed_progress();
+        Ok(())
+    }
+
     /// Delivers runs of revisions that have at most `bytes_max` together; a larger revision is a run by itself.
     fn publish_in_runs(&mut self, history: &[Changes], bytes_max: usize) -> Result<()> {
         let mut rest = &history[history.partition_point(|changes| changes.main <= self.revision)..];
@@ -55,14 +86,15 @@ impl Hub {
                 self.revision = changes.main;
             }
             if !self.groups.is_empty() {
-                self.fan_out(run)?;
+                self.fan_out(run, false)?;
             }
         }
         self.answer_delayed_progress();
         Ok(())
     }
 
-    fn fan_out(&mut self, run: &[Changes]) -> Result<()> {
+    /// A run `is_bounded` if its size was limited together with the previous values.
+    fn fan_out(&mut self, run: &[Changes], is_bounded: bool) -> Result<()> {
         let mut matches = std::mem::take(&mut self.matches);
         for (at, change) in run.iter().flat_map(|changes| &changes.changes).enumerate() {
             self.groups.matching(&change.key, |group| matches.push((group, at)));
@@ -71,8 +103,10 @@ impl Hub {
             matches.sort_unstable();
         }
         let mut groups = matches.chunk_by(|a, b| a.0 == b.0);
-        if run.len() > 1 && !groups.all(|events| self.groups.get_mut(events[0].0).takes_joined(run)) {
-            run.chunks(1).try_for_each(|revision| self.fan_out(revision))?;
+        if run.len() > 1
+            && !groups.all(|events| self.groups.get_mut(events[0].0).takes_joined(run, is_bounded))
+        {
+            run.chunks(1).try_for_each(|revision| self.fan_out(revision, is_bounded))?;
         } else if !matches.is_empty() {
             self.deliver(run, &matches)?;
         }
@@ -118,9 +152,9 @@ impl Hub {
 impl Group {
     /// Whether these revisions may be one response. Previous values could make it too large for a client, and a
     /// watcher that starts within the run must get only a part of it.
-    fn takes_joined(&self, run: &[Changes]) -> bool {
+    fn takes_joined(&self, run: &[Changes], is_bounded: bool) -> bool {
         let within = run[0].main + 1..=run[run.len() - 1].main;
-        !self.wanted().any(Variant::wants_prev_kv)
+        (is_bounded || !self.wanted().any(Variant::wants_prev_kv))
             && !self
                 .streams
                 .iter()

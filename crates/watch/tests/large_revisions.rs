@@ -77,3 +77,44 @@ fn only_the_watcher_whose_events_exceed_the_limit_is_cancelled() {
     assert!(cancel.canceled && cancel.compact_revision == 4 && cancel.events.is_empty());
     assert_eq!(limited[1], whole[1]);
 }
+
+/// Regression: such revisions reset the hub, so a compaction cancelled even the watchers of other keys.
+#[test]
+fn synced_watchers_get_stored_revisions_until_their_compaction_runs() {
+    for (history_bytes, has_run) in
+        [0, 100, 1000, usize::MAX].into_iter().flat_map(|bytes| [(bytes, false), (bytes, true)])
+    {
+        let mut world = World::with(Options { history_bytes, ..Options::new(IDENTITY) });
+        let watch = |world: &mut World, request| {
+            let inbox = Inbox::endless();
+            let stream = world.hub.open(inbox.clone());
+            world.hub.create(stream, &request);
+            inbox
+        };
+        let from = |start_revision| WatchCreateRequest { start_revision, ..all_keys() };
+        let synced = [all_keys(), from(3), request("other")].map(|request| watch(&mut world, request));
+        world.commit(|txn| (0..100).for_each(|n| put(txn, &format!("k{n:02}"), "old")));
+        world.commit(|txn| delete(txn, "k", "l"));
+        world.commit(|txn| put(txn, "other", "later"));
+        let mut compaction = None;
+        world.commit(|txn| compaction = txn.compact(4).ok());
+        if has_run {
+            compaction.unwrap().run_chunk(1).unwrap();
+        }
+        let late = watch(&mut world, from(3));
+        while world.hub.revision() < 4 {
+            world.hub.publish_stored(4).unwrap();
+            world.sync();
+        }
+        let outcome = |inbox: &Inbox| {
+            let responses = inbox.read();
+            (
+                responses.iter().map(|one| one.events.len()).sum::<usize>(),
+                responses.last().unwrap().compact_revision,
+            )
+        };
+        let expected = if has_run { [(0, 4); 3] } else { [(200, 0), (100, 0), (1, 0)] };
+        assert_eq!(synced.map(|inbox| outcome(&inbox)), expected, "{history_bytes}");
+        assert_eq!(outcome(&late), (0, 4), "a new watcher cannot start in compacted history");
+    }
+}

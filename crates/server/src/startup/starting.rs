@@ -135,7 +135,7 @@ impl Joined {
         let (member, (flusher, running)) = (Arc::clone(&self.member), oneshot::channel());
         server.threads.flusher = Some(flusher);
         server.start_thread(host, "flusher", async move { flush::run(&member, running).await })?;
-        server.start_thread(host, "compactor", compactor.run())
+        server.start_thread(host, "compactor", compactor.run(self.member.watches.clone()))
     }
 
     /// Registers the member in its cluster. Returns when it may serve clients.

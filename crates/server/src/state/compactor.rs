@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::counter::{Counter, FROM_1_MS, FROM_100_MS};
+use crate::watch_hub::Watches;
 
 /// Sends compactions to the thread that executes them.
 #[derive(Clone, Debug)]
@@ -121,7 +122,7 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the store does; the member must then stop.
-    pub(crate) async fn run(mut self) -> mvcc::Result<()> {
+    pub(crate) async fn run(mut self, watches: Watches) -> mvcc::Result<()> {
         let mut next = VecDeque::new();
         loop {
             let compaction = match next.pop_front() {
@@ -132,6 +133,7 @@ impl Worker {
                 },
             };
             let compaction = if self.hash { compaction.with_hash() } else { compaction };
+            watches.published(compaction.revision()).await;
             let began = self.clock.now();
             self.clock.host.stall(host::Work::Disk).await;
             while self.chunk(&compaction)? {
@@ -198,7 +200,9 @@ mod tests {
         let (compactions, worker) = channel(&config, Clock::start(host::Host::REAL));
         let times = Arc::clone(&compactions.times);
         compactions.start(compaction);
-        let thread = host::Host::REAL.worker("compactor", worker.run()).unwrap();
+        let watches = Watches::new(host::Host::REAL, 0);
+        watches.stop();
+        let thread = host::Host::REAL.worker("compactor", worker.run(watches)).unwrap();
         while times.chunks.get().count() == 0 {
             std::thread::yield_now();
         }

@@ -24,6 +24,10 @@ const REQUEST_BYTES: usize = 200;
 /// A message to the hub.
 pub(super) enum Message {
     Commit(Commit),
+    /// The commits up to this revision are only in the store.
+    Stored(i64),
+    /// The hub drops the sender when it has published this revision.
+    Await(i64, oneshot::Sender<()>),
     Open(u64, Arc<StreamOutbox>),
     Request(u64, StreamRequest),
     Close(u64),
@@ -122,7 +126,7 @@ pub(super) struct Inbox {
     /// The size of the queued commits.
     pub(super) commit_bytes: usize,
     bytes_max: usize,
-    /// Whether commits were dropped, so that the hub must read them from the history.
+    /// Whether the store has skipped revisions, so that the hub must be reset.
     behind: bool,
     /// Whether there is a message other than a commit, which must not wait.
     is_called: bool,
@@ -136,14 +140,19 @@ impl Inbox {
         if self.commit_bytes <= self.bytes_max {
             self.messages.push_back(Message::Commit(commit));
         } else {
-            self.skip_commits();
+            self.drop_commits();
+            self.messages.push_back(Message::Stored(commit.revision));
         }
     }
 
-    /// Drops all queued commits. The hub then reads them from the history, together with the missing ones.
-    pub(super) fn skip_commits(&mut self) {
-        self.messages.retain(|message| !matches!(message, Message::Commit(..)));
+    fn drop_commits(&mut self) {
+        self.messages.retain(|message| !matches!(message, Message::Commit(_) | Message::Stored(_)));
         self.commit_bytes = 0;
+    }
+
+    /// Drops all queued commits. The watchers then catch up from the history, which also has the missing ones.
+    pub(super) fn skip_commits(&mut self) {
+        self.drop_commits();
         self.behind = true;
     }
 
@@ -156,7 +165,7 @@ impl Inbox {
         }
     }
 
-    /// Takes all messages, and whether commits were dropped.
+    /// Takes all messages, and whether revisions were skipped.
     pub(super) fn take(&mut self) -> (VecDeque<Message>, bool) {
         self.commit_bytes = 0;
         self.is_called = false;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use host::Work;
+use tokio::sync::oneshot;
 use watch::{Hub, Outbox, StreamId};
 
 use super::HubSource;
@@ -35,6 +36,10 @@ pub(super) struct Thread<'a> {
     /// The thread does not process the inbox before this time, so that further commits can join. Zero if
     /// the last turn had events for few streams.
     next_wave: Duration,
+    /// The hub must read the revisions up to this one from the store.
+    stored: i64,
+    /// See [`Message::Await`].
+    awaited: Vec<(i64, oneshot::Sender<()>)>,
 }
 
 pub(super) struct Open {
@@ -56,6 +61,8 @@ impl<'a> Thread<'a> {
             progress_interval,
             next_progress: None,
             next_wave: Duration::ZERO,
+            stored: 0,
+            awaited: Vec::new(),
         }
     }
 
@@ -81,6 +88,7 @@ impl<'a> Thread<'a> {
         let mut joined = Vec::new();
         for message in messages {
             match message {
+                Message::Commit(commit) if self.lags() => self.stored = commit.revision,
                 Message::Commit(commit) if is_wave => joined.extend(commit.changes),
                 message => {
                     if !joined.is_empty() {
@@ -91,14 +99,18 @@ impl<'a> Thread<'a> {
             }
         }
         self.hub.publish_joined(&joined)?;
+        self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
+        let oversized = self.hub.oversized_total();
+        if self.lags() {
+            self.hub.publish_stored(self.stored)?;
+        }
+        self.awaited.retain(|(revision, _)| *revision > self.hub.revision());
         self.tick();
         let reached = self.hub.flush();
         if reached >= WAVE_STREAMS {
             let wave = WAVE_MAX.min(WAVE_PER_STREAM * u32::try_from(reached).unwrap_or(u32::MAX));
             self.next_wave = self.source.clock.now() + wave;
         }
-        self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
-        let oversized = self.hub.oversized_total();
         let more = self.hub.sync(SYNC_STRETCHES)?;
         if let watchers @ 1.. = self.hub.oversized_total() - oversized {
             tracing::warn!(
@@ -107,11 +119,15 @@ impl<'a> Thread<'a> {
             );
         }
         self.hub.flush();
-        Ok(more)
+        Ok(more || self.lags())
     }
 
-    /// Waits for messages or the next progress notification. Returns the messages and whether commits were
-    /// dropped, or `None` to stop.
+    fn lags(&self) -> bool {
+        self.hub.revision() < self.stored
+    }
+
+    /// Waits for messages or the next progress notification. Returns the messages and whether revisions were
+    /// skipped, or `None` to stop.
     #[expect(clippy::needless_pass_by_ref_mut, reason = "a shared reference to the hub is not `Send`")]
     async fn wait(&mut self, busy: bool) -> Option<(VecDeque<Message>, bool)> {
         let (hub_handle, clock) = (&self.source.watches.hub_handle, self.source.clock);
@@ -139,6 +155,8 @@ impl<'a> Thread<'a> {
     fn take(&mut self, message: Message) -> watch::Result<()> {
         match message {
             Message::Commit(commit) => self.hub.publish(&commit)?,
+            Message::Stored(revision) => self.stored = revision,
+            Message::Await(revision, sender) => self.awaited.push((revision, sender)),
             Message::Open(id, outbox) => {
                 let tenths = 1000 + u32::try_from(id * 37 % 100).expect("below a hundred");
                 let open = Open {
@@ -187,7 +205,8 @@ impl<'a> Thread<'a> {
     /// Sends progress notifications to the streams for which they are due.
     fn tick(&mut self) {
         let now = self.source.clock.now();
-        if self.next_progress.is_none_or(|due| due > now) {
+        // A new watcher may start after the published revision, and must not resume from there.
+        if self.lags() || self.next_progress.is_none_or(|due| due > now) {
             return;
         }
         let mut due: Vec<&mut Open> =
@@ -238,11 +257,12 @@ mod tests {
     /// Processes the inbox until there is nothing more to do. Returns whether commits had been dropped.
     fn settle(thread: &mut Thread<'_>) -> bool {
         let (messages, behind) = thread.source.watches.hub_handle.inbox().take();
+        let has_dropped = messages.iter().any(|message| matches!(message, Message::Stored(_)));
         let mut more = thread.turn(messages, behind).unwrap();
         while more {
             more = thread.turn(VecDeque::new(), false).unwrap();
         }
-        behind
+        has_dropped
     }
 
     fn watch(member: &MemberState, progress_notify: bool) -> Stream {
@@ -298,6 +318,38 @@ mod tests {
             assert!(seen.len() > before || before == 0, "no events after the first {before}");
         }
         assert_eq!(seen, (2..52).collect::<Vec<_>>());
+    }
+
+    /// Regression: a compaction cancelled all watchers after a large delete, or if the inbox had overflowed.
+    #[test]
+    fn a_compaction_waits_for_the_hub_and_cancels_only_a_watcher_that_lags() {
+        for overflows in [false, true] {
+            let (mut store, member) = new_member();
+            let mut thread = thread(&member, LONG);
+            let (paused, unrelated) = (watch(&member, false), member.watches.open());
+            unrelated.create(WatchCreateRequest { key: "other".into(), ..Default::default() });
+            settle(&mut thread);
+            for _ in 0..40 {
+                let commit = put(&mut store, vec![0; 1 << 20].into());
+                if overflows {
+                    member.watches.publish(commit)
+                } else {
+                    member.watches.publish_stored(commit.revision)
+                }
+            }
+            let mut txn = store.write();
+            txn.put("other".into(), "v".into(), LeaseId::NONE).unwrap();
+            txn.end_request();
+            let compaction = txn.compact(42).unwrap();
+            member.watches.publish(txn.commit().unwrap());
+            let mut published = Box::pin(member.watches.published(compaction.revision()));
+            assert!(published.as_mut().now_or_never().is_none());
+            assert!(settle(&mut thread) && published.now_or_never().is_some());
+            assert_eq!(responses(&unrelated).last().unwrap().events.len(), 1);
+            responses(&paused);
+            settle(&mut thread);
+            assert_eq!(responses(&paused)[0].compact_revision, 42);
+        }
     }
 
     /// After the last watcher had gone, its outbox of a mebibyte was kept until enough had been written.

@@ -4,7 +4,7 @@
 //!
 //! | resource | type | beyond the limit |
 //! |---|---|---|
-//! | memory of requests | [`Partial`] | The request is refused. |
+//! | memory of requests | [`Partial`] | A large request waits; at last, requests are refused. |
 //! | memory of responses | [`Share`] | The request waits; [slow clients](ReadPace) are cut off. |
 //! | threads for reads | [`Admission::run`] | The request waits. |
 //! | snapshots | [`Admission::snapshots`] | The request waits. |
@@ -39,15 +39,17 @@ use host::Host;
 use tokio::time::Instant;
 
 pub(crate) use self::fair_queue::FairQueue;
-pub(crate) use self::partial::Partial;
+use self::partial::RequestMemory;
+pub(crate) use self::partial::{Partial, unread_bytes};
 pub(crate) use self::pool::{Pool, PoolPermit};
 pub(crate) use self::read_pace::ReadPace;
 pub(crate) use self::share::{Prepaid, Share};
+use crate::config::memory_budget::ReceiveWindows;
 pub(crate) use ::serve::ConnectionId;
 
 /// Responses below this size need no share.
 pub(crate) const SMALL_BYTES: usize = 64 * 1024;
-/// The limit for the proposals that wait for the log, in bytes.
+/// The limit for the proposals that wait for the log, in bytes, unless requests may take more.
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// New proposals are refused while more committed entries than this wait to be applied, as in etcd.
 pub(crate) const BACKLOG_MAX: u64 = 5000;
@@ -62,7 +64,7 @@ pub(crate) struct Admission {
     host: Host,
     /// The memory for all responses.
     response_bytes: usize,
-    requests: Pool,
+    requests: RequestMemory,
     medium: ResponseClass,
     large: ResponseClass,
     pub(crate) snapshots: Pool,
@@ -86,7 +88,7 @@ impl Admission {
         Self {
             host,
             response_bytes,
-            requests: Pool::new(REQUEST_BYTES_MAX),
+            requests: RequestMemory::new(REQUEST_BYTES_MAX, ReceiveWindows::default()),
             medium: class(response_bytes / 4),
             large: class(response_bytes - response_bytes / 4),
             snapshots: Pool::new(SNAPSHOTS_MAX),
@@ -94,8 +96,8 @@ impl Admission {
         }
     }
 
-    pub(crate) fn with_request_bytes(self, bytes: usize) -> Self {
-        Self { requests: Pool::new(bytes), ..self }
+    pub(crate) fn with_requests(self, bytes: usize, windows: ReceiveWindows) -> Self {
+        Self { requests: RequestMemory::new(bytes, windows), ..self }
     }
 
     /// The class of a response; `None` if it is small.

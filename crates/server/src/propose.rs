@@ -64,6 +64,7 @@ pub(crate) struct Proposals {
     origin: u64,
     request_bytes_max: usize,
     in_flight_max: usize,
+    queued_bytes_max: usize,
     timeout: Duration,
     /// The number of proposals that failed or timed out.
     pub(crate) failures: Counter,
@@ -123,6 +124,7 @@ impl Proposals {
         let origin = (member_id & 0xffff) << 48 | (clock.unix_millis() & 0xff_ffff_ffff) << 8;
         Self {
             log: OnceLock::new(),
+            queued_bytes_max: PROPOSAL_BYTES_MAX,
             runtime: OnceLock::new(),
             clock,
             origin,
@@ -133,6 +135,11 @@ impl Proposals {
             failures: Counter::default(),
             waiting: Mutex::new(Waiting::new(origin + 1)),
         }
+    }
+
+    /// Lets the queue hold all requests that the member has received.
+    pub(crate) fn with_room_for(self, request_bytes: usize) -> Self {
+        Self { queued_bytes_max: request_bytes.max(PROPOSAL_BYTES_MAX), ..self }
     }
 
     /// Sets the node that receives proposals. Until then they are rejected. The current runtime must be that of
@@ -213,7 +220,7 @@ impl Proposals {
         let until = command.until.map_or(deadline, |until| until.min(deadline));
         waiting.push(command, Waiter { sender, deadline, until, traced });
         // A queued request has not reached the log, so its refusal is definite.
-        while let Some(waiter) = waiting.shed(PROPOSAL_BYTES_MAX) {
+        while let Some(waiter) = waiting.shed(self.queued_bytes_max) {
             drop(waiter.sender.send(Err(status::REQUEST_TOO_MANY_REQUESTS)));
         }
         if waiting.in_flight < self.in_flight_max && !std::mem::replace(&mut waiting.leaving, true) {

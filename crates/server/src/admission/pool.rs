@@ -16,13 +16,13 @@ use super::fair_queue::{FairQueue, QueuePlace};
 /// A pool. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
-    pub(super) capacity: usize,
     /// Never held while blocking.
     state: Arc<Mutex<PoolState>>,
 }
 
 #[derive(Debug, Default)]
 struct PoolState {
+    capacity: usize,
     used: usize,
     /// The amount of each connection that holds something.
     held: BTreeMap<ConnectionId, usize>,
@@ -42,6 +42,8 @@ pub(crate) struct PoolPermit {
     pool: Pool,
     connection: ConnectionId,
     amount: usize,
+    /// The capacity of the pool when the amount was requested.
+    capacity: usize,
     /// The place in the queue, until the caller has learnt of the grant.
     place: Option<QueuePlace>,
 }
@@ -52,8 +54,8 @@ impl PoolState {
     }
 
     /// Whether a connection that holds `held` may take `amount` more.
-    fn allows(&self, capacity: usize, held: usize, amount: usize) -> bool {
-        capacity.checked_sub(self.used + amount).is_some_and(|free| held == 0 || held + amount <= free)
+    fn allows(&self, held: usize, amount: usize) -> bool {
+        self.capacity.checked_sub(self.used + amount).is_some_and(|free| held == 0 || held + amount <= free)
     }
 
     fn add(&mut self, connection: ConnectionId, amount: usize) {
@@ -71,10 +73,11 @@ impl PoolState {
 
     /// The next request to grant. A connection that holds too much is passed over. A connection that holds nothing
     /// keeps its turn, because smaller requests could otherwise delay its request forever.
-    fn next(&self, capacity: usize) -> Option<(QueuePlace, usize)> {
+    fn next(&self) -> Option<(QueuePlace, usize)> {
         for (place, amount, _) in self.waiting.heads() {
             let held = self.held(place.connection);
-            if self.allows(capacity, held, amount) {
+            // The pool may have shrunk since the request.
+            if self.allows(held, amount.min(self.capacity)) {
                 return Some((place, amount));
             }
             if held == 0 {
@@ -84,8 +87,8 @@ impl PoolState {
         None
     }
 
-    fn grant(&mut self, capacity: usize) {
-        while let Some((place, amount)) = self.next(capacity)
+    fn grant(&mut self) {
+        while let Some((place, amount)) = self.next()
             && let Some(waiter) = self.waiting.serve(place)
         {
             self.add(place.connection, amount);
@@ -100,7 +103,18 @@ impl PoolState {
 
 impl Pool {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { capacity: capacity.max(1), state: Arc::default() }
+        Self { state: Arc::new(Mutex::new(PoolState { capacity: capacity.max(1), ..PoolState::default() })) }
+    }
+
+    /// Changes the capacity. Permits keep their amounts.
+    pub(super) fn resize(&self, capacity: usize) {
+        let mut state = self.state();
+        state.capacity = capacity.max(1);
+        state.grant();
+    }
+
+    pub(super) fn capacity(&self) -> usize {
+        self.state().capacity
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
@@ -109,15 +123,16 @@ impl Pool {
 
     /// Waits for the turn of the connection, and takes `amount` or the whole pool, whichever is less.
     pub(crate) async fn acquire(&self, connection: ConnectionId, amount: usize) -> PoolPermit {
-        let amount = amount.min(self.capacity);
+        let capacity = self.capacity();
+        let amount = amount.min(capacity);
         let (granted, grant) = oneshot::channel();
         let place = {
             let mut state = self.state();
             let place = state.waiting.push(connection, amount, PoolWaiter { granted, since: Instant::now() });
-            state.grant(self.capacity);
+            state.grant();
             place
         };
-        let mut permit = PoolPermit { pool: self.clone(), connection, amount, place: Some(place) };
+        let mut permit = PoolPermit { pool: self.clone(), connection, amount, capacity, place: Some(place) };
         grant.await.expect("only the drop of its permit cancels a request");
         permit.place = None;
         permit
@@ -126,16 +141,16 @@ impl Pool {
     /// Takes `amount` at once, even if less is free.
     pub(super) fn overdraw(&self, connection: ConnectionId, amount: usize) -> PoolPermit {
         self.state().add(connection, amount);
-        PoolPermit { pool: self.clone(), connection, amount, place: None }
+        PoolPermit { pool: self.clone(), connection, amount, capacity: self.capacity(), place: None }
     }
 
     /// Adds `more` for a request that already has `own`, if that needs no wait. The caller must
-    /// [release](Self::release) it.
+    /// [release](Self::release) it. The alternative is a refusal, so any connection may grow while an eighth stays free.
     pub(super) fn try_grow(&self, connection: ConnectionId, own: usize, more: usize) -> bool {
         let mut state = self.state();
         // The only request of a connection may grow as if it took everything at once.
         let held = Some(state.held(connection)).filter(|held| *held > own).unwrap_or(0);
-        let is_allowed = state.allows(self.capacity, held, more);
+        let is_allowed = state.allows(held, more) || state.allows(0, more + state.capacity / 8);
         if is_allowed {
             state.add(connection, more);
         }
@@ -145,12 +160,22 @@ impl Pool {
     pub(super) fn release(&self, connection: ConnectionId, amount: usize) {
         let mut state = self.state();
         state.subtract(connection, amount);
-        state.grant(self.capacity);
+        state.grant();
     }
 
     /// The amount that all connections hold.
     pub(super) fn used(&self) -> usize {
         self.state().used
+    }
+
+    pub(super) fn held(&self, connection: ConnectionId) -> usize {
+        self.state().held(connection)
+    }
+
+    /// Whether a connection waits that holds nothing.
+    pub(super) fn keeps_out_a_connection(&self) -> bool {
+        let state = self.state();
+        state.waiting.heads().any(|(place, ..)| state.held(place.connection) == 0)
     }
 
     /// Since when requests wait that a permit of this connection delays. Other connections that hold something do
@@ -170,13 +195,13 @@ impl PoolPermit {
     }
 
     pub(super) const fn is_whole(&self) -> bool {
-        self.amount >= self.pool.capacity
+        self.amount >= self.capacity
     }
 
     /// Releases all but `amount`, and keeps at most three quarters of the pool. So one response that exceeds the pool
     /// keeps out a second one, but not the smaller ones.
     pub(super) fn shrink(&mut self, amount: usize) {
-        let amount = amount.min(self.pool.capacity - self.pool.capacity / 4);
+        let amount = amount.min(self.capacity - self.capacity / 4);
         if amount < self.amount {
             self.pool.release(self.connection, self.amount - amount);
             self.amount = amount;
@@ -190,7 +215,7 @@ impl Drop for PoolPermit {
         if self.place.and_then(|place| state.waiting.cancel(place)).is_none() {
             state.subtract(self.connection, self.amount);
         }
-        state.grant(self.pool.capacity);
+        state.grant();
     }
 }
 
@@ -238,6 +263,17 @@ mod tests {
         assert!(pool.delayed_since(ConnectionId::new(1)).is_some());
         drop(first);
         assert!(is_granted(&mut second));
+    }
+
+    #[test]
+    fn waiting_requests_follow_the_capacity() {
+        let pool = Pool::new(10);
+        let (first, mut second, mut third) = (ask(&pool, 1, 10), ask(&pool, 2, 10), ask(&pool, 3, 10));
+        pool.resize(20);
+        assert!(is_granted(&mut second) && !is_granted(&mut third));
+        pool.resize(5);
+        drop((first, second));
+        assert!(is_granted(&mut third));
     }
 
     /// Covers callers that leave while they wait, and after a grant that they have not seen.

@@ -32,8 +32,18 @@ pub(crate) struct MemoryBudget {
     /// These two are limits within [`Division::clients`], which they rarely reach together.
     pub(crate) requests: usize,
     pub(crate) responses: usize,
+    pub(crate) windows: ReceiveWindows,
     /// `--value-cache-bytes`.
     pub(crate) value_cache: Option<usize>,
+}
+
+/// How much HTTP/2 lets a client send that the member has not read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReceiveWindows {
+    /// The bytes of one call. A larger request takes a round trip for each window.
+    pub(crate) stream: usize,
+    /// How many calls may wait for memory with a full window.
+    pub(crate) paused_calls: usize,
 }
 
 /// The parts that follow the keys.
@@ -55,6 +65,7 @@ impl MemoryBudget {
         let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(default.cache_bytes);
         let has_blocks = settings.has_cache_bytes || config.cache_bytes != default.cache_bytes;
         let has_responses = settings.has_answer_bytes || config.answer_bytes_max != default.answer_bytes_max;
+        let stream = (total / 4096).clamp(MIB / 16, MIB);
         Self {
             limit,
             // With 12 MiB, loading a million keys and paging through them costs a fifth more CPU time than with 32.
@@ -66,6 +77,7 @@ impl MemoryBudget {
             audit: if settings.audit_log.is_some() { (total / 32).clamp(4 * MIB, 16 * MIB) } else { 0 },
             requests: (total / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
             responses: config.answer_bytes_max.min(if has_responses { usize::MAX } else { total / 4 }),
+            windows: ReceiveWindows { stream, paused_calls: (total / 6).min(56 * MIB) / stream },
             value_cache: settings.value_cache_bytes,
         }
     }

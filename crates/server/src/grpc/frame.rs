@@ -118,16 +118,27 @@ impl ReceiveBuffer {
         }
     }
 
+    /// The bytes that the first message lacks; 0 while its length is unknown.
+    fn missing(&self) -> usize {
+        let begun = self.as_slice().split_first_chunk();
+        begun.map_or(0, |(prefix, rest)| declared_length(*prefix).saturating_sub(rest.len()))
+    }
+
+    /// The capacity doubles, up to the end of the message.
     fn append(&mut self, data: Bytes) {
         match self {
             Self::Whole(bytes) if bytes.is_empty() => *self = Self::Whole(data),
-            Self::Whole(bytes) => {
-                let mut grown = BytesMut::with_capacity(2 * (bytes.len() + data.len()));
-                grown.extend_from_slice(bytes);
+            Self::Growing(bytes) if bytes.len() + data.len() <= bytes.capacity() => {
+                bytes.extend_from_slice(&data);
+            }
+            _ => {
+                let length = self.as_slice().len() + data.len();
+                let spare = length.min(self.missing().saturating_sub(data.len()));
+                let mut grown = BytesMut::with_capacity(length + spare);
+                grown.extend_from_slice(self.as_slice());
                 grown.extend_from_slice(&data);
                 *self = Self::Growing(grown);
             }
-            Self::Growing(bytes) => bytes.extend_from_slice(&data),
         }
     }
 
@@ -213,6 +224,12 @@ impl<'a> Messages<'a> {
 
     /// Returns the next message, or `None` when the client has closed its side of the stream.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
+        let message = ready!(self.poll_message(cx));
+        self.partial.end_turn();
+        Poll::Ready(message)
+    }
+
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         self.inflated.hold(0);
         loop {
             match self.buffered() {
@@ -221,6 +238,7 @@ impl<'a> Messages<'a> {
                 Err(failure) => return Poll::Ready(Some(Err(failure))),
             }
             let Some(source) = &mut self.source else { return Poll::Ready(None) };
+            ready!(self.partial.poll_turn(cx, self.buffer.as_slice().len(), self.buffer.missing()))?;
             let Poll::Ready(arrived) = source.poll_data(cx) else { return self.poll_rest(cx) };
             match arrived {
                 Some(Ok(data)) => {
@@ -252,7 +270,7 @@ impl<'a> Messages<'a> {
 
     /// Reads the message of a unary request.
     pub(crate) async fn only(&mut self) -> Result<Bytes, Failure> {
-        let message = std::future::poll_fn(|cx| self.poll_next(cx)).await;
+        let message = std::future::poll_fn(|cx| self.poll_message(cx)).await;
         let message = message.unwrap_or_else(|| Err(Failure::internal("the request contains no message")))?;
         // The handler keeps the message while it waits for its turn.
         if message.len() > UNCOUNTED_BYTES_MAX && !self.partial.hold(self.buffer.grown() + message.len()) {

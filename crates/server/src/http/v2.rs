@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_LENGTH;
@@ -10,7 +10,7 @@ use http::{Request, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
 
-use crate::admission::{Partial, SMALL_BYTES};
+use crate::admission::{Partial, SMALL_BYTES, unread_bytes};
 use crate::grpc::{Body, Failure, pieces};
 use crate::services::{GrpcServer, V2Client};
 
@@ -56,9 +56,12 @@ pub(super) async fn serve(
 async fn read(mut body: Incoming, limit: usize, partial: &mut Partial<'_>) -> Result<Bytes, Failure> {
     let mut received = BytesMut::new();
     loop {
-        let next = std::future::poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
-            Poll::Pending => partial.poll_late::<Failure>(cx).map(Err),
-            Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+        let next = std::future::poll_fn(|cx| {
+            ready!(partial.poll_turn(cx, received.len(), unread_bytes(&body, received.len(), limit)))?;
+            match Pin::new(&mut body).poll_frame(cx) {
+                Poll::Pending => partial.poll_late::<Failure>(cx).map(Err),
+                Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+            }
         });
         let data = match next.await? {
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),

@@ -5,6 +5,7 @@ pub(crate) use serve::{
 };
 
 use crate::config::Config;
+use crate::config::memory_budget::MemoryBudget;
 use crate::error::{Error, Result};
 
 /// File descriptors reserved for the member itself, in addition to the files of its tables. Without them the
@@ -57,8 +58,14 @@ impl Traffic {
 }
 
 /// A port for clients.
-pub(crate) fn client_port(config: &Config, traffic: Traffic, connections_max: usize) -> Port {
+pub(crate) fn client_port(
+    config: &Config,
+    budget: &MemoryBudget,
+    traffic: Traffic,
+    connections_max: usize,
+) -> Port {
     let port = Port::clients(connections_max, config.max_concurrent_streams)
+        .receive_window(budget.windows.stream, budget.windows.paused_calls)
         .ping(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
     // Keep `:authority` on HTTP-only ports, because `--host-whitelist` checks it.
     if traffic == Traffic::Http { port } else { port.for_grpc() }

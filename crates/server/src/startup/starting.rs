@@ -118,7 +118,12 @@ impl Starting {
             joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop)?;
         }
         let answer = move |request| crate::http::answer(Traffic::Grpc, Arc::clone(&grpc_server), request);
-        let port = serve::client_port(&joined.config, Traffic::Grpc, connections_max);
+        let port = serve::client_port(
+            &joined.config,
+            &joined.member.memory.last().budget,
+            Traffic::Grpc,
+            connections_max,
+        );
         server.start_listener(port.serve(in_process, joined.memory.clone(), answer, stop));
         Ok(())
     }
@@ -280,7 +285,7 @@ impl Joined {
             certificate_login: self.certificate_login,
             access: Access::new(&config.cors, &config.host_whitelist),
             admission: Arc::new(
-                Admission::new(member.host, budget.responses).with_request_bytes(budget.requests),
+                Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),
             ),
             stopping,
             leaderless,
@@ -313,7 +318,8 @@ impl Joined {
         server.addresses.extend(listener.address()?);
         let grpc_server = Arc::clone(grpc_server);
         let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
-        let port = serve::client_port(&self.config, traffic, connections_max);
+        let port =
+            serve::client_port(&self.config, &self.member.memory.last().budget, traffic, connections_max);
         server.start_listener(port.serve(listener, self.memory.clone(), answer, stop.clone()));
         Ok(())
     }

@@ -70,12 +70,15 @@ impl Parts {
         if let Some(interrupted) = machine.interrupted_compaction() {
             compactions.start(interrupted);
         }
-        let proposals = Arc::new(Proposals::new(
-            identity.member_id.get(),
-            clock,
-            config.max_request_bytes,
-            config.request_timeout(),
-        ));
+        let proposals = Arc::new(
+            Proposals::new(
+                identity.member_id.get(),
+                clock,
+                config.max_request_bytes,
+                config.request_timeout(),
+            )
+            .with_room_for(budget.requests),
+        );
         let member = Arc::new(MemberState {
             replicated: Arc::clone(machine.state()),
             signals: Signals::new(machine.state().members.role()),

@@ -5,8 +5,9 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use etcd_rs_server::{Server, Settings};
+use futures_util::future::{join_all, select_all};
 
-use crate::common::{Client, Status, config};
+use crate::common::{Client, Status, config, finish, frame, post};
 use crate::metrics_urls::get;
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
@@ -140,6 +141,43 @@ async fn a_lease_ends_although_its_values_exceed_the_memory() {
     let metrics = get(server.client_addresses()[0], "/metrics").await;
     for line in ["\netcd_rs_memory_refusals_total 3\n", "\netcd_mvcc_delete_total 40\n"] {
         assert!(metrics.contains(line), "{metrics}");
+    }
+    server.shutdown().await.unwrap();
+}
+
+/// Regression: such puts were refused while most of the memory was free. Requests have 32 MiB here.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_puts_waits_for_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, _) = try_start(dir.path(), 128).await.unwrap();
+    for (connections, puts, bytes) in
+        [(1, 200, 200_000), (1, 40, 1_400_000), (8, 200, 200_000), (1, 400, 50_000)]
+    {
+        let clients = join_all((0..connections).map(|_| Client::connect(&server))).await;
+        let sent = clients.iter().cycle().take(puts).map(|client| put(client, "k".into(), bytes, 0));
+        let failure = join_all(sent).await.into_iter().find_map(Result::err);
+        assert_eq!(failure, None, "{puts} puts of {bytes} bytes on {connections} connections");
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_uploads_take_bounded_memory_and_starve_no_other_client() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, other) = try_start(dir.path(), 128).await.unwrap();
+    let (client, almost) = (Client::connect(&server).await, frame(&vec![0; 2_000_000]).slice(..1_900_000));
+    let (mut responses, mut uploads) = (Vec::new(), Vec::new());
+    for _ in 0..400 {
+        let (response, mut upload) = client.open(post("/etcdserverpb.KV/Put")).await;
+        drop(upload.send_data(almost.clone(), false));
+        responses.push(response);
+        uploads.push(upload);
+    }
+    let (first, _, _open) = select_all(responses).await;
+    let (refusal, _) = finish(first.unwrap()).await;
+    assert!(refusal.is(api::status::REQUEST_TOO_MANY_REQUESTS), "{refusal:?}");
+    for bytes in [0, 10_000, 200_000, 1_400_000] {
+        put(&other, "k".into(), bytes, 0).await.unwrap();
     }
     server.shutdown().await.unwrap();
 }

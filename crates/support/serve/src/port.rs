@@ -137,6 +137,19 @@ impl Port {
         Self { is_grpc: true, ..self }
     }
 
+    /// Sets the receive window of a call. `paused_calls` may leave their windows unread without holding back the other
+    /// calls of their connection.
+    #[must_use]
+    pub fn receive_window(mut self, bytes: usize, paused_calls: usize) -> Self {
+        let window = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX).cast_unsigned();
+        let connection = bytes.saturating_mul(paused_calls).saturating_add(CONNECTION_WINDOW as usize);
+        self.http
+            .http2()
+            .initial_stream_window_size(window(bytes))
+            .initial_connection_window_size(window(connection));
+        self
+    }
+
     /// Adds [`ClientMemory`] to the extensions of each request, for handlers that buffer data.
     #[must_use]
     pub fn lending_memory(self) -> Self {

@@ -1,14 +1,14 @@
 //! Converts the body of an HTTP request to framed messages.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body;
 use prost_reflect::MessageDescriptor;
 
 use super::parse::parse;
-use crate::admission::Partial;
+use crate::admission::{Partial, unread_bytes};
 use crate::grpc::{Failure, Frames, push_frame};
 
 /// Reads consecutive JSON objects, and returns each as a framed message.
@@ -45,7 +45,10 @@ impl<B> Requests<B> {
         let object = self.buffer.split_to(end);
         self.partial.ended(self.buffer.capacity());
         self.scan = Scan::default();
-        self.is_due = false;
+        // A unary call keeps its turn until its response.
+        if !std::mem::take(&mut self.is_due) {
+            self.partial.end_turn();
+        }
         Some(message(&self.message, &object))
     }
 
@@ -72,6 +75,10 @@ impl<B: Body<Data = Bytes> + Send + Unpin> Frames for Requests<B> {
         loop {
             if let Some(message) = self.next() {
                 return Poll::Ready(Some(message));
+            }
+            if self.has_begun() {
+                let rest = unread_bytes(&self.body, self.buffer.len(), self.limit);
+                ready!(self.partial.poll_turn(cx, self.buffer.len(), rest))?;
             }
             let Poll::Ready(arrived) = Pin::new(&mut self.body).poll_frame(cx) else {
                 if !self.has_begun() {

@@ -7,6 +7,8 @@
 //! An outbox is a buffer of framed responses. The hub appends to it, and the connection takes all of it at
 //! once, so that many responses are sent together. When an outbox is full, the hub keeps only a position in
 //! the history instead of events. So a client that does not read uses at most the memory of its outbox.
+//! Responses count until the connection has sent them, and all outboxes share one limit. A stream without unsent
+//! responses always has room, so paused clients stop no other client.
 //! Large events are not copied into the buffer: all outboxes share one copy.
 //!
 //! The inbox is also bounded. If the hub cannot keep up, commits are dropped and the hub reads them from the store, as it
@@ -20,6 +22,7 @@ mod inbox;
 mod outbox;
 mod shared_events;
 mod thread;
+mod unsent;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -36,6 +39,7 @@ use self::outbox::StreamOutbox;
 use self::shared_events::SharedEvents;
 pub(crate) use self::shared_events::SharedLines;
 use self::thread::Thread;
+use self::unsent::UnsentMemory;
 use crate::clock::Clock;
 use crate::grpc::KnownLeader;
 
@@ -56,11 +60,27 @@ pub(crate) struct Watches {
     hub_handle: Arc<HubHandle>,
     /// Only the hub's thread takes this lock.
     shared_events: Arc<Mutex<SharedEvents>>,
+    unsent: Arc<UnsentMemory>,
 }
 
 impl Watches {
     pub(crate) fn new(host: Host, inbox_bytes: usize) -> Self {
-        Self { hub_handle: Arc::new(HubHandle::new(host, inbox_bytes)), shared_events: Arc::default() }
+        let (hub_handle, shared_events) =
+            (Arc::new(HubHandle::new(host, inbox_bytes)), SharedEvents::default());
+        Self {
+            hub_handle,
+            unsent: Arc::clone(&shared_events.memory),
+            shared_events: Arc::new(shared_events.into()),
+        }
+    }
+
+    /// Sets the memory for the responses that clients have not read.
+    pub(crate) fn limit_unsent(&self, bytes: usize) {
+        self.unsent.limit.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.unsent.used.load(Ordering::Relaxed)
     }
 
     /// See [`watch::Hub::limit_responses`].
@@ -101,7 +121,8 @@ impl Watches {
     /// Opens a stream. Dropping it closes it.
     pub(crate) fn open(&self) -> Stream {
         let id = self.hub_handle.next_stream.fetch_add(1, Ordering::Relaxed);
-        let outbox = Arc::new(StreamOutbox::new(self.hub_handle.host, Arc::clone(&self.shared_events)));
+        let outbox =
+            Arc::new(StreamOutbox::new(self.hub_handle.host, Arc::clone(&self.shared_events), &self.unsent));
         self.hub_handle.streams.fetch_add(1, Ordering::Relaxed);
         self.hub_handle.send(Message::Open(id, Arc::clone(&outbox)));
         Stream::new(id, Arc::clone(&self.hub_handle), outbox)

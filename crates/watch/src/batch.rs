@@ -86,6 +86,21 @@ impl<'a> Batch<'a> {
         Ok(events)
     }
 
+    /// Keeps whole revisions until they have `bytes_max`. Returns the first revision that is removed.
+    pub(crate) fn truncate(
+        &self,
+        events: &mut Vec<usize>,
+        variant: Variant,
+        bytes_max: usize,
+    ) -> Option<i64> {
+        let (mut bytes, revision) = (0, |event: usize| self.events[event].revision);
+        let last = events.windows(2).position(|pair| {
+            bytes += self.bytes(pair[0], variant).len();
+            bytes >= bytes_max && revision(pair[0]) != revision(pair[1])
+        })?;
+        events.drain(last + 1..).next().map(revision)
+    }
+
     /// The encoded event. Its previous value must be loaded.
     pub(crate) fn bytes(&self, event: usize, variant: Variant) -> &[u8] {
         self.slice(self.place(event, variant))

@@ -38,11 +38,13 @@ impl Hub {
         self.wake_streams_with_room();
         for _ in 0..chunks {
             self.cancel_compacted(self.reader.compact_revision());
-            let Some((from, _)) = self.ready.range(self.sweep..).next().or(self.ready.first()).copied()
+            let Some((from, first)) = self.ready.range(self.sweep..).next().or(self.ready.first()).copied()
             else {
                 break;
             };
-            self.catch_up(from)?;
+            let stream = self.watcher(first).stream;
+            let wanted = Stream::at(&mut self.streams, stream).outbox.history_bytes();
+            self.catch_up(from, wanted)?;
         }
         if self.ready.is_empty() {
             // After a reset, these requests may be waiting for revisions that are never published.
@@ -51,10 +53,11 @@ impl Hub {
         Ok(!self.ready.is_empty())
     }
 
-    /// Serves all watchers whose next revision is in the chunk of history that starts at `from`.
-    fn catch_up(&mut self, from: i64) -> Result<()> {
+    /// Serves all watchers whose next revision is in the chunk of history that starts at `from`. The chunk has
+    /// at most about the `wanted` bytes.
+    fn catch_up(&mut self, from: i64, wanted: usize) -> Result<()> {
         let (revisions, bytes) = (self.options.history_revisions, self.options.history_bytes);
-        let mut history = match self.reader.small_changes(from, revisions, bytes, bytes) {
+        let mut history = match self.reader.small_changes(from, revisions, bytes.min(wanted), bytes) {
             Ok(Some(history)) => history,
             Ok(None) if from > self.revision => Vec::new(),
             Ok(None) => {
@@ -89,8 +92,8 @@ impl Hub {
                 self.wait_for_room(at, next);
                 continue;
             }
-            self.send_history(at, next, &mut batch, &by_key, &header)?;
-            self.continue_after(at, last);
+            let unsent = self.send_history(at, next, &mut batch, &by_key, &header)?;
+            self.continue_after(at, unsent.map_or(last, |unsent| unsent - 1));
         }
         Ok(())
     }
@@ -103,7 +106,8 @@ impl Hub {
         }
     }
 
-    /// Sends one watcher its events from a chunk of history in one response, or nothing if it has none.
+    /// Sends one watcher its events from a chunk of history in one response, or nothing if it has none. Returns the
+    /// first revision that did not fit.
     fn send_history(
         &mut self,
         at: usize,
@@ -111,15 +115,17 @@ impl Hub {
         batch: &mut Batch<'_>,
         by_key: &[usize],
         header: &[u8],
-    ) -> Result<()> {
+    ) -> Result<Option<i64>> {
         let watcher = self.watcher(at);
         let (variant, fragment, stream, id) =
             (watcher.variant, watcher.fragment, watcher.stream, watcher.id_field);
-        let events = batch.select(by_key, (&watcher.span, variant), next, &self.reader)?;
+        let mut events = batch.select(by_key, (&watcher.span, variant), next, &self.reader)?;
         if events.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let open = Stream::at(&mut self.streams, stream);
+        // The chunk may have been read for a stream with more room.
+        let unsent = batch.truncate(&mut events, variant, open.outbox.history_bytes().saturating_mul(2));
         let prefix = [header, id.as_slice()];
         let mut response = prefix.to_vec();
         batch.pieces(events.iter().copied(), variant, &mut response);
@@ -132,7 +138,7 @@ impl Hub {
         open.touch(stream, &mut self.touched);
         self.delivered += events.len() as u64;
         self.watcher_mut(at).active = true;
-        Ok(())
+        Ok(unsent)
     }
 
     /// Cancels ready watchers that need a revision older than `compacted`.

@@ -27,6 +27,11 @@ pub trait Outbox: Send + Sync {
     /// history later.
     fn has_room(&self) -> bool;
 
+    /// About how large a response from history should be. A response has at least one whole revision.
+    fn history_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Called once for each [`flush`](crate::Hub::flush) of the hub if responses were pushed since the last
     /// one.
     fn flush(&self) {}

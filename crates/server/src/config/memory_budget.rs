@@ -111,6 +111,11 @@ impl MemoryBudget {
         ]
     }
 
+    /// The watch responses that clients have not read. It is a limit within [`Division::clients`].
+    pub(crate) fn watch_outboxes(&self) -> usize {
+        self.total() / 16
+    }
+
     /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.
     fn room(&self) -> usize {
         let left = self.fixed().iter().fold(self.total(), |left, (_, bytes)| left.saturating_sub(*bytes));

@@ -66,6 +66,7 @@ pub(crate) fn client_port(
 ) -> Port {
     let port = Port::clients(connections_max, config.max_concurrent_streams)
         .receive_window(budget.windows.stream, budget.windows.paused_calls)
+        .limit_unsent(budget.windows.stream)
         .ping(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
     // Keep `:authority` on HTTP-only ports, because `--host-whitelist` checks it.
     if traffic == Traffic::Http { port } else { port.for_grpc() }

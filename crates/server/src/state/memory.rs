@@ -78,6 +78,7 @@ impl MemoryCheck {
                 ("value_cache", division.value_cache),
                 ("requests", budget.requests),
                 ("responses", budget.responses),
+                ("watch_outboxes", budget.watch_outboxes()),
             ])
             .filter(|(_, bytes)| *bytes < usize::MAX)
     }
@@ -107,6 +108,7 @@ impl MemberState {
         }
         (last.keys, last.division) = (keys, last.budget.divide(keys));
         self.reader.limit_caches(last.division.value_cache, last.division.old_indexes);
+        self.watches.limit_unsent(last.budget.watch_outboxes());
         // The hub and the outbox each have a copy.
         self.watches.limit_responses(
             (last.budget.loaded_keys_max().saturating_sub(keys + last.division.value_cache) / 3)

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::{Bytes, BytesMut};
@@ -11,16 +11,16 @@ use host::Host;
 use watch::Outbox;
 
 use super::inbox::{HubHandle, Message, StreamRequest};
-use super::shared_events::{EventBytes, SHARED_BYTES, SharedEvents};
+use super::shared_events::{EventBytes, HeldEvents, SHARED_BYTES, SharedEvents};
+use super::unsent::{UnsentCharge, UnsentMemory};
 use crate::grpc::pieces::PIECE_BYTES;
 use crate::grpc::{SEND_BYTES, frame, push_frame};
 
-/// An outbox accepts events until it has this many bytes. Requests are read while the queued requests and
-/// responses together are smaller than this.
-const OUTBOX_BYTES: usize = 1024 * 1024;
-/// From this size on the connection is woken at once instead of after the hub's turn. Otherwise the outbox
-/// could fill up meanwhile.
-const WAKE_BYTES: usize = OUTBOX_BYTES / 4;
+/// A stream accepts events until this many bytes are unsent, or fewer if [memory](UnsentMemory) is scarce. Requests are
+/// read while the queued requests and responses together are smaller than this.
+const OUTBOX_BYTES: usize = 2 * 1024 * 1024;
+/// The memory of a piece in the connection, besides its bytes.
+const PIECE_OVERHEAD_BYTES: usize = 512;
 
 /// The responses for one client that are not sent yet.
 #[derive(Debug)]
@@ -35,21 +35,24 @@ pub(super) struct StreamOutbox {
 /// Bytes of an outbox that precede its open buffer.
 #[derive(Debug)]
 enum OutboxPart {
-    Own(Bytes),
+    Own(Bytes, UnsentCharge),
     /// Shared events, and how many of their bytes were taken.
-    Shared(Arc<Vec<u8>>, usize),
+    Shared(Arc<HeldEvents>, usize),
 }
 
 #[derive(Debug, Default)]
 struct OutboxBuffer {
     bytes_max: usize,
-    /// The responses up to the last shared events, and their size.
+    /// The responses up to the last shared events.
     parts: VecDeque<OutboxPart>,
-    parts_bytes: usize,
-    /// The responses after those.
+    /// The responses after those, and their memory.
     frames: BytesMut,
+    charge: UnsentCharge,
+    /// What is in this buffer, or in the connection.
+    unsent: UnsentBytes,
     /// The size of the requests that the hub has not processed yet.
     requests: usize,
+    has_paused_requests: bool,
     /// The task of the connection, if it waits for responses, or for space for requests.
     waker: Option<Waker>,
     /// Whether the hub has found the outbox full. The outbox then accepts no events until it is nearly empty, because
@@ -61,58 +64,130 @@ struct OutboxBuffer {
     too_large: Option<usize>,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+struct UnsentBytes {
+    own: usize,
+    shared: usize,
+}
+
+/// Bytes that the connection has taken. They count as unsent until this is dropped.
+#[derive(Debug)]
+struct TakenPiece {
+    bytes: Bytes,
+    size: UnsentBytes,
+    charge: Option<UnsentCharge>,
+    outbox: Arc<StreamOutbox>,
+    hub_handle: Arc<HubHandle>,
+}
+
+impl AsRef<[u8]> for TakenPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for TakenPiece {
+    fn drop(&mut self) {
+        (self.bytes, self.charge) = (Bytes::new(), None);
+        let mut buffer = self.outbox.buffer();
+        buffer.unsent.own -= self.size.own;
+        buffer.unsent.shared -= self.size.shared;
+        let starved = buffer.len() <= buffer.limit() / 4 && std::mem::take(&mut buffer.starved);
+        resume_requests(buffer);
+        if starved {
+            self.hub_handle.send(Message::Room);
+        }
+    }
+}
+
 impl OutboxBuffer {
     fn len(&self) -> usize {
-        self.parts_bytes + self.frames.len()
+        self.unsent.own + self.unsent.shared
+    }
+
+    fn limit(&self) -> usize {
+        self.bytes_max.min(self.charge.memory.stream_bytes())
+    }
+
+    fn is_drained(&self) -> bool {
+        self.parts.is_empty() && self.frames.is_empty()
+    }
+
+    fn push_own(&mut self, write: impl FnOnce(&mut BytesMut)) {
+        let before = self.frames.len();
+        write(&mut self.frames);
+        self.unsent.own += self.frames.len() - before;
+        self.charge.raise_to(PIECE_OVERHEAD_BYTES + self.frames.capacity());
     }
 
     /// Appends a response that consists of `own` and `events`.
-    fn push_shared(&mut self, own: &[&[u8]], events: Arc<Vec<u8>>) {
+    fn push_shared(&mut self, own: &[&[u8]], events: Arc<HeldEvents>) {
         let own = own.concat();
-        self.frames.extend_from_slice(&frame::prefix(own.len() + events.len()));
-        self.frames.extend_from_slice(&own);
-        self.parts_bytes += self.frames.len() + events.len();
-        self.parts.extend([OutboxPart::Own(self.frames.split().freeze()), OutboxPart::Shared(events, 0)]);
+        self.push_own(|frames| {
+            frames.extend_from_slice(&frame::prefix(own.len() + events.bytes.len()));
+            frames.extend_from_slice(&own);
+        });
+        self.unsent.shared += events.bytes.len();
+        let frames = self.take_frames();
+        self.parts.extend([frames, OutboxPart::Shared(events, 0)]);
+    }
+
+    /// An idle stream keeps no buffer.
+    fn take_frames(&mut self) -> OutboxPart {
+        OutboxPart::Own(std::mem::take(&mut self.frames).freeze(), self.charge.take())
     }
 
     /// Takes the next bytes, which may end within a response.
-    fn take_piece(&mut self) -> Bytes {
-        let piece = match self.parts.pop_front() {
-            None => return self.frames.split().freeze(),
-            Some(OutboxPart::Own(bytes)) => bytes,
-            Some(OutboxPart::Shared(events, taken)) => {
+    fn take_piece(&mut self) -> (Bytes, UnsentBytes, Option<UnsentCharge>) {
+        match self.parts.pop_front().unwrap_or_else(|| self.take_frames()) {
+            OutboxPart::Own(bytes, charge) => {
+                self.unsent.own += PIECE_OVERHEAD_BYTES;
+                let size = UnsentBytes { own: PIECE_OVERHEAD_BYTES + bytes.len(), shared: 0 };
+                (bytes, size, Some(charge))
+            }
+            OutboxPart::Shared(events, taken) => {
                 // A connection counts what it takes against its limit. It must not be closed for memory that it shares.
-                let is_shared = Arc::strong_count(&events) > 1;
-                let end = if is_shared { events.len().min(taken + PIECE_BYTES) } else { events.len() };
-                if end < events.len() {
+                let (is_shared, length) = (Arc::strong_count(&events) > 1, events.bytes.len());
+                let end = if is_shared { length.min(taken + PIECE_BYTES) } else { length };
+                if end < length {
                     self.parts.push_front(OutboxPart::Shared(Arc::clone(&events), end));
                 }
-                Bytes::from_owner(EventBytes(events)).slice(taken..end)
+                let size = UnsentBytes { own: 0, shared: end - taken };
+                (Bytes::from_owner(EventBytes(events)).slice(taken..end), size, None)
             }
-        };
-        self.parts_bytes -= piece.len();
-        piece
+        }
     }
 
-    fn take_all(&mut self) -> Bytes {
+    fn take_all(&mut self) -> (Bytes, UnsentBytes, Option<UnsentCharge>) {
         if self.parts.is_empty() {
             return self.take_piece();
         }
-        let mut all = BytesMut::with_capacity(self.len());
-        while self.len() > 0 {
-            all.extend_from_slice(&self.take_piece());
+        let (mut all, mut size) = (BytesMut::with_capacity(self.len()), UnsentBytes::default());
+        while !self.is_drained() {
+            let (bytes, UnsentBytes { own, shared }, _) = self.take_piece();
+            all.extend_from_slice(&bytes);
+            size = UnsentBytes { own: size.own + own, shared: size.shared + shared };
         }
-        all.freeze()
+        self.charge.raise_to(all.capacity());
+        (all.freeze(), size, Some(self.charge.take()))
     }
 
-    fn has_room_for_events(&mut self) -> bool {
-        let has_room = !self.starved && self.len() < self.bytes_max;
+    /// Small events may follow large ones. Otherwise a large delete would make the other watchers of its stream lag.
+    fn has_room_for_events(&mut self, are_small: bool) -> bool {
+        let has_room = !self.starved && self.limit() > if are_small { self.unsent.own } else { self.len() };
         self.starved |= !has_room;
         has_room
     }
 
     fn has_room_for_requests(&self) -> bool {
         self.len() + self.requests < self.bytes_max
+    }
+}
+
+/// Wakes the connection if it may read requests again.
+fn resume_requests(mut buffer: MutexGuard<'_, OutboxBuffer>) {
+    if buffer.has_room_for_requests() && std::mem::take(&mut buffer.has_paused_requests) {
+        wake(buffer);
     }
 }
 
@@ -126,9 +201,17 @@ fn wake(mut buffer: MutexGuard<'_, OutboxBuffer>) {
 }
 
 impl StreamOutbox {
-    pub(super) fn new(host: Host, shared_events: Arc<Mutex<SharedEvents>>) -> Self {
+    pub(super) fn new(
+        host: Host,
+        shared_events: Arc<Mutex<SharedEvents>>,
+        memory: &Arc<UnsentMemory>,
+    ) -> Self {
         let bytes_max = host.limit("outbox bytes", OUTBOX_BYTES);
-        let buffer = Mutex::new(OutboxBuffer { bytes_max, ..OutboxBuffer::default() });
+        let buffer = Mutex::new(OutboxBuffer {
+            bytes_max,
+            charge: UnsentCharge::new(memory),
+            ..OutboxBuffer::default()
+        });
         Self { buffer, shared_events, shared_bytes: host.limit("shared event bytes", SHARED_BYTES) }
     }
 
@@ -146,9 +229,10 @@ impl StreamOutbox {
                 buffer = self.buffer();
                 buffer.push_shared(&[header, id], events);
             }
-            _ => push_frame(&mut buffer.frames, response),
+            _ => buffer.push_own(|frames| push_frame(frames, response)),
         }
-        if buffer.len() >= WAKE_BYTES {
+        // The outbox could fill up before the hub's turn ends.
+        if buffer.len() >= buffer.limit() / 8 {
             wake(buffer);
         }
     }
@@ -160,11 +244,8 @@ impl StreamOutbox {
     /// Frees the space of a processed request.
     pub(super) fn answered(&self, bytes: usize) {
         let mut buffer = self.buffer();
-        let had_room = buffer.has_room_for_requests();
         buffer.requests -= bytes;
-        if !had_room && buffer.has_room_for_requests() {
-            wake(buffer);
-        }
+        resume_requests(buffer);
     }
 
     pub(super) fn end(&self) {
@@ -181,7 +262,8 @@ impl Outbox for StreamOutbox {
 
     fn offer(&self, response: &[&[u8]]) -> bool {
         let mut buffer = self.buffer();
-        let has_room = buffer.has_room_for_events();
+        let has_room = buffer
+            .has_room_for_events(response.iter().map(|part| part.len()).sum::<usize>() < self.shared_bytes);
         if has_room {
             self.append(buffer, response);
         }
@@ -189,7 +271,11 @@ impl Outbox for StreamOutbox {
     }
 
     fn has_room(&self) -> bool {
-        self.buffer().has_room_for_events()
+        self.buffer().has_room_for_events(false)
+    }
+
+    fn history_bytes(&self) -> usize {
+        self.buffer().limit()
     }
 
     fn flush(&self) {
@@ -203,11 +289,13 @@ pub(crate) struct Stream {
     id: u64,
     hub_handle: Arc<HubHandle>,
     outbox: Arc<StreamOutbox>,
+    /// The last result of [`poll_take`](Self::poll_take), without its bytes.
+    converted: Mutex<Option<TakenPiece>>,
 }
 
 impl Stream {
     pub(super) fn new(id: u64, hub_handle: Arc<HubHandle>, outbox: Arc<StreamOutbox>) -> Self {
-        Self { id, hub_handle, outbox }
+        Self { id, hub_handle, outbox, converted: Mutex::default() }
     }
 
     pub(crate) fn create(&self, request: WatchCreateRequest) {
@@ -238,7 +326,7 @@ impl Stream {
         if buffer.has_room_for_requests() {
             return Poll::Ready(());
         }
-        buffer.waker = Some(cx.waker().clone());
+        (buffer.waker, buffer.has_paused_requests) = (Some(cx.waker().clone()), true);
         Poll::Pending
     }
 
@@ -247,32 +335,37 @@ impl Stream {
         self.outbox.buffer().too_large
     }
 
-    /// All queued responses. `None` when the hub has stopped, or after a response that is too large.
+    /// All queued responses, which count as unsent until the next call.
+    /// `None` when the hub has stopped, or after a response that is too large.
     pub(crate) fn poll_take(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
-        self.poll_with(cx, OutboxBuffer::take_all)
+        let mut converted = self.converted.lock().unwrap_or_else(PoisonError::into_inner);
+        *converted = None;
+        *converted = ready!(self.poll_with(cx, OutboxBuffer::take_all));
+        Poll::Ready(converted.as_mut().map(|piece| std::mem::take(&mut piece.bytes)))
     }
 
-    /// Like [`poll_take`](Self::poll_take), but shared events come in pieces and are not copied.
+    /// Like [`poll_take`](Self::poll_take), but shared events come in pieces and are not copied. A piece counts as
+    /// unsent until it is dropped.
     pub(crate) fn poll_piece(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {
-        self.poll_with(cx, OutboxBuffer::take_piece)
+        self.poll_with(cx, OutboxBuffer::take_piece).map(|piece| piece.map(Bytes::from_owner))
     }
 
-    fn poll_with(&self, cx: &Context<'_>, take: fn(&mut OutboxBuffer) -> Bytes) -> Poll<Option<Bytes>> {
+    fn poll_with(
+        &self,
+        cx: &Context<'_>,
+        take: fn(&mut OutboxBuffer) -> (Bytes, UnsentBytes, Option<UnsentCharge>),
+    ) -> Poll<Option<TakenPiece>> {
         let mut buffer = self.outbox.buffer();
-        if buffer.len() == 0 {
+        if buffer.is_drained() {
             if buffer.ended || buffer.too_large.is_some() {
                 return Poll::Ready(None);
             }
             buffer.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let frames = take(&mut buffer);
-        let starved = buffer.len() <= buffer.bytes_max / 4 && std::mem::take(&mut buffer.starved);
-        drop(buffer);
-        if starved {
-            self.hub_handle.send(Message::Room);
-        }
-        Poll::Ready(Some(frames))
+        let (bytes, size, charge) = take(&mut buffer);
+        let (outbox, hub_handle) = (Arc::clone(&self.outbox), Arc::clone(&self.hub_handle));
+        Poll::Ready(Some(TakenPiece { bytes, size, charge, outbox, hub_handle }))
     }
 }
 
@@ -308,6 +401,7 @@ mod tests {
                 assert_eq!(Arc::strong_count(&watches.shared_events.lock().unwrap().get(&[&events])), 3 + 1);
             }
             let [(whole, expected), in_pieces @ ..] = streams;
+            assert!(whole.outbox.buffer().has_room_for_events(true));
             assert_eq!(whole.outbox.has_room(), size < OUTBOX_BYTES);
             assert!(whole.poll_take(&cx) == Poll::Ready(Some(expected.freeze())));
             for (stream, expected) in in_pieces {

@@ -5,21 +5,31 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
+
+use super::unsent::{UnsentCharge, UnsentMemory};
 
 /// Events and lines of this size or more are shared.
 pub(super) const SHARED_BYTES: usize = 64 * 1024;
 /// How many bytes at the beginning are hashed. They contain the first key and its revision.
 const HASHED_BYTES: usize = 1024;
 
+/// One copy of events.
+#[derive(Debug)]
+pub(super) struct HeldEvents {
+    pub(super) bytes: Vec<u8>,
+    _charge: UnsentCharge,
+}
+
 /// Lets [`Bytes`] own shared events.
-pub(super) struct EventBytes(pub(super) Arc<Vec<u8>>);
+pub(super) struct EventBytes(pub(super) Arc<HeldEvents>);
 
 impl AsRef<[u8]> for EventBytes {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.0.bytes
     }
 }
 
@@ -39,17 +49,18 @@ impl SharedLines {
 /// The events that outboxes hold, by length and hash.
 #[derive(Debug, Default)]
 pub(super) struct SharedEvents {
-    held: BTreeMap<(usize, u64), Weak<Vec<u8>>>,
+    held: BTreeMap<(usize, u64), Weak<HeldEvents>>,
+    pub(super) memory: Arc<UnsentMemory>,
     /// The entries of sent events are removed when there are this many entries.
     sweep_at: usize,
 }
 
 impl SharedEvents {
     /// Returns the concatenation of `parts`.
-    pub(super) fn get(&mut self, parts: &[&[u8]]) -> Arc<Vec<u8>> {
+    pub(super) fn get(&mut self, parts: &[&[u8]]) -> Arc<HeldEvents> {
         let key = key(parts);
         if let Some(events) = self.held.get(&key).and_then(Weak::upgrade)
-            && parts.iter().try_fold(&events[..], |rest, part| rest.strip_prefix(*part)).is_some()
+            && parts.iter().try_fold(&events.bytes[..], |rest, part| rest.strip_prefix(*part)).is_some()
         {
             return events;
         }
@@ -57,7 +68,10 @@ impl SharedEvents {
             self.held.retain(|_, events| events.strong_count() > 0);
             self.sweep_at = 2 * self.held.len() + 16;
         }
-        let events = Arc::new(parts.concat());
+        let mut charge = UnsentCharge::new(&self.memory);
+        // One huge response to a paused client must not slow down all other streams.
+        charge.raise_to(key.0.min(self.memory.limit.load(Ordering::Relaxed) / 4));
+        let events = Arc::new(HeldEvents { bytes: parts.concat(), _charge: charge });
         self.held.insert(key, Arc::downgrade(&events));
         events
     }
@@ -84,7 +98,7 @@ mod tests {
             assert!(Arc::ptr_eq(&first, &shared.get(&[&events[..at], &events[at..]])));
             let mut other = events.clone();
             other[at] = 8;
-            assert_eq!(*shared.get(&[&other]), other);
+            assert_eq!(shared.get(&[&other]).bytes, other);
         }
     }
 

@@ -103,6 +103,7 @@ pub struct Port {
     is_brief: bool,
     /// Whether requests have the extension [`ClientMemory`].
     lends_memory: bool,
+    unsent_bytes_max: Option<u32>,
 }
 
 impl Port {
@@ -117,7 +118,15 @@ impl Port {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
             .max_local_error_reset_streams(RESET_STREAMS_MAX);
-        Self { http, idle: None, is_grpc: false, connections_max, is_brief: false, lends_memory: false }
+        Self {
+            http,
+            idle: None,
+            is_grpc: false,
+            connections_max,
+            is_brief: false,
+            lends_memory: false,
+            unsent_bytes_max: None,
+        }
     }
 
     /// A port for clients. `calls_max` limits the concurrent calls of a connection; `u32::MAX` selects the
@@ -148,6 +157,13 @@ impl Port {
             .initial_stream_window_size(window(bytes))
             .initial_connection_window_size(window(connection));
         self
+    }
+
+    /// Limits the data that waits in the kernel for a client that does not read. A cgroup counts that memory, which is
+    /// otherwise up to 4 MiB for each connection. Data in flight is not limited. This has an effect only on Linux.
+    #[must_use]
+    pub fn limit_unsent(self, bytes: usize) -> Self {
+        Self { unsent_bytes_max: u32::try_from(bytes).ok(), ..self }
     }
 
     /// Adds [`ClientMemory`] to the extensions of each request, for handlers that buffer data.
@@ -222,7 +238,7 @@ impl Port {
                 ServedConnection { port, answer: answer.clone(), stopping, memory: Arc::clone(&memory) };
             match accepted {
                 Ok(Accepted::Tcp(socket)) => {
-                    if let Err(error) = tune(&socket) {
+                    if let Err(error) = tune(&socket, self.unsent_bytes_max) {
                         tracing::debug!(%error, "cannot set the options of a connection");
                     }
                     let remote = socket.peer_addr().ok();

@@ -22,6 +22,7 @@ pub(super) fn write(page: &mut Page, server: &GrpcServer, watches: watch::Stats)
         ("value_cache", member.reader.cache_stats().bytes as u64),
         ("requests", server.admission.request_bytes() as u64),
         ("responses", server.admission.response_bytes() as u64),
+        ("watch_outboxes", member.watches.unsent_bytes() as u64),
     ] {
         page.line(format_args!("etcd_rs_memory_used_bytes{{part=\"{part}\"}} {bytes}"));
     }

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use crate::dial::{Dial, NoHandler, RequestHandler, Tcp};
 use crate::error::{Error, Result};
 
+/// The room of each sender of openraft's notifications. Their type is private, so this size also identifies their channel.
+pub(crate) const NOTIFICATIONS_MAX: usize = 255;
+
 /// The address of a member, as stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
@@ -174,6 +177,7 @@ impl Config {
             // The policy chooses the successor of a removed leader before. This ends the leadership in any case.
             removed_leader_step_down: openraft::StepDownPolicy::After(election / 4),
             max_payload_entries: 4096,
+            notification_channel_size: Some(NOTIFICATIONS_MAX as u64),
             ..Default::default()
         };
         config.validate().map_err(|error| Error::Config(error.to_string()))

@@ -82,6 +82,9 @@ impl fmt::Debug for PeerService {
     }
 }
 
+/// A write to the log that lasts longer than this hangs.
+const HANG_MIN: Duration = Duration::from_secs(60);
+
 fn internal(error: impl fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
@@ -304,10 +307,19 @@ impl Drop for Sender {
 }
 
 impl PeerHandler {
+    /// Waits while the disk hangs. openraft keeps each message until the disk returns, even if its sender has given up, so
+    /// a long hang would fill the memory. To raft this is a late message.
+    async fn outwait_hanging_disk(&self) {
+        while self.log.pace().writing_for() > Some(HANG_MIN.max(self.confirm_timeout)) {
+            tokio::time::sleep(self.failover.heartbeat).await;
+        }
+    }
+
     async fn append(
         &self,
         requests: Streaming<AppendRequest>,
     ) -> Result<BoxStream<'static, Result<AppendResponse, Status>>, Status> {
+        self.outwait_hanging_disk().await;
         let sender = Arc::new(Sender { leader: AtomicU64::new(0), failover: Arc::clone(&self.failover) });
         let (seen, contact, log) = (Arc::clone(&sender), Arc::clone(&self.contact), self.log.clone());
         let clock = Arc::clone(&self.clock);
@@ -338,6 +350,7 @@ impl PeerHandler {
     }
 
     async fn heartbeat(&self, request: AppendRequest) -> Result<AppendResponse, Status> {
+        self.outwait_hanging_disk().await;
         let AppendRequest { time, is_stuck, .. } = request;
         let request = request.into_raft()?;
         self.log.check_leader(&request).map_err(internal)?;
@@ -388,6 +401,7 @@ impl PeerHandler {
     }
 
     async fn vote(&self, message: VoteMessage) -> Result<VoteMessage, Status> {
+        self.outwait_hanging_disk().await;
         self.reach.set_unreachable(false);
         let pre = message.pre;
         let request = message.into_request()?;

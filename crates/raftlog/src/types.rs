@@ -1,5 +1,6 @@
 //! The types with which openraft is instantiated. They are private to this crate.
 
+pub(crate) mod channel;
 pub(crate) mod membership;
 pub(crate) mod proposal;
 pub(crate) mod record;

@@ -1,4 +1,4 @@
-//! The runtime for openraft: tokio's, with two differences.
+//! The runtime for openraft: tokio's, with three differences.
 //!
 //! 1. Short waits. When two writes complete in quick succession, openraft waits for a microsecond to batch
 //!    further ones. Tokio's timer has a resolution of a millisecond, which is five times as long as the write
@@ -7,6 +7,8 @@
 //! 2. Longer timeouts. openraft cancels a heartbeat after one heartbeat interval and a vote after the minimum
 //!    election timeout, and neither can be configured. With slow links or disks there would never be a leader. So here
 //!    every timeout is at least the one set by [`raise_min_timeout`], and the network sets the shorter ones.
+//!
+//! 3. Its own [channels](super::channel).
 
 use std::cell::Cell;
 use std::fmt;
@@ -19,6 +21,8 @@ use std::time::Duration;
 
 use openraft::rt::{AsyncRuntime, Instant as _, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
+
+use super::channel::{self, Channels};
 
 /// The minimum timeout for responses of other members, in milliseconds. It is shared by all nodes of the
 /// process, which use the largest value.
@@ -90,7 +94,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Mpsc = Channels;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
@@ -100,7 +104,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(channel::in_task(future))
     }
 
     fn sleep(duration: Duration) -> Sleep {

@@ -140,3 +140,21 @@ async fn members_are_stuck_while_their_disks_hang() {
         members.close().await;
     }
 }
+
+/// Regression: ticks filled openraft's notification queue during a hang, and its core then waited for itself.
+#[tokio::test(start_paused = true)]
+async fn members_serve_again_after_a_hang_that_outlasts_their_queues() {
+    const HANG: u32 = 150_000;
+    for syncs in [[HANG; 3], [HANG, 0, 0]] {
+        let (members, ids) = with_syncs(syncs).await;
+        drop(members.nodes[&ids[0]].propose("write".into()));
+        sleep(HANG * MILLISECOND / 2).await;
+        members.machines.values().for_each(|machine| *machine.sync.lock().unwrap() = Duration::ZERO);
+        sleep(HANG * MILLISECOND / 2).await;
+        for id in ids {
+            let written = tokio::time::timeout(20 * ELECTION, members.write(id)).await;
+            assert!(written.is_ok(), "member {id} of {ids:?} after syncs of {syncs:?} ms");
+        }
+        members.close().await;
+    }
+}

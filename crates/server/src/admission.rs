@@ -32,6 +32,7 @@ mod read_pace;
 mod share;
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::status::{self, Status};
 use bytes::Bytes;
@@ -63,7 +64,7 @@ const SNAPSHOTS_MAX: usize = 4;
 pub(crate) struct Admission {
     host: Host,
     /// The memory for all responses.
-    response_bytes: usize,
+    response_bytes: AtomicUsize,
     requests: RequestMemory,
     medium: ResponseClass,
     large: ResponseClass,
@@ -87,7 +88,7 @@ impl Admission {
         let class = |bytes| ResponseClass { memory: Pool::new(bytes), threads: Pool::new(threads) };
         Self {
             host,
-            response_bytes,
+            response_bytes: response_bytes.into(),
             requests: RequestMemory::new(REQUEST_BYTES_MAX, ReceiveWindows::default()),
             medium: class(response_bytes / 4),
             large: class(response_bytes - response_bytes / 4),
@@ -100,9 +101,17 @@ impl Admission {
         Self { requests: RequestMemory::new(bytes, windows), ..self }
     }
 
+    /// Changes the memory for requests and responses. Calls in progress keep what they hold.
+    pub(crate) fn resize(&self, request_bytes: usize, response_bytes: usize) {
+        self.requests.resize(request_bytes);
+        self.response_bytes.store(response_bytes, Ordering::Relaxed);
+        self.medium.memory.resize(response_bytes / 4);
+        self.large.memory.resize(response_bytes - response_bytes / 4);
+    }
+
     /// The class of a response; `None` if it is small.
     fn class(&self, bytes: usize) -> Option<&ResponseClass> {
-        let is_medium = bytes <= self.response_bytes / 64;
+        let is_medium = bytes <= self.response_bytes.load(Ordering::Relaxed) / 64;
         (bytes >= SMALL_BYTES).then_some(if is_medium { &self.medium } else { &self.large })
     }
 
@@ -119,7 +128,12 @@ impl Admission {
     /// Like [`reserve`](Self::reserve), for the buffers of a large response that is sent while it is read. Each such
     /// response parks a thread, so a smallest share limits their number to 96.
     pub(crate) async fn reserve_buffers(&self, connection: ConnectionId, bytes: usize) -> Share {
-        Share::new(self.large.memory.acquire(connection, bytes.max(self.response_bytes / 128)).await)
+        Share::new(
+            self.large
+                .memory
+                .acquire(connection, bytes.max(self.response_bytes.load(Ordering::Relaxed) / 128))
+                .await,
+        )
     }
 
     /// Counts a response that was converted from reserved ones, until the returned bytes are dropped. This does not
@@ -146,7 +160,7 @@ impl Admission {
 
     /// The size to reserve for a response that cannot be estimated.
     pub(crate) fn guess(&self) -> usize {
-        self.response_bytes / 8
+        self.response_bytes.load(Ordering::Relaxed) / 8
     }
 
     /// Runs work on about this many bytes on a thread for blocking work, in the turn of the connection. Once the

@@ -90,6 +90,11 @@ impl Applier {
         }
     }
 
+    fn follow_memory_limit(&mut self) {
+        let budget = self.member.memory.last().budget;
+        self.machine.limit_memory(budget.loaded_keys_max(), budget.apply);
+    }
+
     /// Applies and publishes as many entries as make one batch. Returns their number.
     fn apply_some(&mut self, entries: &[Entry], began: Duration) -> Result<usize, ApplicationError> {
         let (observer, before) = (MemberObserver::new(&self.member), self.member.reader.revision());
@@ -154,6 +159,7 @@ impl Applier {
     }
 
     fn load(&mut self, backend: &Arc<dyn backend::Backend>) -> Result<(), ApplicationError> {
+        self.follow_memory_limit();
         // Both indexes are in memory for a moment.
         self.member.reader.limit_caches(0, 0);
         if let Err(fatal) = self.machine.load(Arc::clone(backend), &MemberObserver::new(&self.member)) {
@@ -196,6 +202,7 @@ impl Application for Applier {
     }
 
     fn apply(&mut self, batch: &[Entry]) -> Result<(), ApplicationError> {
+        self.follow_memory_limit();
         let began = self.member.clock.now();
         let mut applied = self.apply_some(batch, began)?;
         while applied < batch.len() {

@@ -153,6 +153,11 @@ impl StateMachine {
         })
     }
 
+    /// Changes [`Options::key_bytes_max`] and [`Options::batch_bytes_max`].
+    pub fn limit_memory(&mut self, key_bytes_max: usize, batch_bytes_max: usize) {
+        (self.key_bytes_max, self.batch_bytes_max) = (key_bytes_max, batch_bytes_max);
+    }
+
     /// Replaces all tables with those in `backend`, at startup and after a snapshot. Later batches are written to
     /// that backend. The caller should then run the [interrupted compaction](Self::interrupted_compaction).
     ///

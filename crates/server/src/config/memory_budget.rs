@@ -14,10 +14,27 @@ const UNKNOWN_BYTES: usize = 1 << 30;
 /// The recent entries and the write buffers of the log.
 const LOG_BYTES: usize = 12 * MIB;
 
-/// The parts that are set at the start.
+/// The memory that the kernel grants a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProcessLimits {
+    /// Beyond this the process is killed. Only this limit causes refusals.
+    pub(crate) max: usize,
+    /// Beyond this the process is throttled. It is at most `max`, and sizes the buffers and caches.
+    pub(crate) high: usize,
+}
+
+impl From<usize> for ProcessLimits {
+    fn from(max: usize) -> Self {
+        Self { max, high: max }
+    }
+}
+
+/// The parts that do not follow the keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget {
     pub(crate) limit: Option<usize>,
+    /// What buffers and caches divide.
+    total: usize,
     /// Committed state that is not in files yet. A start after a crash replays it.
     pub(crate) write_buffer: usize,
     pub(crate) block_cache: usize,
@@ -56,18 +73,19 @@ pub(crate) struct Division {
 }
 
 impl MemoryBudget {
-    /// `limit` is that of the process, and `state_bytes` the size of the state's files.
-    pub(crate) fn new(settings: &Settings, limit: Option<usize>, state_bytes: u64) -> Self {
+    /// `limits` are those of the process, and `state_bytes` the size of the state's files.
+    pub(crate) fn new(settings: &Settings, limits: Option<ProcessLimits>, state_bytes: u64) -> Self {
         let (config, default) = (&settings.config, Config::default());
-        let limit = settings.memory_limit_bytes.or(limit);
-        let total = limit.unwrap_or(UNKNOWN_BYTES);
+        let limits = settings.memory_limit_bytes.map(ProcessLimits::from).or(limits);
+        let ProcessLimits { max, high: total } = limits.unwrap_or(UNKNOWN_BYTES.into());
         // The indexes and filters of the files are about this share of them.
         let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(default.cache_bytes);
         let has_blocks = settings.has_cache_bytes || config.cache_bytes != default.cache_bytes;
         let has_responses = settings.has_answer_bytes || config.answer_bytes_max != default.answer_bytes_max;
         let stream = (total / 4096).clamp(MIB / 16, MIB);
         Self {
-            limit,
+            limit: limits.map(|_| max),
+            total,
             // With 12 MiB, loading a million keys and paging through them costs a fifth more CPU time than with 32.
             write_buffer: (total / 16).clamp(4 * MIB, 32 * MIB),
             block_cache: if has_blocks { config.cache_bytes } else { blocks.min(total / 32) },
@@ -75,32 +93,41 @@ impl MemoryBudget {
             apply: (total / 32).clamp(2 * MIB, 64 * MIB),
             watch_inbox: (total / 32).clamp(4 * MIB, 32 * MIB),
             audit: if settings.audit_log.is_some() { (total / 32).clamp(4 * MIB, 16 * MIB) } else { 0 },
-            requests: (total / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
+            requests: (max / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
             responses: config.answer_bytes_max.min(if has_responses { usize::MAX } else { total / 4 }),
             windows: ReceiveWindows { stream, paused_calls: (total / 6).min(56 * MIB) / stream },
             value_cache: settings.value_cache_bytes,
         }
     }
 
+    /// The budget of a running member under new limits; `None` if they are the same. Its buffers keep their sizes.
+    pub(crate) fn resized(self, settings: &Settings, limits: ProcessLimits) -> Option<Self> {
+        let Self { limit, total, apply, requests, responses, .. } = Self::new(settings, Some(limits), 0);
+        ((limit, total) != (self.limit, self.total)).then_some(Self {
+            limit,
+            total,
+            apply,
+            requests,
+            responses,
+            ..self
+        })
+    }
+
     /// The flags whose values can get a process with this limit killed.
     pub(crate) fn excessive_flags(&self, limit: usize) -> impl Iterator<Item = &'static str> {
         let flags = [
-            ("--memory-limit-bytes", self.total() > limit),
-            ("--backend-cache-bytes", self.block_cache > self.total() / 2),
-            ("--max-answer-bytes", self.responses > self.total() / 2),
+            ("--memory-limit-bytes", self.total > limit),
+            ("--backend-cache-bytes", self.block_cache > self.total / 2),
+            ("--max-answer-bytes", self.responses > self.total / 2),
         ];
         flags.into_iter().filter_map(|(flag, is_excessive)| is_excessive.then_some(flag))
-    }
-
-    fn total(&self) -> usize {
-        self.limit.unwrap_or(UNKNOWN_BYTES)
     }
 
     /// The parts whose size does not depend on the keys, by the names of their metrics.
     pub(crate) fn fixed(&self) -> [(&'static str, usize); 7] {
         [
             // Code and threads, and what the allocator and the kernel keep.
-            ("program", 20 * MIB + self.total() / 16),
+            ("program", 20 * MIB + self.total / 16),
             ("log", LOG_BYTES + 2 * self.received),
             // One buffer fills while the other is written.
             ("write_buffers", 2 * self.write_buffer),
@@ -113,23 +140,24 @@ impl MemoryBudget {
 
     /// The watch responses that clients have not read. It is a limit within [`Division::clients`].
     pub(crate) fn watch_outboxes(&self) -> usize {
-        self.total() / 16
+        self.total / 16
     }
 
     /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.
-    fn room(&self) -> usize {
-        let left = self.fixed().iter().fold(self.total(), |left, (_, bytes)| left.saturating_sub(*bytes));
-        left.max(self.total() / 3)
+    fn room(&self, limit: usize) -> usize {
+        let left = self.fixed().iter().fold(limit, |left, (_, bytes)| left.saturating_sub(*bytes));
+        left.max(limit / 3)
     }
 
     /// Beyond this, the member takes no new keys.
     pub(crate) fn keys_max(&self) -> usize {
-        self.limit.map_or(usize::MAX, |limit| self.room() - limit / 8)
+        self.limit.map_or(usize::MAX, |limit| self.room(limit) - limit / 8)
     }
 
     /// Beyond this, the member cannot load its keys. Up to here it starts, so that clients can delete keys.
     pub(crate) fn loaded_keys_max(&self) -> usize {
-        self.limit.map_or(usize::MAX, |limit| (limit - limit / 16).saturating_sub(32 * MIB).max(self.room()))
+        self.limit
+            .map_or(usize::MAX, |limit| (limit - limit / 16).saturating_sub(32 * MIB).max(self.room(limit)))
     }
 
     /// A limit with which a member takes new keys beside these.
@@ -141,11 +169,11 @@ impl MemoryBudget {
 
     /// Divides what keys of this size leave.
     pub(crate) fn divide(&self, keys: usize) -> Division {
-        let spare = self.limit.map_or(usize::MAX, |_| self.room().saturating_sub(keys));
-        let old_indexes = (self.total() / 10).min(spare / 6);
+        let spare = self.limit.map_or(usize::MAX, |_| self.room(self.total).saturating_sub(keys));
+        let old_indexes = (self.total / 10).min(spare / 6);
         let value_cache = match self.value_cache {
             Some(bytes) => bytes.min(spare - spare / 3),
-            None => (self.total() / 4).min(spare / 3),
+            None => (self.total / 4).min(spare / 3),
         };
         Division { old_indexes, value_cache, clients: spare - old_indexes - value_cache }
     }
@@ -156,7 +184,7 @@ mod tests {
     use super::*;
 
     fn budget(limit: usize) -> MemoryBudget {
-        MemoryBudget::new(&Settings::default(), Some(limit), 100 << 30)
+        MemoryBudget::new(&Settings::default(), Some(limit.into()), 100 << 30)
     }
 
     #[test]
@@ -176,7 +204,7 @@ mod tests {
 
     #[test]
     fn flags_keep_their_values_and_a_large_member_its_defaults() {
-        let large = MemoryBudget::new(&Settings::default(), Some(8 << 30), 0);
+        let large = MemoryBudget::new(&Settings::default(), Some((8 << 30).into()), 0);
         assert_eq!(
             [large.block_cache, large.responses, large.divide(100 * MIB).value_cache],
             [32, 256, 2048].map(|n| n * MIB)
@@ -184,7 +212,7 @@ mod tests {
         let mut settings =
             Settings { has_cache_bytes: true, value_cache_bytes: Some(70 * MIB), ..Settings::default() };
         settings.config.answer_bytes_max = 300 * MIB;
-        let small = MemoryBudget::new(&settings, Some(256 * MIB), 0);
+        let small = MemoryBudget::new(&settings, Some((256 * MIB).into()), 0);
         assert_eq!(
             [small.block_cache, small.responses, small.divide(0).value_cache],
             [32, 300, 70].map(|n| n * MIB)
@@ -195,7 +223,9 @@ mod tests {
     fn only_flags_that_exceed_the_limit_are_named() {
         let mut settings = Settings::default();
         let named = |settings: &Settings| {
-            MemoryBudget::new(settings, Some(128 * MIB), 0).excessive_flags(128 * MIB).collect::<Vec<_>>()
+            MemoryBudget::new(settings, Some((128 * MIB).into()), 0)
+                .excessive_flags(128 * MIB)
+                .collect::<Vec<_>>()
         };
         assert!(named(&settings).is_empty());
         settings.config.cache_bytes = 100 * MIB;
@@ -209,5 +239,20 @@ mod tests {
         let unknown = MemoryBudget::new(&Settings::default(), None, 0);
         assert_eq!((unknown.keys_max(), unknown.loaded_keys_max()), (usize::MAX, usize::MAX));
         assert_eq!(unknown.divide(9 << 30).value_cache, 256 * MIB);
+    }
+
+    #[test]
+    fn a_new_limit_moves_caches_and_refusals_but_memory_high_only_caches() {
+        let before = budget(1024 * MIB);
+        let resized = |max, high| {
+            before.resized(&Settings::default(), ProcessLimits { max: max * MIB, high: high * MIB })
+        };
+        assert!(resized(1024, 1024).is_none());
+        for (max, high) in [(4096, 4096), (512, 512), (1024, 256)] {
+            let after = resized(max, high).unwrap();
+            assert_eq!(after.divide(0).value_cache.cmp(&before.divide(0).value_cache), high.cmp(&1024));
+            assert_eq!(after.requests.cmp(&before.requests), max.cmp(&1024));
+            assert_eq!(after.keys_max() < before.keys_max(), max < 1024);
+        }
     }
 }

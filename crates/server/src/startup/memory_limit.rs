@@ -1,32 +1,77 @@
-//! Finds out how much memory this process may use.
+//! Finds out how much memory this process may use, and follows that limit while a member runs.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::admission::Admission;
+use crate::config::Settings;
+use crate::config::memory_budget::ProcessLimits;
+use crate::state::MemberState;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
 #[doc(hidden)]
 #[must_use]
 pub fn of_process() -> Option<usize> {
-    lowest(|path| std::fs::read_to_string(path).unwrap_or_default())
+    read().map(|limits| limits.high)
 }
 
-fn lowest(read: impl Fn(&Path) -> String) -> Option<usize> {
-    let (machine, groups) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
-    let kib = machine.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1);
-    let mut limits = vec![kib.and_then(|kib| kib.parse::<usize>().ok()?.checked_mul(1024))];
-    for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
-        let (mount, files) = match controllers {
-            "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"].as_slice()),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes"].as_slice())
+pub(super) fn read() -> Option<ProcessLimits> {
+    // A lack of file descriptors must not look like a removed limit.
+    let is_complete = Cell::new(true);
+    let limits = lowest(|path| {
+        std::fs::read_to_string(path).unwrap_or_else(|error| {
+            if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) {
+                is_complete.set(false);
             }
-            _ => continue,
-        };
-        // In a container, the mount itself may be the group.
-        for dir in Path::new(group).ancestors().map(|group| Path::new(mount).join(group)) {
-            limits.extend(files.iter().map(|file| read(&dir.join(file)).trim().parse().ok()));
+            String::new()
+        })
+    });
+    limits.filter(|_| is_complete.get())
+}
+
+/// Divides the memory again whenever the limits change, as when Kubernetes resizes a pod in place.
+pub(super) async fn follow(settings: Arc<Settings>, member: Arc<MemberState>, admission: Arc<Admission>) {
+    while settings.memory_limit_bytes.is_none() && !member.host.is_simulated() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Ok(Some(limits)) = member.host.blocking(read).await
+            && let Some(budget) = member.memory.last().budget.resized(&settings, limits)
+        {
+            admission.resize(budget.requests, budget.responses);
+            member.set_memory_budget(budget);
         }
     }
-    limits.into_iter().flatten().min()
+}
+
+fn lowest(read: impl Fn(&Path) -> String) -> Option<ProcessLimits> {
+    let number = |path: &Path| read(path).trim().parse::<usize>().ok();
+    let field = |path: &Path, name: &str| {
+        read(path).split_whitespace().skip_while(|word| *word != name).nth(1)?.parse::<usize>().ok()
+    };
+    let machine = field("/proc/meminfo".as_ref(), "MemTotal:").and_then(|kib| kib.checked_mul(1024));
+    let (mut max, mut high, groups) =
+        (Vec::from_iter(machine), Vec::new(), read("/proc/self/cgroup".as_ref()));
+    for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
+        // In a container, the mount itself may be the group.
+        let dirs =
+            |mount: &'static str| Path::new(group).ancestors().map(move |group| Path::new(mount).join(group));
+        if controllers.is_empty() {
+            for dir in dirs("/sys/fs/cgroup") {
+                max.extend(number(&dir.join("memory.max")));
+                high.extend(number(&dir.join("memory.high")));
+            }
+        } else if controllers.split(',').any(|name| name == "memory") {
+            let mut dirs = dirs("/sys/fs/cgroup/memory");
+            max.extend(dirs.clone().filter_map(|dir| number(&dir.join("memory.limit_in_bytes"))));
+            // This includes the parents that a container does not see.
+            max.extend(dirs.find_map(|dir| field(&dir.join("memory.stat"), "hierarchical_memory_limit")));
+        }
+    }
+    let max = max.into_iter().min()?;
+    Some(ProcessLimits { max, high: high.into_iter().fold(max, usize::min) })
 }
 
 #[cfg(test)]
@@ -42,6 +87,7 @@ mod tests {
             ("0::/a/b\n", "a/memory.max", "500\n", 500),
             ("0::/a/b\n", "other/memory.max", "500\n", 8192),
             ("5:cpu:/\n4:memory:/docker/a\n", "memory/memory.limit_in_bytes", "500\n", 500),
+            ("4:memory:/task/a\n", "memory/memory.stat", "rss 7\nhierarchical_memory_limit 500\n", 500),
             ("4:memory:/a\n", "memory/a/memory.limit_in_bytes", "9223372036854771712\n", 8192),
         ] {
             let read = |path: &Path| match path.to_str().unwrap() {
@@ -50,7 +96,12 @@ mod tests {
                 _ if path == Path::new("/sys/fs/cgroup").join(file) => text,
                 _ => "",
             };
-            assert_eq!(lowest(|path| read(path).to_owned()), Some(expected), "{groups} {file}");
+            let max = if file.ends_with("high") { 8192 } else { expected };
+            assert_eq!(
+                lowest(|path| read(path).to_owned()),
+                Some(ProcessLimits { max, high: expected }),
+                "{groups} {file}"
+            );
         }
         assert_eq!(lowest(|_| String::new()), None);
     }

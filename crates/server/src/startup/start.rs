@@ -110,9 +110,10 @@ async fn open(
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers, restorer)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
-    let limit = if host.is_simulated() { None } else { memory_limit::of_process() };
+    let limits = if host.is_simulated() { None } else { memory_limit::read() };
+    let limit = limits.map(|limits| limits.max);
     let (shared, mut budget) =
-        (Arc::clone(&config), MemoryBudget::new(settings, limit, state_size.total_bytes));
+        (Arc::clone(&config), MemoryBudget::new(settings, limits, state_size.total_bytes));
     budget.value_cache = budget.value_cache.or(environment.value_cache_bytes);
     for flag in limit.iter().flat_map(|limit| budget.excessive_flags(*limit)) {
         tracing::warn!(
@@ -279,7 +280,16 @@ async fn open_log(
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
     let certificate_login = CertificateLogin::new(settings);
-    let joined = Joined { config, certificate_login, member, node, membership, peer_client, memory };
+    let joined = Joined {
+        settings: Arc::new(settings.clone()),
+        config,
+        certificate_login,
+        member,
+        node,
+        membership,
+        peer_client,
+        memory,
+    };
     let serving =
         Serving { clients, in_process: Listener::in_process(accepted), connections_max, stop, alive };
     Ok((server, Starting { joined, founders, initialized, root_password, hub, compactor, serving }))

@@ -19,7 +19,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::versions;
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;
@@ -61,6 +61,7 @@ pub(super) struct Starting {
 
 /// The components of a member that use the log.
 pub(super) struct Joined {
+    pub(super) settings: Arc<Settings>,
     pub(super) config: Arc<Config>,
     pub(super) certificate_login: CertificateLogin,
     pub(super) member: Arc<MemberState>,
@@ -263,6 +264,15 @@ impl Joined {
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
         let budget = member.memory.last().budget;
+        let admission = Arc::new(
+            Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),
+        );
+        let following = super::memory_limit::follow(
+            Arc::clone(&self.settings),
+            Arc::clone(member),
+            Arc::clone(&admission),
+        );
+        server.tasks.spawn_finite("memory limit", following);
         Arc::new(GrpcServer {
             config: Arc::clone(config),
             metrics,
@@ -284,9 +294,7 @@ impl Joined {
             v2: config.enable_v2.then(v2::Service::default),
             certificate_login: self.certificate_login,
             access: Access::new(&config.cors, &config.host_whitelist),
-            admission: Arc::new(
-                Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),
-            ),
+            admission,
             stopping,
             leaderless,
             health: watch::Sender::new(true),

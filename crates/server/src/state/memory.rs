@@ -20,7 +20,7 @@ const RESPONSE_BYTES_MIN: usize = 8 << 20;
 #[derive(Debug)]
 pub(crate) struct Memory {
     is_full: AtomicBool,
-    /// Lock order: this before the locks of the keyspace.
+    /// Lock order: this before the locks of the keyspace and the leases.
     last: Mutex<MemoryCheck>,
 }
 
@@ -53,7 +53,7 @@ impl Memory {
         self.is_full.load(Ordering::Relaxed).then(|| {
             let needed = MemoryBudget::limit_for(self.last().keys) >> 20;
             format!(
-                "etcd-rs: the member has no memory for new keys and leases; restart it with a memory limit of {needed}MiB or more"
+                "etcd-rs: the member has no memory for new keys and leases; raise its memory limit to {needed}MiB or more"
             )
         })
     }
@@ -95,12 +95,19 @@ impl MemoryCheck {
 }
 
 impl MemberState {
+    pub(crate) fn set_memory_budget(&self, budget: MemoryBudget) {
+        self.memory.lock().budget = budget;
+        self.divide_memory(true);
+        self.memory.last().log();
+    }
+
     /// Divides the memory again if the keys have changed much, or if the keyspace `is_new`.
     pub(crate) fn divide_memory(&self, is_new: bool) {
+        // Two threads call this, and the later result must have the later keys.
+        let mut last = self.memory.lock();
         let (leases, attached) = self.lessor.memory_bytes();
         let index = usize::try_from(self.reader.index_bytes()).expect("the index is in memory");
         let keys = index + leases + attached + index.min(attached.saturating_mul(LEAF_PER_LEASED_KEY));
-        let mut last = self.memory.lock();
         let keys_max = last.budget.keys_max();
         let was_full = self.memory.is_full.swap(keys > keys_max, Ordering::Relaxed);
         if !is_new && keys.abs_diff(last.keys) < STEP_BYTES && was_full == (keys > keys_max) {

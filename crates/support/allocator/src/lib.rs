@@ -30,8 +30,14 @@ pub fn release_free_memory() {
 }
 
 /// Like [`release_free_memory`]. Once the process has come near its memory limit, it keeps no free memory at all.
-#[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
 pub fn release_free_memory_within(limit: Option<usize>) {
+    release_free_memory_following(move || limit);
+}
+
+/// Like [`release_free_memory_within`], for a limit that may change. It is read every few seconds.
+#[expect(unsafe_code, reason = "mimalloc has no safe functions for this")]
+pub fn release_free_memory_following(read_limit: impl Fn() -> Option<usize> + Send + 'static) {
+    let mut limit = read_limit();
     let keep_unless = |is_near| {
         // SAFETY: This sets one aligned number, and each value of it is valid.
         unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, if is_near { 0 } else { KEEP_MILLIS }) };
@@ -39,8 +45,11 @@ pub fn release_free_memory_within(limit: Option<usize>) {
     keep_unless(Usage::of_process().was_near(limit));
     let release = move || {
         let mut activity = Activity::default();
-        loop {
+        for round in (0..4).cycle() {
             thread::sleep(INTERVAL);
+            if round == 0 {
+                limit = read_limit().or(limit);
+            }
             let usage = Usage::of_process();
             let is_near = usage.was_near(limit);
             let is_due = activity.is_release_due(usage) || is_near;

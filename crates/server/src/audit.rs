@@ -14,12 +14,13 @@ mod changes;
 mod file;
 mod queue;
 mod record;
+mod repeats;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::MemberId;
@@ -32,6 +33,7 @@ pub(crate) use self::file::AuditFile;
 pub(crate) use self::queue::Loss;
 use self::queue::{AuditQueue, Content, Extent};
 pub(crate) use self::record::{AuditEvent, AuditRecord};
+use self::repeats::Repeats;
 use crate::error::{Error, Result};
 
 /// How long a stopping member waits for its last lines. A pipe may block for ever.
@@ -46,6 +48,7 @@ struct AuditState {
     /// The id of this member, as text.
     member: String,
     queue: AuditQueue,
+    repeats: Mutex<Repeats>,
     /// The free space that the data disk must keep.
     disk_floor: AtomicU64,
     ended: Notify,
@@ -60,6 +63,10 @@ pub(crate) struct AuditLog {
 }
 
 impl AuditState {
+    fn repeats(&self) -> MutexGuard<'_, Repeats> {
+        self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// An author that has only the current time.
     fn now(&self) -> Author {
         let mut author = Author::default();
@@ -83,6 +90,7 @@ impl AuditLog {
             member: member.to_string(),
             queue: AuditQueue::new(host.limit("audit queue KiB", queue_bytes >> 10) << 10),
             disk_floor: AtomicU64::new(DISK_MARGIN_BYTES),
+            repeats: Mutex::default(),
             ended: Notify::new(),
         });
         host.worker("audit-log", writer::run(Arc::clone(&state), file, revision))
@@ -108,6 +116,9 @@ impl AuditLog {
 
     /// Adds a line that is not a change of a key.
     pub(crate) fn record(&self, record: &AuditRecord<'_>) {
+        if record.event == AuditEvent::Refusal && self.state.repeats().folds(record) {
+            return;
+        }
         let mut line = Vec::with_capacity(512);
         record.write(&self.state.member, &mut line);
         let is_minor = matches!(record.event, AuditEvent::Read | AuditEvent::Refusal);

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use api::internal::Author;
 
 /// Longer keys and names are cut, and end with [`CUT_MARK`].
-const TEXT_BYTES_MAX: usize = 1024;
+pub(super) const TEXT_BYTES_MAX: usize = 1024;
 const CUT_MARK: &str = "...[cut]";
 const GROWS: &str = "a vector grows as needed";
 

@@ -95,16 +95,19 @@ fn only_the_changes_of_a_standby_that_has_skipped_revisions_become_a_gap() {
 }
 
 #[test]
-fn neither_a_flood_of_refusals_nor_a_huge_request_costs_a_change_its_line() {
-    let lines = with_blocked_pipe(|log| {
-        (0..20_000).for_each(|_| log.record(&AuditRecord::new(AuditEvent::Refusal, &log.now())));
-        put(log, 2, 5000);
-        put(log, 3, 1);
-    });
-    let count = |event: &str| lines.iter().filter(|line| line["event"] == event).count() as u64;
-    let lost: u64 = lines.iter().filter_map(|line| line["records"].as_u64()).sum();
-    assert!(lost > 0);
-    assert_eq!((count("put"), count("refusal") + lost), (5001, 20_000));
+fn neither_a_flood_of_reads_or_refusals_nor_a_huge_request_costs_a_change_its_line() {
+    for (event, counted_as) in [(AuditEvent::Read, "gap"), (AuditEvent::Refusal, "refusal")] {
+        let lines = with_blocked_pipe(|log| {
+            (0..20_000).for_each(|_| log.record(&AuditRecord::new(event, &log.now())));
+            put(log, 2, 5000);
+            put(log, 3, 1);
+        });
+        let (puts, others): (Vec<_>, Vec<_>) =
+            lines[1..lines.len() - 1].iter().partition(|line| line["event"] == "put");
+        assert!(others.iter().any(|line| line["event"] == counted_as && line["records"].is_u64()));
+        let flood: u64 = others.iter().map(|line| line["records"].as_u64().unwrap_or(1)).sum();
+        assert_eq!((puts.len(), flood), (5001, 20_000));
+    }
 }
 
 #[tokio::test]

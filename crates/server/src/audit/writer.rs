@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::queue::{Content, Extent, JOINED_BYTES, Loss};
+use super::repeats::COUNT_INTERVAL;
 use super::{AuditEvent, AuditFile, AuditRecord, AuditState, changes};
 
 /// Lines gather for this time after a small write, so that not each request wakes the thread.
@@ -38,13 +39,17 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) 
     AuditRecord { revision, ..AuditRecord::new(AuditEvent::Start, &state.now()) }
         .write(&state.member, &mut writer.start);
     writer.write(&Content::Lines(Vec::new()), nothing);
-    let mut synced = host.unix_time();
+    let [mut synced, mut counted] = [host.unix_time(); 2];
     loop {
         let (items, is_closed) = queue.take();
         let is_busy = items.iter().map(|item| item.bytes).sum::<usize>() > 4 * JOINED_BYTES;
         for item in items {
             writer.write(&item.content, item.extent);
             queue.release(item.bytes);
+        }
+        if is_closed || host.unix_time().abs_diff(counted) >= COUNT_INTERVAL {
+            writer.write_counts();
+            counted = host.unix_time();
         }
         if is_closed {
             break;
@@ -84,6 +89,15 @@ impl AuditWriter {
                     if matches!(content, Content::Gap(_)) { Extent::default() } else { extent },
                 );
             }
+        }
+    }
+
+    fn write_counts(&mut self) {
+        let counts = self.state.repeats().take();
+        for folded in counts {
+            let (record, mut line) = (folded.record(), Vec::new());
+            record.write(&self.state.member, &mut line);
+            self.write(&Content::Lines(line), Extent { revisions: None, records: record.records });
         }
     }
 

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use host::Host;
 
-use crate::config::logging::output::Rotated;
+use crate::config::logging::output::{OLD_AUDIT_FILES, Rotated};
 use crate::config::{LogRotation, Settings};
 use crate::error::{Error, Result};
 
-/// With the current file, these are ten.
-const OLD_FILES: usize = 9;
+/// The files take at most this fraction of a disk that they share with the data.
+const DISK_SHARE: u64 = 10;
 /// A longer sync would delay those of the member on the same disk, and fill the queue.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 /// The kernel does not mix writes up to this size with those of others to the same pipe.
@@ -29,6 +29,7 @@ pub(crate) struct RegularFile {
     host: Host,
     path: PathBuf,
     rotation: LogRotation,
+    old_bytes_max: u64,
     /// `None` after a failure.
     file: Option<Rotated>,
     unsynced_bytes: usize,
@@ -71,7 +72,7 @@ impl AuditFile {
         }
         let rotation = settings
             .audit_log_rotation
-            .unwrap_or(LogRotation { max_backups: OLD_FILES, ..LogRotation::default() });
+            .unwrap_or(LogRotation { max_backups: OLD_AUDIT_FILES, ..LogRotation::default() });
         let (file, config) = (open_regular(path, rotation)?, &settings.config);
         let device = file.file().metadata()?.dev();
         let is_on_data_disk = config
@@ -80,12 +81,18 @@ impl AuditFile {
             .chain([&config.data_dir])
             .flat_map(fs::metadata)
             .any(|dir| dir.dev() == device);
+        // The free space would let another program that fills the disk for a moment erase the history.
+        let disk = rustix::fs::fstatvfs(file.file()).ok().filter(|_| is_on_data_disk && !host.is_simulated());
+        let share = disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_SHARE);
+        let (rotation, old_bytes_max) =
+            share.filter(|share| *share > 0).map_or((rotation, u64::MAX), |share| fit(rotation, share));
         // Rotation renames the file, and not a link to it.
         let path = path.canonicalize()?;
         Ok(Self::Regular(RegularFile {
             host,
             path,
             rotation,
+            old_bytes_max,
             file: None,
             unsynced_bytes: 0,
             is_on_data_disk,
@@ -131,6 +138,7 @@ impl RegularFile {
         }
         let open = self.file.take().filter(|_| !is_moved);
         let mut file = open.map_or_else(|| open_regular(&self.path, self.rotation), Ok)?;
+        file.old_bytes_max = self.old_bytes_max;
         file.write(lines)?;
         self.unsynced_bytes += lines.len();
         self.file = Some(file);
@@ -145,6 +153,21 @@ impl RegularFile {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns a rotation, and a limit for the rotated files, with which all files take at most `bytes_max`.
+pub(super) fn fit(rotation: LogRotation, bytes_max: u64) -> (LogRotation, u64) {
+    let files =
+        if rotation.max_backups == 0 { u64::MAX } else { (rotation.max_backups as u64).saturating_add(1) };
+    if rotation.max_bytes.saturating_mul(files) <= bytes_max {
+        return (rotation, bytes_max);
+    }
+    tracing::warn!(
+        bytes_max,
+        "the audit log shares the data disk, and deletes its oldest files beyond a tenth of that disk; move it to another disk to keep more"
+    );
+    let max_bytes = rotation.max_bytes.min(bytes_max / files.min(OLD_AUDIT_FILES as u64 + 1));
+    (LogRotation { max_bytes, ..rotation }, bytes_max - max_bytes)
 }
 
 /// Opens a file, and ends a line that a crash or a full disk has cut.

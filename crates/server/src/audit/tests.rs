@@ -233,3 +233,19 @@ proptest! {
         prop_assert_eq!(&line(&bytes, time)["event"], "put");
     }
 }
+
+#[test]
+fn only_a_rotation_that_exceeds_its_share_of_the_disk_is_reduced() {
+    for (max_bytes, max_backups, expected) in [
+        (100, 9, (100, 1000)),
+        (500, 1, (500, 1000)),
+        (200, 9, (100, 900)),
+        (900, 1, (500, 500)),
+        (10, 0, (10, 990)),
+        (u64::MAX, usize::MAX, (100, 900)),
+    ] {
+        let (rotation, old_bytes) =
+            file::fit(LogRotation { max_bytes, max_backups, ..LogRotation::default() }, 1000);
+        assert_eq!((rotation.max_bytes, old_bytes), expected);
+    }
+}

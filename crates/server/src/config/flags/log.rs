@@ -7,6 +7,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::table::{Flag, Kind, flag, flags};
 use super::value::{boolean, path, put, sorted_list};
+use crate::config::logging::output::OLD_AUDIT_FILES;
 use crate::config::{LogFormat, LogOutput, LogRotation};
 
 pub(super) const FLAGS: &[Flag] = flags! {
@@ -27,8 +28,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "audit-reads", Kind::List, "", [settings.audit_reads: sorted_list],
         "Prefixes whose reads and watches the audit log records, too; * for all keys (only in etcd-rs).";
     "audit-log-rotation-config-json", Kind::Text, "",
-        [settings.audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation(v).map(Some) }],
-        "Like --log-rotation-config-json. Without it, the audit log has ten files of 100 MiB (only in etcd-rs).";
+        [settings.audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation_keeping(OLD_AUDIT_FILES, v).map(Some) }],
+        "Like --log-rotation-config-json. maxbackups is 9 unless it is set. The files take at most a tenth of the data disk (only in etcd-rs).";
     "logger", Kind::Choice(&["zap"]), "zap", [|_, _| Ok(())],
         "Kind of log lines; zap is etcd's name for structured ones.";
 };
@@ -67,11 +68,16 @@ fn outputs(value: &str) -> Result<Vec<LogOutput>, String> {
 struct RotationJson {
     maxsize: u64,
     maxage: u64,
-    maxbackups: usize,
+    maxbackups: Option<usize>,
     compress: bool,
 }
 
 fn rotation(value: &str) -> Result<LogRotation, String> {
+    rotation_keeping(0, value)
+}
+
+/// `backups` is the default of `maxbackups`.
+fn rotation_keeping(backups: usize, value: &str) -> Result<LogRotation, String> {
     let written: RotationJson = serde_json::from_str(value).map_err(|error| {
         let what = if error.is_data() { "invalid" } else { "improperly formatted" };
         format!("{what} log rotation config: {error}")
@@ -80,7 +86,7 @@ fn rotation(value: &str) -> Result<LogRotation, String> {
     Ok(LogRotation {
         max_bytes: megabytes.saturating_mul(1024 * 1024),
         max_days: written.maxage,
-        max_backups: written.maxbackups,
+        max_backups: written.maxbackups.unwrap_or(backups),
         compress: written.compress,
     })
 }
@@ -109,5 +115,16 @@ mod tests {
         assert_eq!(rotation(some), Ok(expected));
         assert!(rotation("{").unwrap_err().starts_with("improperly formatted log rotation config: "));
         assert!(rotation(r#"{"maxsize": "x"}"#).unwrap_err().starts_with("invalid log rotation config: "));
+    }
+
+    /// Regression: `{"compress":true}` made the audit log keep all files.
+    #[test]
+    fn only_maxbackups_changes_the_number_of_files() {
+        for (name, backups) in [("maxsize", 9), ("maxage", 9), ("maxbackups", 0)] {
+            assert_eq!(
+                rotation_keeping(9, &format!(r#"{{"{name}":0,"compress":true}}"#)).unwrap().max_backups,
+                backups
+            );
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use flate2::Compression;
@@ -18,6 +19,9 @@ use tracing::Level;
 use super::timestamp;
 use crate::config::{LogOutput, LogRotation};
 use crate::error::{Error, Result};
+
+/// The default number of rotated files of the audit log. With the current file, these are ten.
+pub(crate) const OLD_AUDIT_FILES: usize = 9;
 
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
@@ -80,6 +84,8 @@ pub(crate) struct Rotated {
     rotation: Option<LogRotation>,
     /// The permissions of new files.
     mode: u32,
+    /// The limit for all rotated files together.
+    pub(crate) old_bytes_max: u64,
 }
 
 impl Rotated {
@@ -94,7 +100,7 @@ impl Rotated {
     ) -> io::Result<Self> {
         let file = File::options().create(true).append(true).mode(mode).open(&path)?;
         let bytes = file.metadata()?.len();
-        Ok(Self { path, file, bytes, rotation, mode })
+        Ok(Self { path, file, bytes, rotation, mode, old_bytes_max: u64::MAX })
     }
 
     pub(crate) fn file(&self) -> &File {
@@ -126,11 +132,11 @@ impl Rotated {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 renamed => renamed?,
             }
-            let path = self.path.clone();
-            *self = Self::open_with_mode(path.clone(), self.rotation, self.mode)?;
+            let (path, old_bytes_max) = (self.path.clone(), self.old_bytes_max);
+            *self = Self { old_bytes_max, ..Self::open_with_mode(path.clone(), self.rotation, self.mode)? };
             std::thread::spawn(move || {
                 // If this fails, too many files remain, and the next rotation tries again.
-                drop(tidy(&path, rotation));
+                drop(tidy(&path, rotation, old_bytes_max));
             });
         }
         self.file.write_all(lines)?;
@@ -170,8 +176,12 @@ fn is_time(text: &str) -> bool {
     text.len() == like.len() && text.bytes().zip(like.bytes()).all(fits)
 }
 
-/// Deletes rotated files that are too old or too many, and compresses the others.
-fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
+/// Deletes rotated files that are too old, too many or beyond `bytes_max`, and compresses the others. The newest
+/// file may have any size.
+fn tidy(path: &Path, rotation: LogRotation, bytes_max: u64) -> io::Result<()> {
+    // Small files rotate in quick succession, and two threads must not count or compress the same one.
+    static TIDYING: Mutex<()> = Mutex::new(());
+    let _alone = TIDYING.lock().unwrap_or_else(PoisonError::into_inner);
     let (before, after) = around(path);
     let (before, after) = (before.to_string_lossy(), after.to_string_lossy());
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -188,10 +198,13 @@ fn tidy(path: &Path, rotation: LogRotation) -> io::Result<()> {
     files.sort_by(|a, b| b.cmp(a));
     let now = fs::metadata(path)?.modified()?;
     let keeps = Duration::from_secs(rotation.max_days.saturating_mul(24 * 60 * 60));
+    let mut bytes = 0;
     for (at, (name, file)) in files.iter().enumerate() {
-        let age = now.duration_since(fs::metadata(file)?.modified()?).unwrap_or_default();
+        let metadata = fs::metadata(file)?;
+        bytes += metadata.len();
+        let age = now.duration_since(metadata.modified()?).unwrap_or_default();
         let is_old = rotation.max_days > 0 && age > keeps;
-        if is_old || rotation.max_backups > 0 && at >= rotation.max_backups {
+        if is_old || at > 0 && bytes > bytes_max || rotation.max_backups > 0 && at >= rotation.max_backups {
             fs::remove_file(file)?;
         } else if rotation.compress && !name.ends_with(".gz") {
             compress(file)?;
@@ -265,11 +278,23 @@ mod tests {
             fs::write(dir.path().join(name), name).unwrap();
         }
         let rotation = LogRotation { max_backups: 2, compress: true, ..LogRotation::default() };
-        tidy(&path, rotation).unwrap();
+        tidy(&path, rotation, u64::MAX).unwrap();
         let left: Vec<String> = [full(2) + ".gz", full(3) + ".gz"].into_iter().chain(others).collect();
         assert_eq!(names(dir.path()), left);
         let packed = File::open(dir.path().join(full(3) + ".gz")).unwrap();
         assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(packed)).unwrap(), full(3));
+    }
+
+    #[test]
+    fn the_oldest_files_beyond_a_size_are_deleted_but_never_the_newest() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut all: Vec<_> = (1..=3).map(|day| format!("etcd-2026-01-0{day}T15-04-05.000.log")).collect();
+        all.push("etcd.log".to_owned());
+        all.iter().for_each(|name| fs::write(dir.path().join(name), [0; 10]).unwrap());
+        for (bytes_max, deleted) in [(30, 0), (29, 1), (0, 2)] {
+            tidy(&dir.path().join("etcd.log"), LogRotation::default(), bytes_max).unwrap();
+            assert_eq!(names(dir.path()), all[deleted..]);
+        }
     }
 
     #[test]

@@ -8,9 +8,10 @@ use ::state::{Command, OpOutput, TxnOutput};
 use api::Method;
 use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use api::etcdserverpb::{
-    AlarmRequest, AuthEnableResponse, AuthenticateRequest, LeaseGrantResponse, LeaseRevokeRequest,
-    TxnRequest, alarm_request,
+    AlarmRequest, AuthEnableResponse, AuthenticateRequest, DeleteRangeResponse, LeaseGrantResponse,
+    LeaseRevokeRequest, TxnRequest, TxnResponse, alarm_request,
 };
 use api::internal::Author;
 use api::status::{self, Code};
@@ -147,6 +148,8 @@ impl Drop for AuditedCall<'_> {
                 let response = frame.get(PREFIX_BYTES..).unwrap_or_default();
                 // This message has only the header, with which all responses begin.
                 let header = AuthEnableResponse::decode(response).ok().and_then(|response| response.header);
+                // The revision of such a response is that of another client's change.
+                let header = header.filter(|_| !has_changed_no_key(self.method, response));
                 record.revision = header.map_or(0, |header| header.revision);
                 if self.method == Method::LeaseGrant {
                     record.lease = LeaseGrantResponse::decode(response).map_or(0, |grant| grant.id);
@@ -161,6 +164,23 @@ impl Drop for AuditedCall<'_> {
             Some(Err(failure)) => failure.logged_text(),
         };
         self.log.record(&record);
+    }
+}
+
+/// Whether this is the response to a delete or a transaction that had no effect.
+fn has_changed_no_key(method: Method, response: &[u8]) -> bool {
+    fn has_changed(txn: &TxnResponse) -> bool {
+        txn.responses.iter().any(|op| match &op.response {
+            Some(OpResponse::ResponsePut(_)) => true,
+            Some(OpResponse::ResponseDeleteRange(delete)) => delete.deleted > 0,
+            Some(OpResponse::ResponseTxn(nested)) => has_changed(nested),
+            Some(OpResponse::ResponseRange(_)) | None => false,
+        })
+    }
+    match method {
+        Method::DeleteRange => DeleteRangeResponse::decode(response).is_ok_and(|delete| delete.deleted == 0),
+        Method::Txn => TxnResponse::decode(response).is_ok_and(|txn| !has_changed(&txn)),
+        _ => false,
     }
 }
 
@@ -274,6 +294,36 @@ impl GrpcServer {
                 }
                 (Some(Op::RequestTxn(nested)), _) => self.audit_txn(caller, nested, None),
                 _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::ResponseOp;
+
+    use super::*;
+
+    /// Regression: on a standby, a lost compare-and-put had the revision of the winner's change.
+    #[test]
+    fn only_puts_and_deletes_of_existing_keys_are_changes_at_any_depth() {
+        let delete = |deleted| DeleteRangeResponse { deleted, ..Default::default() };
+        assert_eq!(
+            [0, 1].map(|n| has_changed_no_key(Method::DeleteRange, &delete(n).encode_to_vec())),
+            [true, false]
+        );
+        for (mut op, has_changed) in [
+            (OpResponse::ResponsePut(Default::default()), true),
+            (OpResponse::ResponseRange(Default::default()), false),
+            (OpResponse::ResponseDeleteRange(delete(1)), true),
+            (OpResponse::ResponseDeleteRange(delete(0)), false),
+        ] {
+            for _ in 0..3 {
+                let txn =
+                    TxnResponse { responses: vec![ResponseOp { response: Some(op) }], ..Default::default() };
+                assert_ne!(has_changed_no_key(Method::Txn, &txn.encode_to_vec()), has_changed);
+                op = OpResponse::ResponseTxn(txn);
             }
         }
     }

@@ -32,11 +32,14 @@ fn check_lines(world: &World, machine: &Machine, text: &str) -> i64 {
     let (mut last, mut missing, mut is_in_gap) = (0, Vec::new(), false);
     for line in text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line is JSON")) {
         match (line["event"].as_str(), line["revision"].as_i64()) {
-            (Some("start"), Some(revision)) => (last, missing, is_in_gap) = (revision, Vec::new(), false),
+            (Some("start"), Some(revision)) => {
+                check!(last == 0 || revision <= last, "{machine} lacks a gap before {line}");
+                (last, missing, is_in_gap) = (revision, Vec::new(), false);
+            }
             (Some("gap"), Some(revision)) => {
                 let first = line["first_revision"].as_i64().expect("a gap has two ends");
                 check!(
-                    first <= last + i64::from(missing.is_empty()),
+                    first <= last + i64::from(missing.is_empty() || line["result"] == "not_recorded"),
                     "{machine} lacks audit lines before {line}"
                 );
                 (last, missing, is_in_gap) = (revision, Vec::new(), true);

@@ -1,7 +1,7 @@
 //! Where the audit log goes: a rotated file, or a stream.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -18,6 +18,8 @@ const DISK_SHARE: u64 = 10;
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 /// The kernel does not mix writes up to this size with those of others to the same pipe.
 const PIPE_BYTES: usize = 4096;
+/// How much of the file a start searches for the last revision.
+const TAIL_BYTES: u64 = 256 << 10;
 
 pub(crate) enum AuditFile {
     /// A standard stream, a pipe or a device.
@@ -97,6 +99,18 @@ impl AuditFile {
             unsynced_bytes: 0,
             is_on_data_disk,
         }))
+    }
+
+    /// The last revision that the end of the file accounts for. A stream has none.
+    pub(super) fn last_revision(&self) -> Option<i64> {
+        let Self::Regular(RegularFile { path, .. }) = self else { return None };
+        let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
+        file.seek(SeekFrom::Start(file.metadata().ok()?.len().saturating_sub(TAIL_BYTES))).ok()?;
+        file.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
+        tail.rsplit(|byte| *byte == b'\n').find_map(|line| {
+            let line: serde_json::Value = serde_json::from_slice(line).ok()?;
+            line["revision"].as_i64().filter(|_| line["event"] != "call")
+        })
     }
 
     /// Appends whole lines, unless the data disk would then have less than `floor` bytes free.

@@ -249,3 +249,21 @@ fn only_a_rotation_that_exceeds_its_share_of_the_disk_is_reduced() {
         assert_eq!((rotation.max_bytes, old_bytes), expected);
     }
 }
+
+/// Regression: a run without `--audit-log` left no trace.
+#[tokio::test]
+async fn a_start_writes_a_gap_only_for_revisions_that_the_file_lacks() {
+    for (revision, gaps) in [(1, 0), (2, 0), (9, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = start(open(dir.path(), |_| {}), &[]);
+        put(&log, 2, 1);
+        log.stop().await;
+        AuditLog::start(Host::REAL, MemberId::new(7), revision, open(dir.path(), |_| {}), &[], 1024)
+            .unwrap()
+            .stop()
+            .await;
+        let text = fs::read_to_string(dir.path().join("audit")).unwrap();
+        let parts = [r#""gap""#, r#""first_revision":3,"revision":9,"result":"not_recorded""#];
+        assert_eq!(parts.map(|part| text.matches(part).count()), [gaps; 2], "{text}");
+    }
+}

@@ -17,7 +17,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 struct AuditWriter {
     state: Arc<AuditState>,
     file: AuditFile,
-    /// The first line, until it is written. Only this line shows what the previous run has lost.
+    /// The first lines, until they are written. Only they show what the previous run has lost.
     start: Vec<u8>,
     /// What has neither lines nor a gap in the file.
     unwritten: Extent,
@@ -26,7 +26,7 @@ struct AuditWriter {
 }
 
 /// Runs until the queue is closed. The changes begin after `revision`.
-pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) {
+pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, mut revision: i64) {
     let (host, queue, nothing) = (state.host, &state.queue, Extent::default());
     let mut writer = AuditWriter {
         state: Arc::clone(&state),
@@ -36,6 +36,15 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) 
         unsynced: nothing,
         is_failing: false,
     };
+    if let Some(last) = writer.file.last_revision().filter(|last| *last < revision) {
+        AuditRecord {
+            first_revision: last + 1,
+            revision,
+            result: "not_recorded",
+            ..AuditRecord::new(AuditEvent::Gap, &state.now())
+        }
+        .write(&state.member, &mut writer.start);
+    }
     AuditRecord { revision, ..AuditRecord::new(AuditEvent::Start, &state.now()) }
         .write(&state.member, &mut writer.start);
     writer.write(&Content::Lines(Vec::new()), nothing);
@@ -46,6 +55,7 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) 
         for item in items {
             writer.write(&item.content, item.extent);
             queue.release(item.bytes);
+            revision = item.extent.revisions.map_or(revision, |(_, last)| last);
         }
         if is_closed || host.unix_time().abs_diff(counted) >= COUNT_INTERVAL {
             writer.write_counts();
@@ -62,7 +72,8 @@ pub(super) async fn run(state: Arc<AuditState>, file: AuditFile, revision: i64) 
         host.timeout(SYNC_INTERVAL / 2, queue.filled.notified()).await;
     }
     let mut line = Vec::new();
-    AuditRecord::new(AuditEvent::Stop, &state.now()).write(&state.member, &mut line);
+    AuditRecord { revision, ..AuditRecord::new(AuditEvent::Stop, &state.now()) }
+        .write(&state.member, &mut line);
     writer.write(&Content::Lines(line), nothing);
     writer.sync();
     if writer.unwritten != nothing {

@@ -60,6 +60,7 @@ mod late_heartbeats;
 pub(crate) mod leader_clock;
 pub(crate) mod links;
 pub(crate) mod reachability;
+pub(crate) mod refusals;
 pub(crate) mod repeat;
 mod requests;
 pub(crate) mod snapshot;

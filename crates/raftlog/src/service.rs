@@ -31,8 +31,9 @@ use crate::log_store::LogStore;
 use crate::network::callers::Callers;
 use crate::network::headers::{self, Location, Parties};
 use crate::network::leader_clock::LeaderClock;
-use crate::network::links::{self, Links, MISMATCH};
+use crate::network::links::Links;
 use crate::network::reachability::Reachability;
+use crate::network::refusals::{self, MISMATCH};
 use crate::network::snapshot::Incoming;
 use crate::network::tunnels::HalfTunnel;
 use crate::network::wire::{
@@ -275,7 +276,7 @@ impl PeerService {
                 && self.inner.log.vote().is_none_or(|vote| vote.leader_id.voted_for != from)
         });
         if was_removed || self.inner.handler.is_removed(from) {
-            return Err(links::removed());
+            return Err(refusals::removed());
         }
         if head.extensions.get::<listen::InTunnel>().is_none() {
             self.inner.callers.called();

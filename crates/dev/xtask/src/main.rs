@@ -8,6 +8,7 @@ mod dist;
 mod hosts;
 mod layers;
 mod links;
+mod peer_protocol;
 mod public_api;
 mod tidy;
 mod type_names;
@@ -24,7 +25,8 @@ fn main() -> ExitCode {
         ["codegen"] => codegen::run(&root, false),
         ["codegen", "--check"] => codegen::run(&root, true),
         ["tidy"] => tidy::run(),
-        ["record-api", checkout] => public_api::record(&root, Path::new(checkout)),
+        ["record-api", checkout] => public_api::record(&root, Path::new(checkout))
+            .and_then(|()| peer_protocol::record(&root, Path::new(checkout))),
         ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
         ["hosts", old, new] => hosts::run(&root, Path::new(old), Path::new(new)),
         ["hosts-sandbox", only, keep] => hosts::run_in_sandbox(only, !keep.is_empty()),

@@ -40,7 +40,8 @@ use tonic::Status;
 
 use super::headers::{Greeting, Location, Parties, UNNUMBERED};
 use super::held_entries::HeldEntries;
-use super::links::{COPY, Links, MISPLACED, Purpose};
+use super::links::{Links, Purpose};
+use super::refusals::{COPY, MISPLACED};
 use super::tunnels::{Tunnel, Tunnels};
 use super::wire::{self, PingMessage, PingResponse};
 

@@ -42,6 +42,7 @@ use tonic_prost::ProstCodec;
 
 use super::connector::{Connector, NoConnection, Route, Urls};
 use super::headers::{Greeting, INTRODUCTION, Location, Parties, UNNUMBERED, write_logs};
+use super::refusals::{COPY, is_foreign, is_mismatch, is_misplaced, is_removal};
 use super::tunnels::HalfTunnel;
 use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage, PingResponse, TunnelBytes};
 use crate::application::LogId;
@@ -50,16 +51,6 @@ use crate::dial::RequestHandler;
 use crate::failure::Failure;
 use crate::log_store::roster::Roster;
 use crate::metrics::{PeerMetrics, SnapshotMetrics, Snapshots, Stopwatch, Traffic};
-
-/// The error message for a member that was removed.
-const REMOVED: &str = "removed member";
-/// The error message of a member that received a call for another member or cluster.
-pub(crate) const MISMATCH: &str = "ID mismatch: ";
-/// The start of the error message for a caller that is not [at its URLs](super::callers).
-pub(super) const MISPLACED: &str = "the caller is not at its peer URLs: ";
-
-/// Part of that message if the caller would be admitted without a call back, but looks like a copy.
-pub(super) const COPY: &str = "; the caller looks like a copy: ";
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,30 +61,6 @@ pub(crate) enum Purpose {
     Control,
     /// Large messages.
     Bulk,
-}
-
-/// The error for a caller that was removed from the cluster.
-pub(crate) fn removed() -> Status {
-    Status::permission_denied(REMOVED)
-}
-
-/// Whether a call was refused because the caller was removed from the cluster.
-pub(crate) fn is_removal(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied && status.message() == REMOVED
-}
-
-/// Whether a call was refused because it was for another member, or came from another cluster.
-fn is_mismatch(status: &Status) -> bool {
-    status.message().contains(MISMATCH)
-}
-
-fn is_misplaced(status: &Status) -> bool {
-    status.code() == Code::Unavailable && status.message().starts_with(MISPLACED)
-}
-
-/// Whether another gRPC server answered, such as that of an etcd.
-fn is_foreign(status: &Status) -> bool {
-    status.code() == Code::Unimplemented && status.message().starts_with("unknown service")
 }
 
 /// Finds the cause of this type.
@@ -622,6 +589,7 @@ mod tests {
 
     use super::*;
     use crate::dial::{Dial, Io};
+    use crate::network::refusals::MISMATCH;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 

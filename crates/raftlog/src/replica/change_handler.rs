@@ -19,7 +19,7 @@ use super::standing::{MemberReport, Standing};
 use crate::config::Member;
 use crate::dial::RequestHandler;
 use crate::error::{CallError, Error};
-use crate::network::links::MISMATCH;
+use crate::network::refusals::MISMATCH;
 use crate::node::Node;
 use crate::writes::change::{Change, ChangeError};
 

@@ -9,7 +9,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.4)
 # The commit that `etcd-rs --version` prints.
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
-.PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-planted chaos fuzz install dist clean
+.PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
 .PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
@@ -112,6 +112,9 @@ sim: prepare ## Simulate clusters with faults: SEEDS=1000 FROM=1; SEED=7 prints 
 
 sim-standby: prepare ## Simulate standbys that take over from each other under faults: SEEDS=100.
 	$(SIM) --seeds $(or $(SEEDS),100) --from 1000000001
+
+sim-long: prepare ## Simulate disk hangs, pauses and partitions that last for hours: SEEDS=10.
+	$(SIM) --seeds $(or $(SEEDS),10) --from 900000001
 
 sim-planted: prepare ## Plant each known bug in turn, and check that the simulator finds it.
 	$(PLANTED) $(or $(SEEDS),1000)

@@ -2,6 +2,7 @@
 
 pub(crate) mod keys;
 pub(crate) mod leases;
+pub(crate) mod many_keys;
 pub(crate) mod users;
 pub(crate) mod watches;
 

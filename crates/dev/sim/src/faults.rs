@@ -6,6 +6,7 @@ mod copies;
 mod give_up;
 mod lasting;
 pub(crate) mod links;
+pub(crate) mod long;
 mod members;
 mod observers;
 mod restore;

@@ -40,6 +40,8 @@ pub(crate) struct History {
     /// The newest revision at which a client has asked for a compaction.
     pub(crate) compacted: i64,
     leases: BTreeMap<i64, LeaseRecord>,
+    /// The deletes of leased keys that clients have sent, and that may still have an effect.
+    pub(crate) leased_key_deletes: i64,
     drift: u64,
     /// The number of revisions, grants and ends of leases.
     news: u64,
@@ -69,6 +71,7 @@ impl History {
             seen: 1,
             compacted: 0,
             leases: BTreeMap::new(),
+            leased_key_deletes: 0,
             drift,
             news: 0,
             newest_state: Arc::default(),
@@ -165,16 +168,22 @@ impl History {
         }
     }
 
-    /// No client deletes the keys of leases. They end exactly with the lease that they had last.
-    fn check_leased_keys(&self, from: i64) {
+    /// Unless a client deletes them, the keys of leases end exactly with the lease that they had last.
+    fn check_leased_keys(&mut self, from: i64) {
         let range = ("l".into(), "m".into());
         let has_ended = |kv: &KeyValue| self.leases.get(&kv.lease).is_some_and(|lease| lease.ended.is_some());
+        let (mut by_clients, mut unused) = (Vec::new(), self.leased_key_deletes);
         for deleted in self.changes(&range, from, self.last()).iter().filter(|change| change.version == 0) {
             let before = self.get(&deleted.key, deleted.mod_revision - 1);
-            check!(before.is_some_and(has_ended), "a key ends before its lease: {before:?}");
+            if !before.is_some_and(has_ended) && !by_clients.contains(&deleted.mod_revision) {
+                by_clients.push(deleted.mod_revision);
+                unused -= 1;
+                check!(unused >= 0, "a key ends before its lease: {before:?}");
+            }
         }
         let orphan = self.range(&range, self.last()).into_iter().find(has_ended);
         check!(orphan.is_none(), "a key outlives its lease: {orphan:?}");
+        self.leased_key_deletes = unused;
     }
 
     /// The state of the member that was the first to apply the newest change of a key or a lease.

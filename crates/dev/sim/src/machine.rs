@@ -52,6 +52,8 @@ pub(crate) struct MachineState {
     pub(crate) disk_delay: u64,
     /// Added to each sync of the log.
     pub(crate) slow_sync: u64,
+    /// When the disk of the log and the disk of the state work again.
+    pub(crate) hangs_until: (u64, u64),
     pub(crate) free_bytes: u64,
     /// Added to the wall clock.
     pub(crate) clock_error: u64,
@@ -106,6 +108,7 @@ impl Machine {
             pause_stops_clock: false,
             disk_delay: world.scenario.disk_delay,
             slow_sync: 0,
+            hangs_until: (0, 0),
             free_bytes: DISK_BYTES,
             clock_error: 0,
             is_leaving: false,
@@ -282,6 +285,28 @@ impl Machine {
         failed.and(server.shutdown().await)
     }
 
+    fn draw_delay(&self, work: Work) -> Duration {
+        let mut state = self.state.get();
+        match &mut state.armed {
+            Some((end, 0)) => {
+                state.end = Some(*end);
+                return Duration::from_millis(3);
+            }
+            Some((_, left)) => *left -= 1,
+            None => {}
+        }
+        Duration::from_millis(match work {
+            Work::Disk => self.world.number(0..=state.disk_delay),
+            _ if self.world.chance(self.world.scenario.busy) => self.world.number(1..=2),
+            _ => 0,
+        })
+    }
+
+    /// The time until a moment of the simulation, by the clock of this machine.
+    fn time_until(&self, moment: u64) -> Duration {
+        Duration::from_millis(moment.saturating_sub(system::now()) * self.rate / 1000)
+    }
+
     /// Only a cause that the simulation has given may end a member.
     fn check_exit(&self, error: &Error) {
         let (state, text) = (self.state.get(), error.to_string());
@@ -310,25 +335,13 @@ impl std::fmt::Display for Machine {
 
 impl Simulation for Machine {
     fn delay(&self, work: Work) -> Duration {
-        let mut state = self.state.get();
-        match &mut state.armed {
-            Some((end, 0)) => {
-                state.end = Some(*end);
-                return Duration::from_millis(3);
-            }
-            Some((_, left)) => *left -= 1,
-            None => {}
-        }
-        Duration::from_millis(match work {
-            Work::Disk => self.world.number(0..=state.disk_delay),
-            _ if self.world.chance(self.world.scenario.busy) => self.world.number(1..=2),
-            _ => 0,
-        })
+        let until = if matches!(work, Work::Disk) { self.state.get().hangs_until.1 } else { 0 };
+        self.draw_delay(work) + self.time_until(until)
     }
 
     fn sync_delay(&self) -> Duration {
-        let delay = self.delay(Work::Disk);
-        delay + Duration::from_millis(self.state.get().slow_sync)
+        let (delay, state) = (self.draw_delay(Work::Disk), self.state.get());
+        delay + Duration::from_millis(state.slow_sync) + self.time_until(state.hangs_until.0)
     }
 
     fn free_bytes(&self) -> Option<u64> {

@@ -45,7 +45,8 @@ struct Arguments {
     /// Run this many seeds, after those in pinned-seeds.txt.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of these seeds. From 1000000000 on, a run has standbys that take over from each other. From
+    /// The first of these seeds. From 900000000 on, a fault lasts for hours.
+    /// From 1000000000 on, a run has standbys that take over from each other. From
     /// 2000000000 on, it has bare nodes of raftlog instead of servers.
     #[arg(long, default_value_t = 1)]
     from: u64,

@@ -16,7 +16,7 @@ use crate::trace::{check, fail, note};
 use crate::world::{World, sleep, timeout};
 
 /// The gauges that must return to zero. A sole member lacks the first two.
-const GAUGES: [&str; 8] = [
+const GAUGES: [&str; 9] = [
     "etcd_network_snapshot_send_inflights_total",
     "etcd_network_snapshot_receive_inflights_total",
     "etcd_debugging_mvcc_slow_watcher_total",
@@ -24,6 +24,7 @@ const GAUGES: [&str; 8] = [
     "etcd_debugging_mvcc_watcher_total",
     "etcd_rs_admitted_bytes",
     "etcd_rs_entries_in_flight",
+    "etcd_rs_memory_used_bytes{part=\"watch_outboxes\"}",
     "etcd_server_proposals_pending",
 ];
 

@@ -7,7 +7,7 @@ use server::ClusterState;
 use tokio::task::JoinSet;
 
 use crate::clients::watches::{self, Watcher};
-use crate::clients::{Caller, keys, leases, users};
+use crate::clients::{Caller, keys, leases, many_keys, users};
 use crate::faults::{Injector, auto_join};
 use crate::operator::Operator;
 use crate::trace::{self, check, note};
@@ -62,6 +62,13 @@ pub(crate) fn start_clients(world: &'static World) -> (JoinSet<()>, Vec<Arc<Watc
     }
     for number in 1..=scenario.lease_holders {
         clients.spawn(leases::run(Caller::new(world, format!("holder {number}"))));
+    }
+    if scenario.has_many_keys {
+        clients.spawn(many_keys::run(Caller::new(world, "bulk client".to_owned())));
+    }
+    // A standby may skip revisions.
+    if scenario.compacts && scenario.standbys.is_empty() {
+        clients.spawn(watches::watch_unchanged_key(world));
     }
     if scenario.has_users {
         clients.spawn(users::run(world));

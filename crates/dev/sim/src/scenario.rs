@@ -68,6 +68,10 @@ pub(crate) struct Scenario {
     pub(crate) scene: Option<Scene>,
     /// What a sync may then take within the majority.
     pub(crate) slow_sync: u64,
+    /// The duration of [`Scene::LongFault`].
+    pub(crate) long_fault: u64,
+    /// Whether a client writes more keys than a leaf of the index holds.
+    pub(crate) has_many_keys: bool,
     /// The number of members of each standby.
     pub(crate) standbys: Vec<usize>,
     /// Whether the first cluster stands in for an etcd. Clients then use only its standby.
@@ -125,6 +129,8 @@ impl Scenario {
             has_audit_logs: false,
             scene: None,
             slow_sync: 0,
+            long_fault: random.u64(8000..=20_000),
+            has_many_keys: request_bytes > 1000 && random.u8(..5) == 0,
             standbys: Vec::new(),
             has_etcd: false,
         };
@@ -151,6 +157,14 @@ impl Scenario {
             1..5 => self.add_scene(pick(random, Scene::CHOICES), random),
             _ => {}
         }
+    }
+
+    /// Adds a fault of one to three hours. The clients call rarely.
+    pub(crate) fn add_hours(&mut self, random: &mut Rng) {
+        self.add_scene(Scene::LongFault, random);
+        (self.long_fault, self.think, self.progress_interval) =
+            (random.u64(3_600_000..=10_800_000), 120_000, 600_000);
+        (self.lease_holders, self.observers, self.has_many_keys) = (0, 0, false);
     }
 
     fn add_scene(&mut self, scene: Scene, random: &mut Rng) {

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
+use crate::faults::long;
 use crate::trace::UNFINISHED;
 
 /// A run that takes more seconds of CPU time than this, even without optimisation, is in an endless loop.
@@ -55,11 +56,13 @@ fn start(seed: u64, bug: Option<&str>, is_shown: bool) -> io::Result<(std::proce
     command.args(["--child", "--seed", &seed.to_string()]).envs(bug.map(|bug| (format!("BUG_{bug}"), "1")));
     command.args((!is_shown).then_some("--quiet")).current_dir(directory.path()).stderr(Stdio::inherit());
     command.stdout(if is_shown { Stdio::inherit() } else { Stdio::piped() });
-    let limit = Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) };
+    let factor = if long::SEEDS.contains(&seed) { 20 } else { 1 };
+    let seconds = Some(CPU_SECONDS_MAX * u64::from(factor));
+    let limit = Rlimit { current: seconds, maximum: seconds };
     // SAFETY: the closure makes two system calls, and neither allocates nor locks.
     unsafe {
         command.pre_exec(move || {
-            libc::alarm(SECONDS_MAX);
+            libc::alarm(SECONDS_MAX * factor);
             Ok(setrlimit(Resource::Cpu, limit)?)
         })
     };

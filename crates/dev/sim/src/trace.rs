@@ -113,6 +113,10 @@ pub(crate) fn count(what: &str) {
     *trace().counts.entry(what.to_owned()).or_default() += 1;
 }
 
+pub(crate) fn counted(what: &str) -> u64 {
+    trace().counts.get(what).copied().unwrap_or(0)
+}
+
 /// Ends a run that has passed. The parent process reads these lines.
 pub(crate) fn pass() -> ! {
     for (what, count) in &trace().counts {

@@ -9,6 +9,7 @@ use backend::MemBackend;
 use host::Simulation as _;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::faults::long;
 use crate::history::History;
 use crate::ids::Ids;
 use crate::machine::{Machine, Process};
@@ -67,6 +68,8 @@ impl World {
             nodes::adapt(&mut scenario);
         } else if seed >= standby::FIRST_SEED {
             scenario.add_standbys(&mut random);
+        } else if long::SEEDS.contains(&seed) {
+            scenario.add_hours(&mut random);
         } else {
             scenario.add_theme(&mut random);
         }

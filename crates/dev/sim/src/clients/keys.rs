@@ -41,7 +41,7 @@ pub(crate) async fn run(mut caller: Caller) {
         let called = match world.number(first..=99) {
             0..30 => caller.put(key, 0).await,
             30..50 => caller.compare_and_put(key).await,
-            50..57 => caller.delete(some_range(world)).await,
+            50..57 => caller.delete(some_range(world)).await.map(drop),
             57..60 if world.scenario.compacts => caller.compact().await,
             60..64 => caller.read_serializable(some_range(world)).await,
             64..68 => caller.read_past(some_range(world)).await,
@@ -60,17 +60,20 @@ fn range_request((key, range_end): &KeyRange) -> RangeRequest {
 }
 
 impl Caller {
-    fn floor(&self) -> i64 {
+    pub(super) fn floor(&self) -> i64 {
         self.world.history.get().seen
     }
 
-    fn new_put(&self, key: Bytes) -> PutRequest {
-        let bytes = self.world.skewed(self.world.scenario.value_bytes);
+    pub(super) fn new_put(&self, key: Bytes, bytes_max: u64) -> PutRequest {
+        let bytes = self.world.skewed(bytes_max);
         PutRequest { key, value: self.world.history.get().new_value(bytes), ..PutRequest::default() }
     }
 
     pub(crate) async fn put(&mut self, key: Bytes, lease: i64) -> Result<(), CallError> {
-        let (floor, request) = (self.floor(), PutRequest { lease, prev_kv: true, ..self.new_put(key) });
+        let (floor, request) = (
+            self.floor(),
+            PutRequest { lease, prev_kv: true, ..self.new_put(key, self.world.scenario.value_bytes) },
+        );
         let response = self.call(&format!("put {:?}", request.key), "KV/Put", &request).await;
         let response: PutResponse = response.inspect_err(|error| {
             if REFUSALS.iter().any(|refusal| error.says(refusal)) {
@@ -87,7 +90,8 @@ impl Caller {
         Ok(())
     }
 
-    async fn delete(&mut self, range: KeyRange) -> Result<(), CallError> {
+    /// Returns whether it has deleted a key.
+    pub(super) async fn delete(&mut self, range: KeyRange) -> Result<bool, CallError> {
         let (floor, (key, range_end)) = (self.floor(), range.clone());
         let request = DeleteRangeRequest { key, range_end, prev_kv: true };
         let response: DeleteRangeResponse =
@@ -102,7 +106,7 @@ impl Caller {
         }
         let before = history.range(&range, at - i64::from(!deleted.is_empty()));
         check!(response.prev_kvs == before, "a delete of {before:?} returned {response:?}");
-        Ok(())
+        Ok(!deleted.is_empty())
     }
 
     /// Puts two keys if `key` has not changed lately, and reads all keys in either case.
@@ -110,7 +114,7 @@ impl Caller {
         let modified = |at| self.world.history.get().get(&key, at).map_or(0, |kv| kv.mod_revision);
         let (floor, range): (_, KeyRange) = (self.floor(), ("k".into(), "l".into()));
         let expected = modified(floor - self.world.skewed(8).cast_signed() / 2);
-        let puts = [self.new_put(key.clone()), self.new_put("k5".into())];
+        let puts = [key.clone(), "k5".into()].map(|key| self.new_put(key, self.world.scenario.value_bytes));
         let operation = |request| RequestOp { request: Some(request) };
         let read = operation(Request::RequestRange(range_request(&range)));
         let request = TxnRequest {

@@ -85,6 +85,16 @@ impl Caller {
             if world.chance(30) {
                 drop(self.put(world.pick(&["l-a", "l-b"]).into(), world.pick(&[id, id, id, 0])).await);
             }
+            if world.chance(10) {
+                world.history.get().leased_key_deletes += 1;
+                if self
+                    .delete(("l-a".into(), world.pick(&["l-b", "l-c"]).into()))
+                    .await
+                    .is_ok_and(|deleted| !deleted)
+                {
+                    world.history.get().leased_key_deletes -= 1;
+                }
+            }
             // Some renewals come just in time, and some too late.
             sleep(if world.chance(10) {
                 ttl * 1000 - 60 + world.number(0..=80)

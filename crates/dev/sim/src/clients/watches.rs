@@ -38,9 +38,26 @@ pub(crate) async fn catch_up_together(world: &'static World) {
     trace::count("crowds of watchers that caught up");
 }
 
+/// Watches a key that never changes. Such a watcher cannot lag, so only a snapshot may get it cancelled.
+pub(crate) async fn watch_unchanged_key(world: &'static World) {
+    let create = WatchCreateRequest { key: "unchanged".into(), ..Default::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let snapshots = || trace::counted("log: applied snapshot");
+    loop {
+        let (mut client, before) = (Client::of_any(world, CLIENTS), snapshots());
+        if let Ok(mut stream) = client.stream("Watch/Watch", &request).await
+            && stream.next::<WatchResponse>().await.is_ok()
+            && let Ok(response) = stream.next::<WatchResponse>().await
+        {
+            check!(response.canceled && snapshots() > before, "a watcher that has kept up got {response:?}");
+        }
+        sleep(world.scenario.election).await;
+    }
+}
+
 impl Watcher {
     pub(crate) fn new(world: &'static World, name: String) -> Arc<Self> {
-        let range = if world.chance(50) { keys::all_keys() } else { keys::some_range(world) };
+        let range = if world.chance(50) { ("j".into(), keys::all_keys().1) } else { keys::some_range(world) };
         Arc::new(Self { world, name, range, next: Shared::new(1), is_stopped: Notify::new() })
     }
 

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use server::ClusterState;
 
 use super::lasting::{self, Fate, HANGING};
-use super::{Injector, members};
+use super::{Injector, long, members};
 use crate::machine::{End, Machine};
 use crate::operator::Operator;
 use crate::trace::{self, check, note};
@@ -26,6 +26,8 @@ pub(crate) enum Scene {
     SlowDisks,
     /// All disks hang, so no member may be ready.
     HangingDisks,
+    /// A [`long`] fault, after which all members must serve again.
+    LongFault,
 }
 
 impl Scene {
@@ -48,6 +50,8 @@ impl Scene {
             TransferAndRemoval,
             SlowDisks,
             HangingDisks,
+            Self::LongFault,
+            Self::LongFault,
         ]
     };
 
@@ -55,6 +59,7 @@ impl Scene {
         match self {
             Self::AnyMoment => &[2, 3, 3, 3, 3, 4, 5, 5],
             Self::NewMember | Self::TransferAndRemoval => &[2, 2, 2, 4],
+            Self::LongFault => &[1, 3, 3, 3],
             Self::HangingDisks => &[1, 3],
             Self::Snapshot | Self::Replacement | Self::SlowDisks => &[3],
         }
@@ -85,6 +90,7 @@ impl Injector {
             }
             Scene::Replacement => replace(world, leader, followers[0], followers[1]).await,
             Scene::TransferAndRemoval => transfer_and_remove(world, leader, followers[0]).await,
+            Scene::LongFault => long::strike(world, leader).await,
             Scene::SlowDisks => slow_disks(world, leader).await,
             Scene::HangingDisks | Scene::AnyMoment => hanging_disks(world, leader).await,
         }

@@ -9,7 +9,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.4)
 # The commit that `etcd-rs --version` prints.
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
-.PHONY: help prepare prepare-tests build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
+.PHONY: help prepare prepare-tests build quick-build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
 .PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
@@ -22,7 +22,7 @@ prepare: ## Install what the build needs besides Rust, where it is missing.
 # for make.
 build: prepare ## Build the server and the tools, optimised, into target/release.
 	@if [ ! -e target/release/etcd-rs-ctl ]; then \
-		echo "Building etcd-rs. The first time, this takes 15 to 45 minutes on two cores."; \
+		echo "Building etcd-rs. The first build with full optimisation takes much longer than that of make run."; \
 	elif ! make -q -f target/release/etcd-rs-ctl.d >/dev/null 2>&1; then \
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
@@ -30,11 +30,20 @@ build: prepare ## Build the server and the tools, optimised, into target/release
 	@ln -sf etcd-rs-ctl target/release/etcd-rs
 	@ln -sf etcd-rs-ctl target/release/etcd-rs-utl
 
-run: build ## Run the server; pass flags with ARGS="...".
+# With an example, Cargo selects the features of the tests, so they compile no dependency again. The tests replace
+# Cargo's binary with their own, so this keeps a copy.
+quick-build: prepare
+	@[ -e target/bin/etcd-rs ] || echo "Building etcd-rs. The first build compiles RocksDB, and may take a quarter of an hour."
+	@$(COMMIT) $(CARGO) build --locked --config .cargo/run.toml --workspace --bin etcd-rs-ctl --example keep_alive
+	@mkdir -p target/bin && install $(DEBUG)/etcd-rs-ctl target/bin/etcd-rs-ctl
+	@ln -sf etcd-rs-ctl target/bin/etcd-rs
+	@ln -sf etcd-rs-ctl target/bin/etcd-rs-utl
+
+run: quick-build ## Run the server; pass flags with ARGS="...".
 	@scripts/run $(ARGS)
 
-cluster: build ## Run three members on this host until Ctrl-C; see contrib/local-cluster.
-	exec contrib/local-cluster $(ARGS)
+cluster: quick-build ## Run three members on this host until Ctrl-C; see contrib/local-cluster.
+	ETCD_RS="$${ETCD_RS:-target/bin/etcd-rs}" exec contrib/local-cluster $(ARGS)
 
 # With --package, Cargo would select other features, and compile the dependencies again.
 BUILD = $(CARGO) build --locked --workspace --message-format=json-render-diagnostics

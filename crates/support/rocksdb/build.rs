@@ -9,10 +9,48 @@
 //! and `librocksdb-sys` does not tell RocksDB to use `F_FULLFSYNC`.
 
 use std::path::{Path, PathBuf};
+use std::slice::Chunks;
 use std::{env, fs, io};
 
 /// More files at a time save little, and need more memory.
 const AT_A_TIME: usize = 16;
+
+/// Without optimisation, the headers take most of the time and the memory.
+const UNOPTIMISED_AT_A_TIME: usize = 48;
+
+/// How the paths of the files begin that each read, write or flush passes. At `opt-level = 1`, only these are optimised.
+const HOT: &[&str] = &[
+    "cache/lru_cache",
+    "cache/sharded_cache",
+    "db/arena_wrapped_db_iter",
+    "db/compaction/compaction_iterator",
+    "db/db_impl/db_impl_write",
+    "db/db_iter",
+    "db/dbformat",
+    "db/log_writer",
+    "db/memtable.",
+    "db/output_validator",
+    "db/write_batch.",
+    "db/write_thread",
+    "file/writable_file_writer",
+    "memory/arena",
+    "memory/concurrent_arena",
+    "memtable/skiplistrep",
+    "table/block_based/block.",
+    "table/block_based/block_based_table_builder",
+    "table/block_based/block_based_table_iterator",
+    "table/block_based/block_builder",
+    "table/format",
+    "table/get_context",
+    "table/merging_iterator",
+    "util/coding",
+    "util/comparator",
+    "util/hash",
+    "util/xxhash",
+];
+
+/// With this variable set to 1, every profile compiles RocksDB as a release does.
+const OPTIMISE_ALL: &str = "OPTIMISE_ROCKSDB";
 
 /// RocksDB's sources of the checksum function.
 const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm64.cc"];
@@ -25,6 +63,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=checksum");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
+    println!("cargo::rerun-if-env-changed={OPTIMISE_ALL}");
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR"));
     if !matches!(&*variable("ROCKSDB_COMPILE").to_lowercase(), "1" | "true")
         && let Some(dir) = env::var_os("ROCKSDB_LIB_DIR")
@@ -43,10 +82,15 @@ fn main() -> io::Result<()> {
 /// lack, and only after it has asked the processor.
 fn compile_replacements(sources: &Path) {
     let mut library = compiler(sources);
+    library.opt_level(3);
     match &*variable("CARGO_CFG_TARGET_ARCH") {
         "x86_64" => {
             let mut fast = compiler(sources);
-            fast.flag("-msse4.2").flag("-mpclmul").flag("-fno-tree-vectorize").file("checksum/fast.cc");
+            fast.opt_level(3)
+                .flag("-msse4.2")
+                .flag("-mpclmul")
+                .flag("-fno-tree-vectorize")
+                .file("checksum/fast.cc");
             library.file("checksum/choice.cc").objects(fast.compile_intermediates())
         }
         // Here RocksDB itself asks the processor.
@@ -84,17 +128,38 @@ fn compile(sources: &Path) -> io::Result<()> {
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
     let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
     let files = files.filter(|file| !(is_macos() && file == SYNCS));
-    let files: Vec<_> = files.chain(["build_version.cc".to_owned()]).collect();
-    let mut compiler = compiler(sources);
-    for (number, group) in files.chunks(AT_A_TIME).enumerate() {
-        let includes = group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display()));
-        let together = format!("{number}.cc");
-        fs::write(&together, includes.collect::<String>())?;
-        compiler.file(together);
+    let is_hot =
+        |file: &String| HOT.iter().any(|start| file.trim_start_matches("rocksdb/").starts_with(start));
+    let is_forced = variable(OPTIMISE_ALL) == "1";
+    let optimises_all = is_forced || variable("OPT_LEVEL") != "1";
+    let (hot, cold): (Vec<_>, Vec<_>) =
+        files.chain(["build_version.cc".to_owned()]).partition(|file| optimises_all || is_hot(file));
+    let mut library = compiler(sources);
+    if is_forced {
+        library.opt_level(3);
     }
-    compiler.cargo_metadata(false).compile("rocksdb");
+    library.files(join(sources, "", hot.chunks(AT_A_TIME))?);
+    if !cold.is_empty() {
+        // Of several copies of an inline function the linker takes the first, so the optimised objects come first.
+        let optimised = library.compile_intermediates();
+        let groups = join(sources, "cold-", cold.chunks(UNOPTIMISED_AT_A_TIME))?;
+        let unoptimised = compiler(sources).opt_level(0).files(groups).compile_intermediates();
+        library = compiler(sources);
+        library.objects(optimised).objects(unoptimised);
+    }
+    library.cargo_metadata(false).compile("rocksdb");
     println!("cargo::rustc-link-search=native={}", variable("OUT_DIR"));
     Ok(())
+}
+
+/// Writes one source file for each group of files, and returns their names.
+fn join(sources: &Path, prefix: &str, groups: Chunks<'_, String>) -> io::Result<Vec<String>> {
+    let write = |(number, group): (usize, &[String])| {
+        let includes = group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display()));
+        let together = format!("{prefix}{number}.cc");
+        fs::write(&together, includes.collect::<String>()).map(|()| together)
+    };
+    groups.enumerate().map(write).collect()
 }
 
 /// The compiler with the settings that the build script of `librocksdb-sys` has, and with durable syncs on macOS.

@@ -50,7 +50,7 @@ fn the_console_is_served_on_request_with_a_strict_policy() {
 fn make_run_prints_the_address_of_the_console() {
     run_alone(async {
         let place = TempDir::with_prefix("etcd-e2e-").unwrap();
-        let programs_of_make = place.path().join("target/release");
+        let programs_of_make = place.path().join("target/bin");
         fs::create_dir_all(&programs_of_make).unwrap();
         symlink(&programs().server, programs_of_make.join("etcd-rs")).unwrap();
         let script = place.path().join("scripts/run");

@@ -15,8 +15,9 @@ use super::{AuditEvent, AuditRecord};
 
 /// The lines of all refusals, of one IP address, of one user there, and of one request of that user.
 const LINES_MAX: [u32; 4] = [3000, 600, 300, 10];
-/// How often the counts are written. The groups begin anew at every sixth time.
+/// How often the audit writer logs the counts of folded refusals.
 pub(super) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+/// The rate limits of all groups reset after this many intervals, which is one minute.
 const COUNTS_PER_PERIOD: u64 = 6;
 
 /// The refusals of the current period. A group is known by the hash of its fields.

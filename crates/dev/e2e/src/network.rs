@@ -238,8 +238,7 @@ fn fine() -> watch::Sender<State> {
 /// listen.
 async fn carry(shared: Arc<NetworkState>, stream: TcpStream, to: usize, peer_port: u16) -> io::Result<()> {
     // The process ID of a member that was just started is set a moment later. If the owner stays unknown, for
-    // example because its process has ended, the connection is closed. Each look takes the kernel much time on a
-    // busy machine, so none is made for a connection that its owner has closed.
+    // example because its process has ended, the connection is closed.
     let is_closed = || {
         let ready = stream.ready(Interest::READABLE).now_or_never();
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))

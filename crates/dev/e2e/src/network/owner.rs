@@ -1,13 +1,22 @@
 //! Finds the process at the other end of a loopback connection. Linux shows this for one's own processes:
-//! `/proc/net/tcp` has the inode of the socket, and `/proc/PID/fd` has a link to it.
+//! `sock_diag(7)` has the inode of the socket, and `/proc/PID/fd` has a link to it.
+//!
+//! `/proc/net/tcp` lists all sockets of the machine. Reading it can take so long that members give up and connect
+//! again, which makes the list still longer.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::io::{self, Read as _};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+
+use socket2::{Socket, Type};
+
+const AF_NETLINK: i32 = 16;
+const NETLINK_SOCK_DIAG: i32 = 4;
+const SOCK_DIAG_BY_FAMILY: [u8; 2] = 20_u16.to_ne_bytes();
+/// The place of the inode in a response.
+const INODE: usize = 84;
 
 /// The member whose process opened the connection from `there` to `here`; `None` if it is none of these, or
 /// has closed the connection.
@@ -16,36 +25,28 @@ pub(super) fn of(
     here: SocketAddr,
     processes: &BTreeMap<usize, u32>,
 ) -> io::Result<Option<usize>> {
-    let Some(inode) = inode(&table()?, there, here) else { return Ok(None) };
+    let Some(inode) = inode(there, here)? else { return Ok(None) };
     let wanted = PathBuf::from(format!("socket:[{inode}]"));
     let member = processes.iter().find(|(_, process)| holds(**process, &wanted));
     Ok(member.map(|(member, _)| *member))
 }
 
-/// The table of sockets, read after this call began. Concurrent calls share one read, because it takes long on a busy
-/// machine, and members that wait too long connect again.
-fn table() -> io::Result<Arc<str>> {
-    static NEWEST: Mutex<Option<(Instant, Arc<str>)>> = Mutex::new(None);
-    let asked = Instant::now();
-    let mut newest = NEWEST.lock().expect("no thread panics with the lock");
-    let (_, table) = match &mut *newest {
-        Some(read) if read.0 > asked => read,
-        _ => newest.insert((Instant::now(), fs::read_to_string("/proc/net/tcp")?.into())),
-    };
-    Ok(Arc::clone(table))
-}
-
-/// The inode of the socket with these addresses. The columns are number, local address, remote address, state, two
-/// queues, timer, retransmissions, user, timeout, inode.
-fn inode(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u64> {
-    let addresses = format!("{} {}", kernels(local)?, kernels(remote)?);
-    table.split_once(&addresses)?.1.split_whitespace().nth(6)?.parse().ok()
-}
-
-/// An address in the format of the table: the IP address as a native-endian number in hexadecimal.
-fn kernels(address: SocketAddr) -> Option<String> {
-    let IpAddr::V4(ip) = address.ip() else { return None };
-    Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), address.port()))
+/// The inode of the TCP socket with these addresses.
+fn inode(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>> {
+    let (SocketAddr::V4(local), SocketAddr::V4(remote)) = (local, remote) else { return Ok(None) };
+    // `nlmsghdr`: the length, the type, the flag of a request, and no sequence number.
+    let mut request =
+        [&72_u32.to_ne_bytes()[..], &SOCK_DIAG_BY_FAMILY, &1_u16.to_ne_bytes(), &[0; 8]].concat();
+    // `inet_diag_req_v2`: IPv4, TCP, any state, the ports, the addresses, any interface, and no cookie.
+    request.extend([2, 6, 0, 0, 0xff, 0xff, 0xff, 0xff]);
+    request.extend([local, remote].iter().flat_map(|end| end.port().to_be_bytes()));
+    request.extend([local, remote].iter().flat_map(|end| end.ip().octets().into_iter().chain([0; 12])));
+    request.extend([0; 4].into_iter().chain([0xff; 8]));
+    let mut kernel = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
+    kernel.send(&request)?;
+    let mut response = [0; INODE + 4];
+    let is_found = kernel.read(&mut response)? == response.len() && response[4..6] == SOCK_DIAG_BY_FAMILY;
+    Ok(response.last_chunk().filter(|_| is_found).copied().map(u32::from_ne_bytes))
 }
 
 /// Whether the process has this file open; false if it has ended.

@@ -78,6 +78,8 @@ pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) 
             return answer;
         }
         assert!(begun.elapsed() < CONDITION_TIMEOUT, "{what}: not within {CONDITION_TIMEOUT:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        // A long wait must not take the CPU from the members and the other tests.
+        tokio::time::sleep((begun.elapsed() / 10).clamp(Duration::from_millis(5), Duration::from_millis(80)))
+            .await;
     }
 }

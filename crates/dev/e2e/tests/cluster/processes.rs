@@ -23,12 +23,14 @@ async fn put_often(cluster: &Cluster, through: usize, entries: u64) -> Vec<i64> 
     let mut maintenance = cluster[through].maintenance();
     let mut end = async || maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner().raft_index;
     let enough = end().await + entries;
+    // etcd-rs packs concurrent puts into one entry.
+    let at_once = if cluster.target() == Target::Real { 50 } else { 4 };
     while end().await < enough {
         let again = |number| {
             let request = put(&format!("often/{number}"), "again");
             eventually("a put", async move || cluster[through].kv().put(request.clone()).await.ok())
         };
-        for answer in join_all((0..50).map(again)).await {
+        for answer in join_all((0..at_once).map(again)).await {
             revisions.push(revision(answer.into_inner().header.as_ref()));
         }
     }

@@ -85,6 +85,15 @@ impl Tokens {
         }
     }
 
+    /// The user of a valid token, for statistics and logs. Unlike [`identity`](Self::identity), this renews no token.
+    #[must_use]
+    pub fn username(&self, token: &str, now: Now) -> Option<std::sync::Arc<str>> {
+        match &self.0 {
+            Provider::Simple(simple) => simple.username(token, now.monotonic),
+            Provider::None | Provider::Jwt(_) => Some(self.identity(token, 0, now).ok()?.username),
+        }
+    }
+
     /// The part of a new token that its log entry carries: the random letters of a simple token, otherwise an
     /// empty string.
     ///

@@ -43,17 +43,23 @@ impl Simple {
         Self { ttl, known: RwLock::default() }
     }
 
+    fn valid<'a>(known: &'a Known, token: &str, now: Duration) -> Option<&'a Entry> {
+        let entry = known.tokens.get(&known.tokens.hasher().hash_one(token));
+        entry.filter(|entry| {
+            entry.token.is(token) && entry.expires_ms.load(Ordering::Relaxed) > milliseconds(now)
+        })
+    }
+
+    pub(super) fn username(&self, token: &str, now: Duration) -> Option<Arc<str>> {
+        Self::valid(&self.read(), token, now).map(|entry| Arc::clone(&entry.username))
+    }
+
     pub(super) fn identity(&self, token: &str, revision: u64, now: Duration) -> Result<Identity> {
         let known = self.read();
-        let entry = known.tokens.get(&known.tokens.hasher().hash_one(token));
-        let entry = entry.filter(|entry| entry.token.is(token)).ok_or(Error::InvalidAuthToken)?;
-        let expires_ms = entry.expires_ms.load(Ordering::Relaxed);
-        if expires_ms <= milliseconds(now) {
-            return Err(Error::InvalidAuthToken);
-        }
+        let entry = Self::valid(&known, token, now).ok_or(Error::InvalidAuthToken)?;
         let renewed_ms = milliseconds(now.saturating_add(self.ttl));
         // Avoids a write for each of many requests: they come from several cores.
-        if expires_ms < renewed_ms {
+        if entry.expires_ms.load(Ordering::Relaxed) < renewed_ms {
             entry.expires_ms.fetch_max(renewed_ms, Ordering::Relaxed);
         }
         Ok(Identity { username: Arc::clone(&entry.username), revision })
@@ -179,6 +185,7 @@ mod tests {
         let simple = simple();
         check(&simple, "abc.1", 299, Some("ann"));
         check(&simple, "abc.1", 598, Some("ann"));
+        assert_eq!(simple.username("abd.2", at(299)).as_deref(), Some("bob"));
         check(&simple, "abd.2", 300, None);
         simple.sweep(at(600));
         assert_eq!(simple.read().tokens.len(), 1);

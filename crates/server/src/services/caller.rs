@@ -157,8 +157,12 @@ impl GrpcServer {
 
     /// Names the caller for operators. A caller with invalid credentials has no user.
     pub(super) fn client_name(&self, caller: &Caller) -> ClientName {
-        let identity = self.identify(caller, &self.member.users.rules()).ok().flatten();
-        ClientName { user: identity.map(|identity| identity.username), address: caller.address }
+        let user = match &caller.token {
+            _ if !self.member.users.enabled() => None,
+            Some(token) => self.member.users.tokens.username(token, self.member.authenticator.now()),
+            None => caller.certificate_user.clone(),
+        };
+        ClientName { user, address: caller.address }
     }
 
     /// Refuses calls that the caller may not make, independently of the request.

@@ -62,6 +62,7 @@ use raftlog::Node;
 use tokio::sync::mpsc;
 
 use activity::Activity;
+use clients::CountedCall;
 use methods::{Audited, Handler, ServedMethod};
 
 pub(crate) use self::audit::Via;
@@ -195,11 +196,13 @@ impl GrpcServer {
         }
         // Parse the deadline only if the first poll is pending.
         let given_up = async { deadline::passed(deadline::timeout(&head.headers).unwrap_or_default()).await };
+        let counted = CountedCall::begin(self, path, head, messages);
         let answered = tokio::select! {
             biased;
-            answered = self.answer(path, head, messages) => answered,
+            answered = self.answer(path, head, counted.messages) => answered,
             () = given_up => Err(texts::CONTEXT_DEADLINE_EXCEEDED.into()),
         };
+        counted.end(&answered);
         if let Err(failure) = &answered {
             self.member.damage.report(failure);
             if let Some(method) = Method::from_path(path) {

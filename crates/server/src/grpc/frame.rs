@@ -281,7 +281,7 @@ impl<'a> Messages<'a> {
     }
 
     /// The message of a unary request, if it was read.
-    pub(crate) fn request(&self) -> &[u8] {
+    pub(crate) fn request(&self) -> &Bytes {
         &self.request
     }
 

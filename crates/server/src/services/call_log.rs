@@ -63,6 +63,8 @@ impl GrpcServer {
             && *failure != status::COMPACTED.into();
         if is_denial(failure) {
             self.member.refusals.denied(method.names().1, &failure.text, details);
+        } else if method.has_keys() && failure.text == status::NO_SPACE.text() {
+            self.member.refusals.no_space(|| self.client_name(caller));
         } else if method.is_write() && is_notable {
             self.member.refusals.failed(method.names().1, failure.logged_text(), details);
         }

@@ -58,7 +58,6 @@ pub(super) async fn answer_range(
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
     server.member.counters.ranges.add(1);
-    clients::read(server, caller, &request);
     // Backups and standbys ask for the revision several times a second.
     if ReadScope::of_range(&request) == ReadScope::Keys {
         server.audit_read(caller, Method::Range, &request.key, &request.range_end);
@@ -230,13 +229,7 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
 }
 
 pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let (request, bytes): (PutRequest, _) = (decode(&raw)?, raw.len());
-    let response = answer_put(server, caller, &request, raw).await;
-    clients::wrote(server, caller, (&request.key, b""), bytes, &response);
-    response
-}
-
-async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequest, raw: Bytes) -> Framed {
+    let request: &PutRequest = &decode(&raw)?;
     let cost = ::state::put_cost(&request.key, &request.value);
     route::admit(server, cost).await?;
     check::put(request)?;
@@ -260,18 +253,7 @@ async fn answer_put(server: &Arc<GrpcServer>, caller: &Caller, request: &PutRequ
 }
 
 pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    let (request, bytes): (DeleteRangeRequest, _) = (decode(&raw)?, raw.len());
-    let response = answer_delete_range(server, caller, &request, raw).await;
-    clients::wrote(server, caller, (&request.key, &request.range_end), bytes, &response);
-    response
-}
-
-async fn answer_delete_range(
-    server: &Arc<GrpcServer>,
-    caller: &Caller,
-    request: &DeleteRangeRequest,
-    raw: Bytes,
-) -> Framed {
+    let request: &DeleteRangeRequest = &decode(&raw)?;
     check::delete_range(request)?;
     let ask = |permit: Permit<'_>| permit.delete_range(request);
     let command = server.authorize_write(caller, Command::delete_range(raw.clone()), ask).await?;
@@ -299,18 +281,6 @@ async fn answer_delete_range(
 
 pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
-    let bytes = raw.len();
-    let response = answer_txn(server, caller, Arc::clone(&request), raw).await;
-    clients::transacted(server, caller, &request, bytes, &response);
-    response
-}
-
-async fn answer_txn(
-    server: &Arc<GrpcServer>,
-    caller: &Caller,
-    request: Arc<TxnRequest>,
-    raw: Bytes,
-) -> Framed {
     let cost = ::state::txn_cost(&request);
     route::admit(server, cost).await?;
     check::txn(&request, server.limits.txn_ops)?;

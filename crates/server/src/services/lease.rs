@@ -21,7 +21,7 @@ use prost::Message;
 use super::caller::Caller;
 use super::methods::Opened;
 use super::route::Written::{Applied, Forwarded};
-use super::{GrpcServer, ReadScope, decode, encode, kv, memory, route, traced};
+use super::{GrpcServer, ReadScope, clients, decode, encode, kv, memory, route, traced};
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Framed, Frames};
 use crate::maintenance::leases;
@@ -147,6 +147,10 @@ pub(super) async fn keep_alive(
 }
 
 impl KeepAlive {
+    fn count(&self, failure: Option<&Failure>) {
+        clients::count_message(&self.server, &self.caller, Method::LeaseKeepAlive, (b"", b""), failure);
+    }
+
     /// Reads the requests that have arrived.
     fn read(&mut self, cx: &mut Context<'_>) {
         while self.end.is_none() && self.requested.len() < REQUESTED_MAX {
@@ -221,12 +225,14 @@ impl Frames for KeepAlive {
         while answers.len() < ANSWER_BYTES {
             match self.poll_renewed(cx) {
                 Poll::Ready(Some(Ok((id, ttl)))) => {
+                    self.count(None);
                     drop(self.spans.pop_front());
                     let header = Some(self.server.member.header_now());
                     let response = LeaseKeepAliveResponse { header, id, ttl };
                     answers.extend_from_slice(&encode::response(&self.server.member, &response)?);
                 }
                 Poll::Ready(Some(Err(failure))) => {
+                    self.count(Some(&failure));
                     self.requested.clear();
                     self.renewed.clear();
                     self.end = Some(Some(failure));

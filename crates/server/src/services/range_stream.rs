@@ -47,7 +47,6 @@ async fn begin(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Opened 
         server.read(ReadScope::Keys).await?;
     }
     let right = server.authorize_read(caller, |permit| permit.range(&request)).await?;
-    super::clients::read(server, caller, &request);
     server.audit_read(caller, api::Method::RangeStream, &request.key, &request.range_end);
     let mut options = range_options(&request);
     options.target = mvcc::Target::Key;

@@ -198,7 +198,9 @@ async fn verify(
 }
 
 fn count_failed_login(server: &GrpcServer, head: &Parts, name: &str) {
-    server.member.refusals.failed_login(name, server.caller(head).address);
+    let (caller, failure) = (server.caller(head), status::AUTH_FAILED.into());
+    server.member.refusals.failed_login(name, caller.address);
+    super::clients::count_message(server, &caller, api::Method::Authenticate, (b"", b""), Some(&failure));
 }
 
 /// Reads a part of the history. Returns the changes of v2 keys, and the revision of the next part.

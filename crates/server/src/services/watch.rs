@@ -14,7 +14,7 @@ use prost::Message as _;
 
 use super::caller::Caller;
 use super::methods::Opened;
-use super::{GrpcServer, decode, traced};
+use super::{GrpcServer, clients, decode, traced};
 use crate::grpc::SEND_BYTES;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Frames};
@@ -56,7 +56,13 @@ impl WatchCall {
         }
     }
 
+    fn count(&self, request: &WatchCreateRequest, failure: Option<&Failure>) {
+        let range = (&request.key[..], &request.range_end[..]);
+        clients::count_message(&self.server, &self.caller, api::Method::Watch, range, failure);
+    }
+
     fn start(&mut self, request: WatchCreateRequest) {
+        self.count(&request, None);
         self.spans.extend(traced::message("watch", || traced::watch(&request)));
         self.stream.create(request);
     }
@@ -69,7 +75,10 @@ impl WatchCall {
                 self.creating = None;
                 match permission {
                     Ok(()) => self.start(request),
-                    Err(failure) => self.stream.deny(request, reason(&failure)),
+                    Err(failure) => {
+                        self.count(&request, Some(&failure));
+                        self.stream.deny(request, reason(&failure));
+                    }
                 }
             }
             if !self.asking || self.stream.poll_room(cx).is_pending() {

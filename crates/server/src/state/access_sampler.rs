@@ -52,7 +52,7 @@ pub(crate) struct Operation {
     pub(crate) times: f64,
     /// The sender; only in a sample of requests.
     pub(crate) client: ClientName,
-    /// Whether a write failed for lack of space or permission; only in a sample of requests.
+    /// Whether a call failed for lack of resources or permission; only in a sample of requests.
     pub(crate) is_refused: bool,
 }
 
@@ -153,7 +153,7 @@ impl AccessSampler {
 /// Returns the key, or the longest prefix that all keys of the range have, and whether it is a key.
 pub(crate) fn name<'a>(key: &'a [u8], range_end: &[u8]) -> (&'a [u8], bool) {
     match range_end {
-        [] => (key, true),
+        [] => (key, !key.is_empty()),
         // All keys from this one on.
         [0] => (&[], false),
         _ if *range_end == RangeOptions::prefix(key.to_vec()).range_end => (key, false),

@@ -19,6 +19,7 @@ use crate::origin::{self, System};
 use crate::reload::Reloaded;
 use crate::settings::Settings;
 use crate::suites;
+use crate::validity::Validity;
 use crate::verify::ClientVerifier;
 use crate::words;
 
@@ -41,7 +42,7 @@ pub enum Side {
 /// Does TLS handshakes on accepted connections.
 #[derive(Debug)]
 pub struct Acceptor {
-    config: Reloaded<Arc<ServerConfig>>,
+    config: Reloaded<(Arc<ServerConfig>, Vec<Validity>)>,
     side: Side,
     limit: Duration,
     /// Whether clients must present a certificate (`--client-cert-auth`).
@@ -57,8 +58,18 @@ impl Acceptor {
         settings.check()?;
         suites::warn_of_ignored(&settings.cipher_suites);
         let (limit, verifies) = (settings.handshake_limit, settings.client_cert_auth);
-        let config = Reloaded::new(files(&settings)?, move || config(&settings).map(Arc::new))?;
+        let config = Reloaded::new(files(&settings)?, move || {
+            let validities =
+                Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref());
+            Ok((Arc::new(config(&settings)?), validities))
+        })?;
         Ok(Self { config, side, limit, verifies })
+    }
+
+    /// The certificates that the next handshake would use. They differ from the files if those are invalid.
+    #[must_use]
+    pub fn validities(&self) -> Vec<Validity> {
+        self.config.current().1.clone()
     }
 
     /// Does the handshake on a connection from `remote` (`None` for a Unix socket), after reloading changed
@@ -106,7 +117,7 @@ impl Acceptor {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let whole = async {
-            let acceptor = TlsAcceptor::from(Arc::clone(&*self.config.current()));
+            let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().0));
             let stream = acceptor.accept(stream).await.map_err(|error| Rejected::new(words::of(&error)))?;
             self.check_origin(&stream, remote).await?;
             Ok(stream)

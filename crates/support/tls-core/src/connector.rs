@@ -19,6 +19,7 @@ use crate::load;
 use crate::reload::Reloaded;
 use crate::settings::Settings;
 use crate::suites;
+use crate::validity::Validity;
 use crate::verify::{AcceptAnyServer, ServerVerifier};
 use crate::words;
 
@@ -39,6 +40,7 @@ struct Loaded {
     config: ClientConfig,
     /// `None` if servers are not verified.
     verifier: Option<ServerVerifier>,
+    validities: Vec<Validity>,
 }
 
 impl Loaded {
@@ -87,6 +89,12 @@ impl Connector {
         self.config.current().for_host(host.trim_matches(['[', ']']))
     }
 
+    /// The certificates in use from [`Settings::client_cert_file`].
+    #[must_use]
+    pub fn validities(&self) -> Vec<Validity> {
+        self.config.current().validities.clone()
+    }
+
     /// Does the handshake with a server that was dialed as `host`, after reloading changed files.
     ///
     /// # Errors
@@ -132,5 +140,9 @@ fn load_config(protocol: &[u8], settings: &Settings) -> Result<Loaded> {
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
-    Ok(Loaded { config, verifier })
+    Ok(Loaded {
+        config,
+        verifier,
+        validities: Validity::of_files(settings.client_cert_file.as_deref(), None),
+    })
 }

@@ -32,6 +32,7 @@ mod settings;
 mod suites;
 mod trusted;
 mod uri_constraints;
+mod validity;
 mod verify;
 mod words;
 
@@ -45,6 +46,7 @@ pub use crate::key_text::key_text;
 pub use crate::self_signed::self_signed;
 pub use crate::settings::{Settings, Version};
 pub use crate::suites::check_cipher_suites;
+pub use crate::validity::Validity;
 pub use crate::words::alert;
 
 #[cfg(test)]

@@ -182,3 +182,26 @@ tests:
   - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
     eval_time: 6m
     exp_samples: [{labels: '{alertname="EtcdAuditLogIncomplete", instance="full"}', value: 1}]
+
+- name: an expiring certificate alerts, and a short-lived one only if its renewal is overdue
+  interval: 1m
+  input_series:
+  - {series: 'process_start_time_seconds{job="etcd", instance="due"}', values: 0x60}
+  - {series: 'etcd_rs_certificate_start_timestamp_seconds{job="etcd", instance="due"}', values: -9000000x60}
+  - {series: 'etcd_rs_certificate_expiry_timestamp_seconds{job="etcd", instance="due"}', values: 90000x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="valid"}', values: 0x60}
+  - {series: 'etcd_rs_certificate_start_timestamp_seconds{job="etcd", instance="valid"}', values: -9000000x60}
+  - {series: 'etcd_rs_certificate_expiry_timestamp_seconds{job="etcd", instance="valid"}', values: 9000000x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="renewed"}', values: 0x60}
+  - {series: 'etcd_rs_certificate_start_timestamp_seconds{job="etcd", instance="renewed"}', values: 60x60}
+  - {series: 'etcd_rs_certificate_expiry_timestamp_seconds{job="etcd", instance="renewed"}', values: 90000x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="hourly"}', values: 0x60}
+  - {series: 'etcd_rs_certificate_start_timestamp_seconds{job="etcd", instance="hourly"}', values: -60x60}
+  - {series: 'etcd_rs_certificate_expiry_timestamp_seconds{job="etcd", instance="hourly"}', values: 7000x60}
+  - {series: 'process_start_time_seconds{job="etcd", instance="overdue"}', values: 0x60}
+  - {series: 'etcd_rs_certificate_start_timestamp_seconds{job="etcd", instance="overdue"}', values: 60x60}
+  - {series: 'etcd_rs_certificate_expiry_timestamp_seconds{job="etcd", instance="overdue"}', values: 4000x60}
+  promql_expr_test:
+  - expr: count by (instance) (ALERTS{alertname="EtcdCertificateExpiresSoon", alertstate="firing"})
+    eval_time: 1h
+    exp_samples: [{labels: '{instance="due"}', value: 1}, {labels: '{instance="overdue"}', value: 1}]

@@ -205,3 +205,17 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+  - alert: EtcdCertificateExpiresSoon
+    # A certificate that lives less than a day, or was renewed while the member ran, alerts in the last fifth of its life.
+    expr: |
+      etcd_rs_certificate_expiry_timestamp_seconds - time() < 21 * 86400 unless (
+        etcd_rs_certificate_expiry_timestamp_seconds - time()
+          > (etcd_rs_certificate_expiry_timestamp_seconds - etcd_rs_certificate_start_timestamp_seconds) / 5
+        and (
+          etcd_rs_certificate_expiry_timestamp_seconds - etcd_rs_certificate_start_timestamp_seconds < 86400
+          or etcd_rs_certificate_start_timestamp_seconds > on (job, instance) group_left process_start_time_seconds))
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.subject }} in {{ $labels.flag }} of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+      description: Renew the certificate; see docs/security.md.

@@ -126,6 +126,8 @@ methods! {
     ReflectionAlpha: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", [], READ | LONG;
     StandbyForget: "/etcdrs.v1.Store/StandbyForget", ["/etcdrs/v1/standby/forget"], WRITE;
     StandbyDetails: "/etcdrs.v1.Store/StandbyDetails", ["/etcdrs/v1/standby/details"], READ;
+    ClusterLoad: "/etcdrs.v1.Store/ClusterLoad", ["/etcdrs/v1/cluster/load"], READ | KEYS;
+    CheckCluster: "/etcdrs.v1.Store/CheckCluster", ["/etcdrs/v1/cluster/check"], READ;
 }
 
 impl Method {

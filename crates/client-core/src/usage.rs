@@ -1,8 +1,8 @@
 //! What fills the store, what is used most and which builds run, which etcd does not tell.
 
 use api::etcdrs::v1::{
-    BuildsRequest, BuildsResponse, LoadResponse, SpaceResponse, TopRequest, TopResponse, UsageRequest,
-    UsageResponse,
+    BuildsRequest, BuildsResponse, CheckClusterRequest, CheckClusterResponse, ClusterLoadResponse,
+    LoadResponse, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 
 use crate::retry::{Repeat, unary};
@@ -34,12 +34,28 @@ impl Client {
         unary!(self, Repeat::Harmless, store.space(request)).await
     }
 
-    /// As [`top`](Self::top), with the refused writes and the busiest clients.
+    /// As [`top`](Self::top), with the refused calls and the busiest clients.
     ///
     /// # Errors
     /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
     pub async fn load(&self, request: TopRequest) -> Result<LoadResponse> {
         unary!(self, Repeat::Harmless, store.load(request)).await
+    }
+
+    /// As [`load`](Self::load), added up over all members.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub async fn cluster_load(&self, request: TopRequest) -> Result<ClusterLoadResponse> {
+        unary!(self, Repeat::Harmless, store.cluster_load(request)).await
+    }
+
+    /// What is slow, running out or unsafe on any member. The call takes up to five seconds.
+    ///
+    /// # Errors
+    /// As [`load`](Self::load).
+    pub async fn check_cluster(&self) -> Result<CheckClusterResponse> {
+        unary!(self, Repeat::Harmless, store.check_cluster(CheckClusterRequest::default())).await
     }
 
     /// The version of etcd-rs that the responding member runs, or that each member runs.

@@ -37,26 +37,36 @@ export function busiest(signal) {
             order: order.value,
         };
         const read = async () => {
-            const { entries = [], clients = [] } = await call("/etcdrs/v1/load", request, now);
-            return { entries, clients };
+            const {
+                entries = [],
+                clients = [],
+                missing_members: missing = [],
+            } = await call("/etcdrs/v1/cluster/load", request, now);
+            return { entries, clients, missing };
         };
         follow(place, now, 5, read, show);
     };
     start();
     return [
-        h("div", "row title", h("h2", {}, "Busiest keys and clients"), h("label", {}, "Sort ", order)),
+        h(
+            "div",
+            "row title",
+            h("h2", {}, "Busiest keys and clients of the cluster"),
+            h("label", {}, "Sort ", order),
+        ),
         place,
     ];
 }
 
-/** @param {{entries: any[], clients: any[]}} load */
-function show({ entries, clients }) {
-    if (entries.length === 0 && clients.length === 0) {
-        return h("p", "quiet", "Nothing is read or written.");
-    }
+/** @param {{entries: any[], clients: any[], missing: string[]}} load */
+function show({ entries, clients, missing }) {
+    const warning = missing.length > 0 && h("p", "warning", `Not included: ${missing.join(", ")}.`);
     const rates = ["#Reads", "#Writes", "#Refused", "#Traffic"];
     return [
-        table(["Name", ...rates, "#Watchers"], entries.map(keyRow), "Busiest keys and prefixes"),
+        warning,
+        entries.length === 0
+            ? h("p", "quiet", "Nothing is read or written.")
+            : table(["Name", ...rates, "#Watchers"], entries.map(keyRow), "Busiest keys and prefixes"),
         clients.length > 0 && table(["Client", "User", ...rates], clients.map(clientRow), "Busiest clients"),
     ];
 }

@@ -5,17 +5,16 @@ import { readStandby } from "./standby.js";
 
 /**
  * `build` is the version of etcd-rs, or empty if the member does not tell it. A new member that is not a learner
- * `awaitsVote` until raft counts it. `diskMissing` and `snapshotMissing` are bytes of disk space.
+ * `awaitsVote` until raft counts it.
  * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean,
- *     isBehind: boolean, awaitsVote: boolean, isThis: boolean, isDiskFull: boolean, diskMissing: number,
- *     snapshotMissing: number}} Member
+ *     isBehind: boolean, awaitsVote: boolean, isThis: boolean}} Member
  */
 /** @typedef {{memberID: string, alarm: string}} Alarm */
 /** @typedef {Awaited<ReturnType<typeof readCluster>>} Cluster */
 
 /** @param {AbortSignal} signal */
 export async function readCluster(signal) {
-    const [status, { voters, responding }, reason] = await Promise.all([
+    const [status, { voters, responding, check }, reason] = await Promise.all([
         call("/v3/maintenance/status", {}, signal),
         file("members.json", signal),
         unavailable(signal),
@@ -37,9 +36,6 @@ export async function readCluster(signal) {
             isBehind: response?.behind ?? false,
             awaitsVote: !member.isLearner && !voters.includes(member.ID),
             isThis,
-            isDiskFull: response?.disk_full ?? false,
-            diskMissing: response?.disk_missing_bytes ?? 0,
-            snapshotMissing: response?.snapshot_missing_bytes ?? 0,
         };
     });
     return {
@@ -49,6 +45,8 @@ export async function readCluster(signal) {
         alarms: alarms(status.errors ?? []),
         /** Why this member fails its health check; empty if it passes. */
         reason,
+        /** @type {import("./findings.js").Report} */
+        check,
         standby,
         hasLeader: Boolean(status.leader),
         isLearner: Boolean(status.isLearner),

@@ -5,6 +5,7 @@ import { showAlarms } from "./alarms.js";
 import { busiest } from "./busiest.js";
 import { readCluster } from "./cluster.js";
 import { gauge, h } from "./dom.js";
+import { showFindings } from "./findings.js";
 import { health } from "./health.js";
 import { showMembers } from "./members.js";
 import { largest } from "./space.js";
@@ -32,11 +33,12 @@ export function overview(root, _, signal) {
         h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), SPACE, signal)),
     );
     const [alarms, trouble, members] = [part(showAlarms), part(showTrouble), part(showMembers)];
-    const [summary, standby] = [h("div"), part(showStandby)];
+    const [summary, standby, findings] = [h("div"), part(showStandby), part(showFindings)];
     const parts = [
         alarms.place,
         trouble.place,
         summary,
+        h("section", {}, h("h2", {}, "Findings"), findings.place),
         standby.place,
         h("section", {}, h("h2", {}, "Members"), members.place),
     ];
@@ -48,6 +50,7 @@ export function overview(root, _, signal) {
         (cluster) => {
             alarms.show(cluster.alarms);
             trouble.show(health(cluster));
+            findings.show(cluster.check);
             standby.show(cluster.standby);
             members.show(cluster.members);
             summary.replaceChildren(showSummary(cluster));

@@ -52,6 +52,7 @@ const FILES: &[(&str, &str)] = files! {
     "dom.js"
     "events.js"
     "fields.js"
+    "findings.js"
     "health.js"
     "history.js"
     "icon.svg"

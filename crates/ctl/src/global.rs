@@ -169,6 +169,13 @@ impl Globals {
         Ok(globals)
     }
 
+    /// Sets a flag, unless the command line or the environment has set it.
+    pub(crate) fn set_default(&mut self, name: &str, value: &str) {
+        if let Some(flag) = FLAGS.iter().find(|flag| flag.name == name && !self.parsed.is_set(name)) {
+            self.parsed.adopt(flag, value.to_owned());
+        }
+    }
+
     pub(crate) fn hex(&self) -> bool {
         self.parsed.on("hex")
     }
@@ -275,7 +282,7 @@ impl Globals {
     }
 
     /// The user name and password, if given. Prompts for a missing password.
-    fn credentials(&self) -> Outcome<Option<(String, String)>> {
+    pub(crate) fn credentials(&self) -> Outcome<Option<(String, String)>> {
         let ask = || credentials(self.value("user"), self.value("password"), "Password: ");
         self.credentials.get_or_init(ask).clone()
     }

@@ -2,7 +2,7 @@
 
 use api::Method;
 use api::etcdrs::v1::{
-    ListLimitsResponse, ListQuotasResponse, LoadResponse, RemoveQuotaRequest, SetLimitsRequest,
+    ClusterLoadResponse, ListLimitsResponse, ListQuotasResponse, RemoveQuotaRequest, SetLimitsRequest,
     SetQuotaRequest, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 use api::etcdserverpb::request_op::Request;
@@ -65,7 +65,7 @@ impl Namespace {
                 all.put_before(&mut message.prefix);
                 all.add(&mut message.from);
             }),
-            Method::Top | Method::Load => {
+            Method::Top | Method::Load | Method::ClusterLoad => {
                 self.map(request, |all, message: &mut TopRequest| all.put_before(&mut message.prefix))
             }
             Method::SetQuota => self.map(request, |all, message: &mut SetQuotaRequest| {
@@ -139,10 +139,13 @@ impl Namespace {
                 spaces.for_each(|space| all.remove(&mut space.prefix));
                 all.remove(&mut message.next);
             }),
-            Method::Load => self.map(response, |all, message: &mut LoadResponse| {
-                let heats = message.entries.iter_mut().flat_map(|entry| &mut entry.heat);
-                heats.for_each(|heat| all.remove(&mut heat.prefix));
-            }),
+            // A LoadResponse has the first fields of this message.
+            Method::Load | Method::ClusterLoad => {
+                self.map(response, |all, message: &mut ClusterLoadResponse| {
+                    let heats = message.entries.iter_mut().flat_map(|entry| &mut entry.heat);
+                    heats.for_each(|heat| all.remove(&mut heat.prefix));
+                })
+            }
             Method::ListLimits => self.map(response, |all, message: &mut ListLimitsResponse| {
                 message
                     .limits
@@ -280,7 +283,7 @@ fn no_rule(path: &str) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use api::etcdrs::v1::{Quota, Usage};
+    use api::etcdrs::v1::{LoadResponse, Quota, Usage};
 
     use super::*;
 

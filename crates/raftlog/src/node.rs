@@ -381,6 +381,11 @@ impl Node {
         self.inner.transfer.reach.is_stuck.load(Ordering::Relaxed)
     }
 
+    /// How long the current synced write of the log has taken so far. [`Metrics::fsync`] has only finished ones.
+    pub fn syncing_for(&self) -> Option<Duration> {
+        self.inner.log.pace().writing_for()
+    }
+
     /// The service for other members. Serve it at the URLs of this member.
     pub fn peer_service(&self) -> PeerService {
         self.inner.peers.clone()

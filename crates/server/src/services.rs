@@ -29,6 +29,7 @@ mod list;
 mod lock;
 mod loopback;
 mod maintenance;
+mod member_facts;
 mod member_survey;
 mod memory;
 mod methods;
@@ -43,6 +44,7 @@ mod space;
 pub(crate) mod standby;
 mod top;
 mod traced;
+pub(crate) mod trends;
 mod usage;
 mod v2;
 mod watch;
@@ -81,6 +83,7 @@ use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
 use crate::net::Access;
+use crate::net::security::Security;
 use crate::spans::Tracer;
 use crate::standby::Standby;
 use crate::state::MemberState;
@@ -99,6 +102,10 @@ pub(crate) struct GrpcServer {
     pub(crate) metrics: Arc<GrpcMetrics>,
     /// What this member did in the last hour.
     pub(crate) activity: Arc<Activity>,
+    pub(crate) trends: Arc<trends::Trends>,
+    pub(crate) security: Security,
+    /// The maximum number of connections for each client listener.
+    pub(crate) connections_max: usize,
     /// Creates the spans of calls, if tracing is enabled.
     pub(crate) tracer: Option<Tracer>,
     pub(crate) gateway_lines: SharedLines,

@@ -579,6 +579,27 @@ pub struct DiskStatus {
     #[prost(uint64, tag = "101")]
     pub snapshot_missing_bytes: u64,
 }
+/// Follows a PeerRequest for a MemberStatus in the same bytes. Older versions ignore it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct ReportRequest {
+    #[prost(bool, tag = "100")]
+    pub facts: bool,
+    /// An etcdrs.v1.TopRequest.
+    #[prost(bytes = "bytes", optional, tag = "101")]
+    pub load: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// Follows the DiskStatus in the response to a ReportRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct Report {
+    /// The MemberFacts of the crate etcd-rs-diagnosis, as JSON.
+    #[prost(bytes = "bytes", tag = "102")]
+    pub facts: ::prost::bytes::Bytes,
+    /// An etcdrs.v1.LoadResponse without the applied writes, which each member knows.
+    #[prost(bytes = "bytes", optional, tag = "103")]
+    pub load: ::core::option::Option<::prost::bytes::Bytes>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppliedHash {
     #[prost(uint64, tag = "1")]

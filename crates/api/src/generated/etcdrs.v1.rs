@@ -279,11 +279,12 @@ pub struct SpaceResponse {
 pub struct KeyLoad {
     #[prost(message, optional, tag = "1")]
     pub heat: ::core::option::Option<Heat>,
-    /// Writes per second that clients sent to this member and that failed for lack of space or permission.
+    /// Calls per second that clients sent to this member and that failed for lack of resources or permission.
     #[prost(double, tag = "2")]
     pub refused: f64,
 }
 /// The requests that one user sends to this member from one host, per second. They are estimated as those of Heat.
+/// Each call counts, and each new watch and keep-alive in a stream. Logins and changes of leases are writes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientLoad {
     /// Empty without authentication.
@@ -306,7 +307,7 @@ pub struct ClientLoad {
 pub struct LoadResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
-    /// As the entries of TopResponse. Refused writes count as writes for the order.
+    /// As the entries of TopResponse. Refused calls count as writes for the order.
     #[prost(message, repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<KeyLoad>,
     /// The clients that used the prefix of the request, in the order and with the limit of the request.
@@ -497,6 +498,103 @@ pub struct StandbyChangeResponse {
     /// The revision at which the role changed.
     #[prost(int64, tag = "3")]
     pub revision: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[non_exhaustive]
+pub struct ClusterLoadResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub entries: ::prost::alloc::vec::Vec<KeyLoad>,
+    #[prost(message, repeated, tag = "3")]
+    pub clients: ::prost::alloc::vec::Vec<ClientLoad>,
+    /// The names of the members whose reads, watchers and clients are missing, because they are unreachable or too old.
+    #[prost(string, repeated, tag = "4")]
+    pub missing_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct CheckClusterRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[non_exhaustive]
+pub struct CheckClusterResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    /// The names of all members.
+    #[prost(string, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The worst comes first.
+    #[prost(message, repeated, tag = "3")]
+    pub findings: ::prost::alloc::vec::Vec<Finding>,
+    /// The checks that ran on all members and found nothing.
+    #[prost(string, repeated, tag = "4")]
+    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct Finding {
+    #[prost(enumeration = "finding::Severity", tag = "1")]
+    pub severity: i32,
+    /// The name of the check, such as `fsync`.
+    #[prost(string, tag = "2")]
+    pub check: ::prost::alloc::string::String,
+    /// The names of the affected members; empty if the finding concerns no member in particular.
+    #[prost(string, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What was measured.
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+    /// What to do.
+    #[prost(string, tag = "5")]
+    pub action: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Finding`.
+pub mod finding {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    #[non_exhaustive]
+    pub enum Severity {
+        /// The check could not run. The text says why.
+        Unchecked = 0,
+        /// This may be intended.
+        Advice = 1,
+        Warning = 2,
+        Critical = 3,
+    }
+    impl Severity {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unchecked => "UNCHECKED",
+                Self::Advice => "ADVICE",
+                Self::Warning => "WARNING",
+                Self::Critical => "CRITICAL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNCHECKED" => Some(Self::Unchecked),
+                "ADVICE" => Some(Self::Advice),
+                "WARNING" => Some(Self::Warning),
+                "CRITICAL" => Some(Self::Critical),
+                _ => None,
+            }
+        }
+    }
 }
 /// Generated client implementations.
 #[cfg(feature = "client")]
@@ -735,7 +833,7 @@ pub mod store_client {
             req.extensions_mut().insert(GrpcMethod::new("etcdrs.v1.Store", "Space"));
             self.inner.unary(req, path, codec).await
         }
-        /// As Top, with the refused writes and the busiest clients.
+        /// As Top, with the refused calls and the busiest clients.
         pub async fn load(
             &mut self,
             request: impl tonic::IntoRequest<super::TopRequest>,
@@ -971,6 +1069,57 @@ pub mod store_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("etcdrs.v1.Store", "StandbyDetails"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As Load, added up over all members.
+        pub async fn cluster_load(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClusterLoadResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/ClusterLoad",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "ClusterLoad"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks all members what is slow, running out or unsafe. It needs no quorum, and takes at most five seconds. Any user
+        /// may call it, but only the role root learns the names of clients.
+        pub async fn check_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/etcdrs.v1.Store/CheckCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("etcdrs.v1.Store", "CheckCluster"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -1,7 +1,9 @@
-//! `check perf` and `check datascale`: load tests of a cluster.
+//! `check`, with its load tests `perf` and `datascale`.
 
+mod cluster;
 mod load;
 mod memory;
+mod probe;
 
 use std::time::Duration;
 
@@ -19,8 +21,8 @@ use load::{Load, Report};
 pub(super) static COMMAND: Command = Command::new(
     "check",
     "<subcommand>",
-    "Checks the performance and the memory use of the cluster",
-    Action::Parent(&[&DATASCALE, &PERF]),
+    "Checks the health, performance and memory use of the cluster",
+    Action::Parent(&[&cluster::COMMAND, &DATASCALE, &PERF]),
 );
 
 const LOAD: Flag = Flag::string("load", "s", "size of the workload: s, m, l or xl");

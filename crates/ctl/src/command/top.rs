@@ -4,7 +4,9 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{ClientLoad, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse, UsageRequest};
+use api::etcdrs::v1::{
+    ClientLoad, ClusterLoadResponse, Heat, KeyLoad, TopRequest, TopResponse, UsageRequest,
+};
 use client::{Client, Code, Error};
 
 use super::du::{SEPARATOR, is_json, number, printable, request};
@@ -12,7 +14,7 @@ use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
 use crate::go;
-use crate::output::out;
+use crate::output::{err_line, out};
 use crate::printer::{json_message, si};
 
 /// The time between two updates on a terminal.
@@ -31,23 +33,25 @@ pub(super) static COMMAND: Command = Command {
     usage: "[options] [prefix]",
     short: "Shows which keys and prefixes are used most",
     long: "Shows which keys and prefixes are used most, and the five busiest clients of\n\
-           this member by user and address. On a terminal the tables are updated until\n\
+           the cluster by user and address. On a terminal the tables are updated until\n\
            Ctrl+C; otherwise, and as JSON, they are printed once.\n\
            \n\
-           READS/S     ranges read from this member per second\n\
-           WRITES/S    keys put and deleted per second, through any member\n\
-           REFUSED/S   writes that this member refused for lack of space or permission\n\
+           READS/S     ranges read per second\n\
+           WRITES/S    keys put and deleted per second\n\
+           REFUSED/S   calls refused for lack of resources, permission or credentials\n\
            BYTES/S     size of what was read and written, per second\n\
-           WATCHERS    watchers on this member, of these keys only\n\
+           WATCHERS    watchers of these keys only\n\
            KEY/PREFIX  the key, or the prefix, which includes the keys below it\n\
            \n\
+           For a client, every call counts. Logins and lease changes count as writes.\n\
+           \n\
            Rates are averages of the last 10 seconds. Above 800 reads and writes per\n\
-           second they are estimated from a sample, and keys that are seldom used are\n\
-           left out. With several --endpoints, the first is shown. Requires the role\n\
-           root.",
+           second on a member they are estimated from a sample, and keys that are seldom\n\
+           used are left out. Requires the role root.",
     flags: &[
         Flag::uint("depth", "2", "how many levels of prefixes to sum up"),
         Flag::uint("limit", "20", "maximum number of rows"),
+        Flag::bool("local", "show only the reads, watchers and clients of the first endpoint"),
         Flag::string("separator", SEPARATOR, "the text that ends a level"),
         Flag::string("sort", "ops", "sort order: ops (reads and writes), reads, writes, bytes or watchers"),
     ],
@@ -59,40 +63,75 @@ async fn run(invocation: Invocation) -> Outcome {
     let limit = number(&invocation, "limit", ROWS);
     let order = order(invocation.parsed.get("sort").unwrap_or_default())?.into();
     let request = TopRequest { limit, prefix, separator, depth, order };
-    let (session, _) = invocation.session()?;
+    let (session, parsed) = invocation.session()?;
     let is_json = is_json(&session, "top")?;
-    let first = session.globals.endpoints().await?.into_iter().take(1).collect();
-    let client = session.globals.connect_to(first).await?;
+    let is_local = parsed.on("local");
+    let mut endpoints = session.globals.endpoints().await?;
+    if is_local {
+        endpoints.truncate(1);
+    }
+    let client = session.globals.connect_to(endpoints).await?;
     loop {
-        let response = load(&session, &client, &request).await.map_err(|error| match error {
+        let loaded = load(&session, &client, &request, is_local).await;
+        let (response, warning) = loaded.map_err(|error| match error {
             Error::Rpc { code: Code::Unimplemented, .. } => {
                 Failure::error("the server does not support top; it is an etcd, or an older etcd-rs")
             }
             error => error.into(),
         })?;
+        let is_live = !is_json && stdout().is_terminal();
         if is_json {
-            return Ok(out(json_message("etcdrs.v1.LoadResponse", &response) + "\n")?);
+            out(json_message("etcdrs.v1.ClusterLoadResponse", &response) + "\n")?;
+        } else {
+            out([if is_live { CLEAR } else { "" }, &table(&response.entries), &clients(&response.clients)]
+                .concat())?;
         }
-        let table = table(&response.entries) + &clients(&response.clients);
-        if !stdout().is_terminal() {
-            return Ok(out(table)?);
+        if let Some(warning) = warning {
+            err_line(warning);
         }
-        out(format!("{CLEAR}{table}"))?;
+        if !is_live {
+            return Ok(());
+        }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// An older etcd-rs knows neither refusals nor clients.
-async fn load(session: &Session, client: &Client, request: &TopRequest) -> client::Result<LoadResponse> {
-    match session.within(client.load(request.clone())).await {
+/// The load, and a warning if it lacks members. Older releases know one member, and the oldest no refusals or clients.
+async fn load(
+    session: &Session,
+    client: &Client,
+    request: &TopRequest,
+    is_local: bool,
+) -> client::Result<(ClusterLoadResponse, Option<String>)> {
+    if !is_local {
+        match session.within(client.cluster_load(request.clone())).await {
+            Err(Error::Rpc { code: Code::Unimplemented, .. }) => {}
+            answer => {
+                let load = answer?;
+                let names: Vec<_> =
+                    load.missing_members.iter().map(|name| go::printable(name.as_bytes())).collect();
+                let warning =
+                    format!("Not included, because unreachable or older than 0.1.3: {}", names.join(", "));
+                return Ok((load, (!names.is_empty()).then_some(warning)));
+            }
+        }
+    }
+    let mut load = ClusterLoadResponse::default();
+    (load.header, load.entries, load.clients) = match session.within(client.load(request.clone())).await {
         Err(Error::Rpc { code: Code::Unimplemented, .. }) => {
             let TopResponse { header, entries } = session.within(client.top(request.clone())).await?;
-            let entries =
-                entries.into_iter().map(|heat| KeyLoad { heat: Some(heat), refused: 0.0 }).collect();
-            Ok(LoadResponse { header, entries, clients: Vec::new() })
+            (
+                header,
+                entries.into_iter().map(|heat| KeyLoad { heat: Some(heat), refused: 0.0 }).collect(),
+                Vec::new(),
+            )
         }
-        answer => answer,
-    }
+        answer => answer.map(|load| (load.header, load.entries, load.clients))?,
+    };
+    Ok((
+        load,
+        (!is_local).then(|| "This shows one member, because the server is older than 0.1.3.".to_owned()),
+    ))
 }
 
 /// The order that --sort names.

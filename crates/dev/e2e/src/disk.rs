@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
@@ -108,7 +109,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Delays each sync of a process by a second, until this is dropped.
+/// Delays each sync of a process, until this is dropped.
 ///
 /// It uses strace, which needs permission to trace the process.
 #[derive(Debug)]
@@ -119,16 +120,21 @@ pub struct SlowSyncs {
 }
 
 impl SlowSyncs {
-    /// Starts delaying the syncs of a process.
+    /// Starts delaying the syncs of a process by a second.
     ///
     /// # Panics
     /// If the process cannot be traced.
     pub fn of(process: u32) -> Self {
+        Self::by(process, Duration::from_secs(1))
+    }
+
+    /// Like [`of`](Self::of), with this delay.
+    pub fn by(process: u32, delay: Duration) -> Self {
         let told = NamedTempFile::new().expect("a temporary file can be made");
         let mut tracer = Command::new("strace")
             .args(["--follow-forks", "--trace=fsync,fdatasync", "--output"])
             .arg(told.path())
-            .args(["--inject=fsync,fdatasync:delay_enter=1000000", "--attach"])
+            .args([&format!("--inject=fsync,fdatasync:delay_enter={}", delay.as_micros()), "--attach"])
             .arg(process.to_string())
             .stdin(Stdio::null())
             .stderr(Stdio::piped())

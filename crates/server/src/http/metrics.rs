@@ -4,6 +4,7 @@
 
 mod audit;
 mod calls;
+mod certificates;
 mod memory;
 mod page;
 mod process;
@@ -34,6 +35,7 @@ pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     store(&mut page, server, watches);
     memory::write(&mut page, server, watches);
     audit::write(&mut page, &server.member);
+    certificates::write(&mut page, server);
     prefixes(&mut page, server);
     quotas::write(&mut page, server);
     standby::write(&mut page, server);

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use raftlog::Node;
 use tokio::time::Instant;
 
-use super::disk_reports;
+use super::member_reports;
 use crate::state::MemberState;
 use crate::state::disk::DiskCheck;
 use crate::state::disk::policy::{Facts, Level, Peer};
@@ -184,7 +184,7 @@ impl Space {
         let own = self.node.status();
         let purged = own.purged.filter(|_| own.is_leader).map_or(0, |last| last.index);
         let asked = peers.iter().filter(|peer| peer.is_voter).map(|peer| async move {
-            let (status, disk) = disk_reports::ask(&self.node, peer.id, timeout).await?;
+            let (status, disk) = member_reports::ask(&self.node, peer.id, timeout).await?;
             // A released member does not say that it has refused a snapshot. Its last hash tells what it has applied.
             let is_stuck = status.disk_scarce && status.hashes.last().map_or(0, |last| last.index) < purged;
             let level = match disk.missing_bytes {

@@ -54,6 +54,10 @@ impl Dialler {
         Ok(Self(Arc::new(DialSecurity { settings, connector })))
     }
 
+    pub(super) fn validities(&self) -> Vec<tls::Validity> {
+        self.0.connector.get().map(Connector::validities).unwrap_or_default()
+    }
+
     async fn connect(self, url: String) -> io::Result<Box<dyn Io>> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         let url = Url::parse(&url).map_err(invalid)?;

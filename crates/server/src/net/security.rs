@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use diagnosis::Certificate;
 use tls::{Acceptor, Settings, Side, self_signed};
 
 use crate::config::Config;
@@ -14,11 +15,13 @@ use crate::error::{Error, Result};
 use crate::net::dial::Dialler;
 
 /// The TLS objects of a member. An acceptor is `None` if it has no certificate.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Security {
     pub(crate) client: Option<Arc<Acceptor>>,
     pub(crate) peer: Option<Arc<Acceptor>>,
     pub(crate) dial: Arc<Dialler>,
+    /// Whether other members check the dates of the peer certificates.
+    is_peer_verified: bool,
 }
 
 impl Security {
@@ -62,7 +65,21 @@ impl Security {
                 false => None,
             },
             dial: Arc::new(Dialler::new(dialled)?),
+            is_peer_verified: !peer_settings.self_signed && peer_urls.iter().any(|url| url.scheme().is_tls()),
         })
+    }
+
+    /// The certificates in use. Like a handshake, this reloads changed files.
+    pub(crate) fn certificates(&self) -> Vec<Certificate> {
+        let of = |acceptor: &Option<Arc<Acceptor>>| {
+            acceptor.as_deref().map(Acceptor::validities).unwrap_or_default()
+        };
+        let mut all = Certificate::list(of(&self.client), "--cert-file", "--trusted-ca-file");
+        if self.is_peer_verified {
+            all.extend(Certificate::list(of(&self.peer), "--peer-cert-file", "--peer-trusted-ca-file"));
+            all.extend(Certificate::list(self.dial.validities(), "--peer-client-cert-file", ""));
+        }
+        all
     }
 }
 

@@ -38,6 +38,12 @@ impl Capacity {
     }
 }
 
+/// The number of open file descriptors, if `/proc` has it.
+pub(crate) fn open_files() -> Option<usize> {
+    // One of them is open for reading this directory.
+    Some(std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1))
+}
+
 /// The protocols that a client port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {

@@ -10,6 +10,7 @@ use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{MemberStatus, MemberStatusRequest};
 use bytes::Bytes;
+use diagnosis::Latency;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode, encode};
@@ -34,12 +35,13 @@ impl Activity {
 
     /// Takes samples for as long as the member runs.
     pub(crate) async fn record(self: Arc<Self>, metrics: Arc<GrpcMetrics>, member: Arc<MemberState>) {
-        let totals = || [true, false].map(|is_write| CallTotals::of(&metrics, is_write));
+        let totals = || [true, false].map(|is_write| call_totals(&metrics, is_write));
         let mut before = totals();
         loop {
             tokio::time::sleep(INTERVAL).await;
             let now = totals();
-            let [(writes, write_seconds), (reads, read_seconds)] = [0, 1].map(|at| now[at].since(before[at]));
+            let [(writes, write_seconds), (reads, read_seconds)] =
+                [0, 1].map(|at| rate_and_mean(now[at].since(before[at])));
             before = now;
             let mut samples = self.samples();
             if samples.len() == SAMPLES_MAX {
@@ -57,33 +59,22 @@ impl Activity {
     }
 }
 
-/// The number of finished calls, and their total duration in seconds.
-#[derive(Clone, Copy, Debug, Default)]
-struct CallTotals {
-    count: u64,
-    seconds: f64,
+/// Adds up the finished calls of the KV service that write keys, or those that read them.
+pub(super) fn call_totals(metrics: &GrpcMetrics, is_write: bool) -> Latency {
+    let counted = Method::ALL.iter().filter(|method| {
+        method.names().0 == Method::Range.names().0 && method.has_keys() && method.is_write() == is_write
+    });
+    let methods =
+        counted.filter_map(|method| metrics.methods().iter().find(|known| known.name() == method.names()));
+    methods.fold(Latency::default(), |sum, method| {
+        let took = method.took.get();
+        Latency { count: sum.count + took.count() as f64, seconds: sum.seconds + took.sum }
+    })
 }
 
-impl CallTotals {
-    /// Adds up the calls of the KV service that write keys, or those that read them.
-    fn of(metrics: &GrpcMetrics, is_write: bool) -> Self {
-        let counted = Method::ALL.iter().filter(|method| {
-            method.names().0 == Method::Range.names().0 && method.has_keys() && method.is_write() == is_write
-        });
-        let methods = counted
-            .filter_map(|method| metrics.methods().iter().find(|known| known.name() == method.names()));
-        methods.fold(Self::default(), |sum, method| {
-            let took = method.took.get();
-            Self { count: sum.count + took.count(), seconds: sum.seconds + took.sum }
-        })
-    }
-
-    /// The calls per second since `before`, and their mean duration.
-    fn since(self, before: Self) -> (f64, f64) {
-        let count = (self.count - before.count) as f64;
-        let mean = if count > 0.0 { (self.seconds - before.seconds) / count } else { 0.0 };
-        (count / INTERVAL.as_secs_f64(), mean)
-    }
+/// The calls per second of an interval, and their mean duration.
+fn rate_and_mean(calls: Latency) -> (f64, f64) {
+    (calls.count / INTERVAL.as_secs_f64(), calls.mean().unwrap_or(0.0))
 }
 
 pub(super) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
@@ -122,9 +113,9 @@ mod tests {
 
     #[test]
     fn a_sample_has_calls_per_second_and_their_mean_duration() {
-        let before = CallTotals { count: 10, seconds: 1.0 };
-        let (rate, mean) = CallTotals { count: 110, seconds: 2.0 }.since(before);
+        let before = Latency { count: 10.0, seconds: 1.0 };
+        let (rate, mean) = rate_and_mean(Latency { count: 110.0, seconds: 2.0 }.since(before));
         assert!((rate - 10.0).abs() < 1e-9 && (mean - 0.01).abs() < 1e-9, "{rate} {mean}");
-        assert_eq!(before.since(before), (0.0, 0.0));
+        assert_eq!(rate_and_mean(before.since(before)), (0.0, 0.0));
     }
 }

@@ -1,59 +1,148 @@
-//! Tells the console which members vote, respond, keep up and have disk space.
+//! Asks all members for their facts, for the method CheckCluster and the console. It needs no quorum.
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use api::etcdrs::v1::{CheckClusterRequest, CheckClusterResponse};
+use api::etcdserverpb::Member;
+use api::internal::{DiskStatus, MemberStatus, Report, ReportRequest};
+use bytes::Bytes;
+use diagnosis::{CATCH_UP, Check, ClusterFacts, MemberFacts, Presence, SurveyedMember};
+use futures_util::future::{join, join_all};
 use http::request::Parts;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
-use super::GrpcServer;
+use super::caller::Caller;
 use super::methods::Needs;
-use super::peer_handler::member_status as own_status;
-use crate::grpc::Failure;
-use crate::maintenance::disk_reports;
+use super::{GrpcServer, ReadScope, decode, encode};
+use crate::grpc::{Failure, Framed};
+use crate::maintenance::member_reports::{self, TIMEOUT};
 
-/// How long another member may take to apply what this member has applied. Under load, each member lags a little.
-const CATCH_UP: Duration = Duration::from_secs(3);
-const TIMEOUT: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(100);
 
-/// Returns raft's committed voters and the members that respond. Ids are strings, as in the gateway.
+/// What a member has responded.
+struct SurveyResponse {
+    status: MemberStatus,
+    disk: DiskStatus,
+    report: Report,
+    /// The entries that it lacks after [`CATCH_UP`].
+    lag: u64,
+}
+
+pub(super) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+    decode::<CheckClusterRequest>(raw)?;
+    encode::response(&server.member, &Box::pin(survey(server, caller)).await.0)
+}
+
+/// Returns the findings, raft's committed voters and the members that respond. Ids are strings, as in the gateway.
 ///
 /// # Errors
 /// Fails if the caller could not list the members and their builds.
 pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<Value, Failure> {
-    server.authorize_method(Needs::User, &server.caller(head)).await?;
-    let (members, applied) = (server.member.members.list(), server.member.applied.index());
-    let surveyed = join_all(members.iter().map(|member| survey(server, member.id, applied))).await;
-    let responding: Vec<Value> = surveyed.into_iter().flatten().collect();
+    let caller = server.caller(head);
+    server.authorize_method(Needs::User, &caller).await?;
+    let (check, responses) = Box::pin(survey(server, &caller)).await;
+    let responding = responses.into_iter().filter_map(|(member, response)| {
+        let SurveyResponse { status, disk, lag, .. } = response?;
+        Some(json!({
+            "ID": member.id.to_string(),
+            "version": status.etcd_rs_version,
+            "git_sha": status.git_sha,
+            "behind": lag > 0,
+            "disk_full": status.disk_scarce,
+            "disk_missing_bytes": disk.missing_bytes,
+            "snapshot_missing_bytes": disk.snapshot_missing_bytes,
+        }))
+    });
     let voters: Vec<String> = server.node.voters().iter().map(u64::to_string).collect();
-    Ok(json!({ "voters": voters, "responding": responding }))
+    Ok(
+        json!({ "voters": voters, "responding": Vec::from_iter(responding), "check": diagnosis::json(&check) }),
+    )
 }
 
-/// The build of a member, and whether it fails to apply the entry `index` in time; `None` if it does not respond.
-async fn survey(server: &GrpcServer, id: u64, index: u64) -> Option<Value> {
-    let (is_this, deadline) = (id == server.member.member_id.get(), Instant::now() + CATCH_UP);
-    loop {
-        let (status, disk) = if is_this {
-            (own_status(&server.member), disk_reports::own(&server.member))
-        } else {
-            disk_reports::ask(&server.node, id, TIMEOUT).await?
-        };
-        // The last hash belongs to the last applied entry.
-        let is_behind = status.hashes.last().map_or(0, |last| last.index) < index;
-        if !is_behind || Instant::now() >= deadline {
-            let (version, git_sha) = (status.etcd_rs_version, status.git_sha);
-            return Some(json!({
-                "ID": id.to_string(),
-                "version": version,
-                "git_sha": git_sha,
-                "behind": is_behind,
-                "disk_full": status.disk_scarce,
-                "disk_missing_bytes": disk.missing_bytes,
-                "snapshot_missing_bytes": disk.snapshot_missing_bytes,
-            }));
+async fn survey(
+    server: &GrpcServer,
+    caller: &Caller,
+) -> (CheckClusterResponse, Vec<(Member, Option<SurveyResponse>)>) {
+    let (responses, read) = join(ask_all(server), timeout(CATCH_UP, server.read(ReadScope::Keys))).await;
+    let is_root = server.root(caller).await.is_ok();
+    let members =
+        responses.iter().map(|(member, response)| surveyed(server, member, response.as_ref(), is_root));
+    let cluster = ClusterFacts {
+        members: members.collect(),
+        read: Some(read.map_or_else(
+            |_| Err("timeout".to_owned()),
+            |read| read.map_err(|failure| failure.text.into_owned()),
+        )),
+        alarms: Some(server.standby.alarms()),
+        has_auth: Some(server.member.users.enabled()),
+        ..ClusterFacts::default()
+    };
+    let mut check = diagnosis::diagnose(&cluster);
+    check.header = Some(server.member.header_now());
+    (check, responses)
+}
+
+async fn ask_all(server: &GrpcServer) -> Vec<(Member, Option<SurveyResponse>)> {
+    let (members, mut wanted) = (server.member.members.list(), ReportRequest::default());
+    wanted.facts = true;
+    let ask = |id| member_reports::ask_for(&server.node, id, &wanted, TIMEOUT);
+    let responses = join_all(members.iter().map(|member| ask(member.id))).await;
+    let newest = responses.iter().flatten().map(|(status, ..)| applied(status)).max().unwrap_or(0);
+    let responses = members.into_iter().zip(responses).map(|(member, response)| async move {
+        let Some((status, disk, report)) = response else { return (member, None) };
+        let lag = lag(server, member.id, applied(&status), newest).await;
+        (member, Some(SurveyResponse { status, disk, report, lag }))
+    });
+    join_all(responses).await
+}
+
+/// The last hash belongs to the last applied entry.
+fn applied(status: &MemberStatus) -> u64 {
+    status.hashes.last().map_or(0, |last| last.index)
+}
+
+/// How many entries up to `newest` a member fails to apply in time.
+async fn lag(server: &GrpcServer, id: u64, mut index: u64, newest: u64) -> u64 {
+    let catching_up = async {
+        while index < newest {
+            sleep(POLL).await;
+            index = member_reports::ask(&server.node, id, TIMEOUT)
+                .await
+                .map_or(index, |(status, _)| applied(&status));
         }
-        sleep(POLL).await;
+    };
+    timeout(CATCH_UP, catching_up).await.map_or_else(|_| newest - index, |()| 0)
+}
+
+fn surveyed(
+    server: &GrpcServer,
+    member: &Member,
+    response: Option<&SurveyResponse>,
+    is_root: bool,
+) -> SurveyedMember {
+    let mut surveyed = SurveyedMember::listed(member);
+    surveyed.is_voter = server.node.voters().contains(&member.id);
+    let Some(SurveyResponse { status, report, lag, .. }) = response else {
+        surveyed.presence = Presence::Unreachable(format!("unreachable from {}", server.config.name));
+        return surveyed;
+    };
+    (surveyed.presence, surveyed.lag) = (Presence::Responds, Some(*lag as f64));
+    let version = if status.etcd_rs_version.is_empty() { "0.1.0" } else { &status.etcd_rs_version };
+    surveyed.version = Some(format!("etcd-rs {version}"));
+    match MemberFacts::decode(&report.facts) {
+        Some(facts) => surveyed.facts = facts,
+        None if version == env!("CARGO_PKG_VERSION") => {
+            surveyed.why_unknown = "the member is starting".to_owned();
+        }
+        None => {
+            surveyed.why_unknown =
+                "this version reports only to `check cluster` at its own endpoint".to_owned();
+        }
     }
+    if !is_root {
+        surveyed.facts.clients = None;
+        surveyed.gaps.insert(Check::Clients, "this needs the role root".to_owned());
+    }
+    surveyed
 }

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use super::caller::Caller;
 use super::{
     GrpcServer, activity, auth, builds, cluster, decode, election, health, kv, lease, lock, maintenance,
-    prefix_quotas, range_stream, reflection, snapshot, space, standby, top, usage, watch,
+    member_survey, prefix_quotas, range_stream, reflection, snapshot, space, standby, top, usage, watch,
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 
@@ -230,6 +230,8 @@ static METHODS: &[ServedMethod] = &[
     stream!(ReflectionAlpha, Nothing, Refusal, reflection::open),
     unary!(StandbyForget, Root, Call, standby::forget),
     unary!(StandbyDetails, User, Refusal, standby::details),
+    unary!(ClusterLoad, Root, Refusal, top::cluster_load).on_learner(),
+    unary!(CheckCluster, User, Refusal, member_survey::check_cluster).on_learner(),
 ];
 
 #[cfg(test)]

@@ -1,21 +1,23 @@
 //! Handles requests from other members: membership changes, lease renewals, hashes and status.
 
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use ::state::{FEATURES, MemberRole};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
-use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse};
+use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse, Report, ReportRequest};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use prost::Message as _;
 
+use super::top::{self, LoadScope};
+use super::{GrpcServer, decode, member_facts};
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
-use crate::maintenance::{disk_reports, leases};
+use crate::maintenance::{leases, member_reports};
 use crate::state::MemberState;
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
@@ -28,6 +30,8 @@ pub(crate) struct PeerHandler {
     source: RwLock<Option<HandlerSource>>,
     /// The state for the checks of each call, which go on after [`stop`](Self::stop) until the log has ended.
     life_of: Weak<MemberState>,
+    /// The source of reports.
+    pub(crate) server: OnceLock<Weak<GrpcServer>>,
 }
 
 #[derive(Clone, Debug)]
@@ -40,7 +44,11 @@ impl PeerHandler {
     /// Creates a handler that already knows the removed members. It refuses requests until it is connected.
     pub(crate) fn new(member: Arc<MemberState>) -> Arc<Self> {
         let life_of = Arc::downgrade(&member);
-        Arc::new(Self { source: RwLock::new(Some(HandlerSource { member, membership: None })), life_of })
+        Arc::new(Self {
+            source: RwLock::new(Some(HandlerSource { member, membership: None })),
+            life_of,
+            server: OnceLock::new(),
+        })
     }
 
     /// Begins to handle requests.
@@ -62,18 +70,25 @@ impl PeerHandler {
 
 impl raftlog::RequestHandler for PeerHandler {
     fn answer(&self, _from: u64, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let source = self.source();
+        let (source, server) = (self.source(), self.server.get().cloned().unwrap_or_default());
         async move {
             let Some(HandlerSource { member, membership: Some(membership) }) = source else {
                 return Err(NOT_RUNNING.to_owned());
             };
+            let wanted: ReportRequest = decode(&request).unwrap_or_default();
             let request = PeerRequest::decode(request).map_err(|error| error.to_string())?;
             let request = request.request.ok_or("unknown request: this member may be older")?;
             let response = answer(&member, &membership, request).await;
             let response = response.unwrap_or_else(|failure| Response::Refusal(failure.into()));
-            let disk = matches!(response, Response::MemberStatus(_)).then(|| disk_reports::own(&member));
+            let disk =
+                matches!(response, Response::MemberStatus(_)).then(|| member_reports::own_disk(&member));
             let mut bytes = PeerResponse { response: Some(response) }.encode_to_vec();
             bytes.extend(disk.unwrap_or_default().encode_to_vec());
+            if wanted != ReportRequest::default()
+                && let Some(server) = server.upgrade()
+            {
+                bytes.extend(Box::pin(report(&server, wanted)).await.encode_to_vec());
+            }
             Ok(bytes.into())
         }
         .boxed()
@@ -145,8 +160,22 @@ async fn answer(
     }
 }
 
+async fn report(server: &GrpcServer, wanted: ReportRequest) -> Report {
+    let mut report = Report::default();
+    if wanted.facts {
+        report.facts = member_facts::collect(server).await.encode().into();
+    }
+    if let Some(Ok(request)) = wanted.load.as_ref().map(decode) {
+        report.load = top::measure(server, request, LoadScope::Local)
+            .await
+            .ok()
+            .map(|load| load.encode_to_vec().into());
+    }
+    report
+}
+
 /// What this member tells others about itself.
-pub(super) fn member_status(member: &MemberState) -> MemberStatus {
+fn member_status(member: &MemberState) -> MemberStatus {
     MemberStatus {
         version: versions::own(),
         hashes: member.applied.hashes().records(),

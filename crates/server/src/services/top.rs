@@ -1,15 +1,21 @@
-//! The methods Top and Load of the Store service: the busiest keys, prefixes and clients.
+//! The methods Top, Load and ClusterLoad of the Store service: the busiest keys, prefixes and clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{ClientLoad, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse};
+use api::etcdrs::v1::{
+    ClientLoad, ClusterLoadResponse, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse,
+};
+use api::internal::ReportRequest;
 use bytes::Bytes;
+use futures_util::future::join_all;
+use prost::Message as _;
 
 use super::caller::Caller;
 use super::{GrpcServer, decode, encode};
 use crate::grpc::{Failure, Framed, blocking};
+use crate::maintenance::member_reports;
 use crate::state::access_sampler::{ClientName, Operation, name};
 
 /// The number of entries in a response, unless the request has another limit.
@@ -18,28 +24,94 @@ const ENTRIES: usize = 100;
 const ENTRIES_MAX: usize = 10_000;
 /// With more watchers, those of a prefix are estimated from this many.
 const WATCHERS_MAX: usize = 10_000;
+/// Each member contributes at least this many entries to a sum, so that a key with moderate rates on all is not missed.
+const SUMMED_MIN: i64 = 1000;
+
+/// What a measurement includes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LoadScope {
+    /// Neither refusals nor clients.
+    Keys,
+    All,
+    /// All but the applied writes, which the other members count, too.
+    Local,
+}
 
 pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, false).await?;
+    let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, LoadScope::Keys).await?;
     let entries = entries.into_iter().filter_map(|entry| entry.heat).collect();
     encode::response(&server.member, &TopResponse { header, entries })
 }
 
 pub(super) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    encode::response(&server.member, &measure(server, decode(raw)?, true).await?)
+    encode::response(&server.member, &measure(server, decode(raw)?, LoadScope::All).await?)
 }
 
-/// `with_requests` adds the refused writes and the clients.
-async fn measure(
+pub(super) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+    let request: TopRequest = decode(raw)?;
+    let wider = TopRequest { limit: request.limit.max(SUMMED_MIN), ..request.clone() };
+    let mut wanted = ReportRequest::default();
+    wanted.load = Some(wider.encode_to_vec().into());
+    let mut others = server.member.members.list();
+    others.retain(|member| member.id != server.member.member_id.get());
+    let ask = |id| member_reports::ask_for(&server.node, id, &wanted, member_reports::TIMEOUT);
+    let reports = join_all(others.iter().map(|member| ask(member.id))).await;
+    let mut loads = vec![measure(server, wider, LoadScope::All).await?];
+    let mut response = ClusterLoadResponse::default();
+    for (member, report) in others.iter().zip(reports) {
+        match report.and_then(|(.., report)| decode(&report.load?).ok()) {
+            Some(load) => loads.push(load),
+            None => response.missing_members.push(diagnosis::member_name(member)),
+        }
+    }
+    response.missing_members.sort();
+    response.header = Some(server.member.header_now());
+    (response.entries, response.clients) = sum(&request, loads);
+    encode::response(&server.member, &response)
+}
+
+fn sum(request: &TopRequest, loads: Vec<LoadResponse>) -> (Vec<KeyLoad>, Vec<ClientLoad>) {
+    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
+    for load in loads {
+        for (heat, refused) in load.entries.into_iter().filter_map(|entry| Some((entry.heat?, entry.refused)))
+        {
+            let add = |(sum, all_refused): &mut (Heat, f64)| {
+                sum.reads += heat.reads;
+                sum.writes += heat.writes;
+                sum.bytes += heat.bytes;
+                sum.watchers += heat.watchers;
+                *all_refused += refused;
+            };
+            keys.entry((heat.prefix.clone(), heat.is_key)).and_modify(add).or_insert((heat, refused));
+        }
+        for client in load.clients {
+            let add = |sum: &mut ClientLoad| {
+                sum.reads += client.reads;
+                sum.writes += client.writes;
+                sum.refused += client.refused;
+                sum.bytes += client.bytes;
+            };
+            clients.entry((client.user.clone(), client.address.clone())).and_modify(add).or_insert(client);
+        }
+    }
+    let keys = busiest(request, keys.into_values().collect(), |(heat, refused)| {
+        [heat.reads, heat.writes + refused, heat.bytes, heat.watchers as f64]
+    });
+    let keys = keys.into_iter().map(|(heat, refused)| KeyLoad { heat: Some(heat), refused });
+    (keys.collect(), busiest(request, clients.into_values().collect(), client_rates))
+}
+
+pub(super) async fn measure(
     server: &GrpcServer,
     request: TopRequest,
-    with_requests: bool,
+    scope: LoadScope,
 ) -> Result<LoadResponse, Failure> {
     let (ranges, watchers) = server.member.watches.ranges(WATCHERS_MAX).await;
     let member = Arc::clone(&server.member);
     blocking(server.member.host, move || {
-        let (operations, window) = member.access_sampler.recent();
-        let requests = if with_requests { member.client_sampler.recent().0 } else { Vec::new() };
+        let (mut operations, window) = member.access_sampler.recent();
+        operations.retain(|operation| scope != LoadScope::Local || !operation.is_write);
+        let requests = if scope == LoadScope::Keys { Vec::new() } else { member.client_sampler.recent().0 };
         let mut entries = HeatTable::new(&request);
         for operation in operations.iter().chain(requests.iter().filter(|request| request.is_refused)) {
             entries.add(operation, window.as_secs_f64());
@@ -54,7 +126,7 @@ async fn measure(
 }
 
 /// The busiest of the clients that used the prefix of the request.
-fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
+pub(super) fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
     let mut found: BTreeMap<&ClientName, ClientLoad> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.name.starts_with(&request.prefix)) {
         let (load, rate) = (found.entry(&operation.client).or_default(), operation.times / seconds);
@@ -70,7 +142,11 @@ fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<
         address: client.address.map(|address| address.to_string()).unwrap_or_default(),
         ..load
     });
-    busiest(request, clients.collect(), |load| [load.reads, load.writes + load.refused, load.bytes, 0.0])
+    busiest(request, clients.collect(), client_rates)
+}
+
+fn client_rates(load: &ClientLoad) -> [f64; 4] {
+    [load.reads, load.writes + load.refused, load.bytes, 0.0]
 }
 
 /// Sorts and limits entries as the request asks. `rates` returns the reads, writes, bytes and watchers of an entry.
@@ -84,9 +160,10 @@ fn busiest<T>(request: &TopRequest, mut entries: Vec<T>, rates: impl Fn(&T) -> [
             Order::Bytes => bytes,
             Order::Watchers => watchers,
         };
-        [first, reads + writes, bytes, watchers]
+        // No rate is negative, so its bits have its order.
+        [first, reads + writes, bytes, watchers].map(f64::to_bits)
     };
-    entries.sort_by(|a, b| rank(b).partial_cmp(&rank(a)).expect("rates are numbers"));
+    entries.sort_by_key(|entry| std::cmp::Reverse(rank(entry)));
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     entries.truncate(limit.unwrap_or(ENTRIES).min(ENTRIES_MAX));
     entries
@@ -105,7 +182,7 @@ struct HeatRow {
     heat: Heat,
     /// The number of watchers, of which there may be parts.
     watchers: f64,
-    /// The refused writes per second.
+    /// The refused calls per second.
     refused: f64,
     /// The number of operations in the sample.
     kept: usize,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admission::Admission;
-use crate::config::Settings;
 use crate::config::memory_budget::ProcessLimits;
+use crate::config::{Settings, cgroup};
 use crate::state::MemberState;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -48,28 +48,17 @@ pub(super) async fn follow(settings: Arc<Settings>, member: Arc<MemberState>, ad
 
 fn lowest(read: impl Fn(&Path) -> String) -> Option<ProcessLimits> {
     let number = |path: &Path| read(path).trim().parse::<usize>().ok();
-    let field = |path: &Path, name: &str| {
-        read(path).split_whitespace().skip_while(|word| *word != name).nth(1)?.parse::<usize>().ok()
-    };
+    let field = |path: &Path, name: &str| cgroup::field(&read(path), name);
     let machine = field("/proc/meminfo".as_ref(), "MemTotal:").and_then(|kib| kib.checked_mul(1024));
-    let (mut max, mut high, groups) =
-        (Vec::from_iter(machine), Vec::new(), read("/proc/self/cgroup".as_ref()));
-    for (controllers, group) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/")) {
-        // In a container, the mount itself may be the group.
-        let dirs =
-            |mount: &'static str| Path::new(group).ancestors().map(move |group| Path::new(mount).join(group));
-        if controllers.is_empty() {
-            for dir in dirs("/sys/fs/cgroup") {
-                max.extend(number(&dir.join("memory.max")));
-                high.extend(number(&dir.join("memory.high")));
-            }
-        } else if controllers.split(',').any(|name| name == "memory") {
-            let mut dirs = dirs("/sys/fs/cgroup/memory");
-            max.extend(dirs.clone().filter_map(|dir| number(&dir.join("memory.limit_in_bytes"))));
-            // This includes the parents that a container does not see.
-            max.extend(dirs.find_map(|dir| field(&dir.join("memory.stat"), "hierarchical_memory_limit")));
-        }
+    let (mut max, mut high, groups) = (Vec::from_iter(machine), Vec::new(), read(cgroup::OWN.as_ref()));
+    for dir in cgroup::dirs(&groups, "") {
+        max.extend(number(&dir.join("memory.max")));
+        high.extend(number(&dir.join("memory.high")));
     }
+    let dirs = || cgroup::dirs(&groups, "memory");
+    max.extend(dirs().filter_map(|dir| number(&dir.join("memory.limit_in_bytes"))));
+    // This includes the parents that a container does not see.
+    max.extend(dirs().find_map(|dir| field(&dir.join("memory.stat"), "hierarchical_memory_limit")));
     let max = max.into_iter().min()?;
     Some(ProcessLimits { max, high: high.into_iter().fold(max, usize::min) })
 }

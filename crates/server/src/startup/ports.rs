@@ -16,6 +16,7 @@ pub(super) struct Ports {
     /// The maximum number of connections for each client listener.
     pub(super) connections_max: usize,
     pub(super) memory: MemoryLimit,
+    pub(super) security: Security,
 }
 
 impl Ports {
@@ -44,7 +45,7 @@ impl Ports {
             clients.chain(http.into_iter().map(|listener| (listener, Traffic::Http))).collect();
         let metrics = bind(&config.listen_metrics_urls)?;
         let connections_max = capacity.clients / clients.len().max(1);
-        Ok(Self { peers, clients, metrics, connections_max, memory })
+        Ok(Self { peers, clients, metrics, connections_max, memory, security: security.clone() })
     }
 
     /// Makes a member without TLS and without other members advertise the addresses that it has bound.

@@ -193,7 +193,7 @@ async fn open_log(
 ) -> Result<(RunningMember, Starting)> {
     let config = Arc::new(settings.config.clone());
     let Parts { machine, member, compactor } = parts;
-    let Ports { mut peers, clients, connections_max, memory, .. } = ports;
+    let Ports { mut peers, clients, connections_max, memory, security, .. } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
     let hub = hub(&config, &member);
     let applier = Applier::new(machine, Arc::clone(&member)).warn_above(config.warning_apply_duration);
@@ -293,9 +293,10 @@ async fn open_log(
         membership,
         peer_client,
         memory,
+        security,
+        connections_max,
     };
-    let serving =
-        Serving { clients, in_process: Listener::in_process(accepted), connections_max, stop, alive };
+    let serving = Serving { clients, in_process: Listener::in_process(accepted), stop, alive };
     Ok((server, Starting { joined, founders, initialized, root_password, hub, compactor, serving }))
 }
 

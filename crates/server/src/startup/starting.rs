@@ -28,9 +28,11 @@ use crate::maintenance::space::{Space, limit_log};
 use crate::maintenance::{auto_compaction, v2_compaction};
 use crate::net::Access;
 use crate::net::listener::Listener;
+use crate::net::security::Security;
 use crate::net::serve::{self, MemoryLimit, Traffic};
 use crate::propose::read;
 use crate::services::activity::Activity;
+use crate::services::trends::Trends;
 use crate::services::{self, CertificateLogin, GrpcServer, Limits};
 use crate::spans::Tracer;
 use crate::standby::{SourceDialer, Standby};
@@ -70,13 +72,15 @@ pub(super) struct Joined {
     pub(super) peer_client: PeerClient,
     /// The memory that the connections of all ports hold.
     pub(super) memory: MemoryLimit,
+    pub(super) security: Security,
+    /// The maximum number of connections for each client listener.
+    pub(super) connections_max: usize,
 }
 
 /// The listeners and the state needed to serve clients.
 pub(super) struct Serving {
     pub(super) clients: Vec<(Listener, Traffic)>,
     pub(super) in_process: Listener,
-    pub(super) connections_max: usize,
     /// Becomes true when the member begins to stop.
     pub(super) stop: watch::Receiver<bool>,
     /// Cloned for each call. The channel closes when the last call has ended, so that the shutdown can wait
@@ -95,9 +99,10 @@ impl Starting {
     ) -> Result<()> {
         let Self { joined, founders, initialized, root_password, hub, compactor, serving } = self;
         joined.start_threads(server, hub, compactor)?;
-        let Serving { clients, in_process, connections_max, stop, alive } = serving;
+        let Serving { clients, in_process, stop, alive } = serving;
         server.tracer = Tracer::start(&joined.config.tracing)?;
         let grpc_server = joined.grpc_server(server, source_dialer, stop.clone(), alive);
+        server.peer_handler.server.get_or_init(|| Arc::downgrade(&grpc_server));
         // Serve metrics and health first, because the member may wait long for others.
         for listener in metrics.await.unwrap_or_default() {
             tracing::info!(address = listener.to_string(), "serving metrics");
@@ -118,9 +123,9 @@ impl Starting {
         for (listener, traffic) in clients {
             log_listener(&listener, traffic);
             server.addresses.extend(listener.address()?);
-            joined.serve(server, listener, traffic, &grpc_server, connections_max, &stop);
+            joined.serve(server, listener, traffic, &grpc_server, &stop);
         }
-        joined.serve(server, in_process, Traffic::Grpc, &grpc_server, connections_max, &stop);
+        joined.serve(server, in_process, Traffic::Grpc, &grpc_server, &stop);
         tracing::info!(local_member_id = joined.member.member_id.get(), "now serving peer/client/metrics");
         services::health::log_status(true);
         Ok(())
@@ -260,6 +265,8 @@ impl Joined {
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
+        let trends = Arc::new(Trends::new(Arc::clone(member), node.clone(), Arc::clone(&metrics)));
+        server.tasks.spawn("trends", Arc::clone(&trends).record(self.security.clone()));
         let budget = member.memory.last().budget;
         let admission = Arc::new(
             Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),
@@ -274,6 +281,9 @@ impl Joined {
             config: Arc::clone(config),
             metrics,
             activity,
+            trends,
+            security: self.security.clone(),
+            connections_max: self.connections_max,
             tracer: server.tracer.clone(),
             member: Arc::clone(member),
             node: node.clone(),
@@ -306,13 +316,16 @@ impl Joined {
         listener: Listener,
         traffic: Traffic,
         grpc_server: &Arc<GrpcServer>,
-        connections_max: usize,
         stop: &watch::Receiver<bool>,
     ) {
         let grpc_server = Arc::clone(grpc_server);
         let answer = move |request| crate::http::answer(traffic, Arc::clone(&grpc_server), request);
-        let port =
-            serve::client_port(&self.config, &self.member.memory.last().budget, traffic, connections_max);
+        let port = serve::client_port(
+            &self.config,
+            &self.member.memory.last().budget,
+            traffic,
+            self.connections_max,
+        );
         server.start_listener(port.serve(listener, self.memory.clone(), answer, stop.clone()));
     }
 }

@@ -202,7 +202,8 @@ fn each_refused_method_has_a_line_through_each_way_in() {
 #[test]
 fn administration_has_a_line_through_each_way_in_and_monitoring_has_none() {
     const MONITORING: &str = "Alarm LeaseKeepAlive LeaseTimeToLive LeaseLeases MemberList Status AuthStatus Top Activity Load \
-        ListQuotas ListLimits Builds StandbyStatus StandbyDetails HealthCheck HealthList HealthWatch Reflection ReflectionAlpha";
+        ListQuotas ListLimits Builds StandbyStatus StandbyDetails HealthCheck HealthList HealthWatch Reflection ReflectionAlpha \
+        ClusterLoad CheckCluster";
     const KEYS: &str = "Range RangeStream Put DeleteRange Txn Watch Usage Space Lock Unlock Campaign Proclaim Leader Observe Resign";
     let is_in = |list: &str, method: Method| list.split(' ').any(|name| name == format!("{method:?}"));
     e2e::run_alone(async {

@@ -99,6 +99,8 @@ fn members_serve_the_monitored_metrics() {
             ] {
                 command.arg(format!("--{flag}-urls=http://{host}:{port}"));
             }
+            // Only a member with TLS has the metrics of certificates.
+            command.arg("--auto-tls").arg(format!("--listen-client-http-urls=https://{host}:2382"));
             // The first put exceeds the quota, as the metric of alarms exists only while there is one.
             Running::new(command.args(["--metrics=extensive", "--quota-backend-bytes=1"]))
         });

@@ -230,6 +230,7 @@ pages! {
     backup_commands_work: "docs/backup.md"
     bench_readme_commands_work: "crates/dev/bench/README.md"
     benchmarks_commands_work: "docs/benchmarks.md"
+    check_commands_work: "docs/check.md"
     clustering_commands_work: "docs/clustering.md"
     compatibility_commands_work: "docs/compatibility.md"
     configuration_commands_work: "docs/configuration.md"

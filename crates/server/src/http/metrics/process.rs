@@ -11,9 +11,7 @@ pub(super) fn write(page: &mut Page) {
     let files = serve::file_limit();
     page.gauge("process_max_fds", "Maximum number of open file descriptors.", files);
     page.gauge("os_fd_limit", "The file descriptor limit.", files);
-    if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        // One of them is open for reading this directory.
-        let open = open.count().saturating_sub(1);
+    if let Some(open) = serve::open_files() {
         page.gauge("process_open_fds", "Number of open file descriptors.", open);
         page.gauge("os_fd_used", "The number of used file descriptors.", open);
     }

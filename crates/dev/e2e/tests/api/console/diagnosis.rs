@@ -43,7 +43,8 @@ fn failed_members_and_a_lost_quorum_are_explained() {
 
         drop(third);
         page.sees("Health\ndegraded\nSurvives\nno failure").await;
-        page.sees("Member m2 does not respond.").await;
+        page.sees("m2: unreachable from m0").await;
+        page.sees("Not included: m2.").await;
         page.sees("If one more voting member fails, the cluster stops.").await;
 
         drop(second);
@@ -72,7 +73,7 @@ fn a_full_disk_is_named_beside_its_alarm() {
         let member = start(&["--console", "--disk-reserve-bytes=1000000000000000000"]).await;
         let page = Browser::open_at(member.client_url(), "").await;
         page.sees("NOSPACE").await;
-        page.sees("is nearly full; enlarge it").await;
+        page.sees("default: the disk is too full for puts").await;
         page.has_no_errors().await;
     });
 }

@@ -66,7 +66,7 @@ fn a_member_that_is_behind_or_has_no_vote_does_not_count() {
         // The follower still reaches the member that gets no entries.
         cluster.network().set_between(leader, third, Weather::BLOCKED);
         cluster[leader].put("key", "value").await;
-        page.sees(&format!("Member {} is more than 3 s behind.", cluster[third].name())).await;
+        page.sees(&format!("{}: is more than 3 s behind", cluster[third].name())).await;
         page.sees("Health\ndegraded\nSurvives\nno failure").await;
         page.sees("follower, behind").await;
         cluster.network().heal();
@@ -76,11 +76,13 @@ fn a_member_that_is_behind_or_has_no_vote_does_not_count() {
             MemberAddRequest { peer_ur_ls: vec![cluster[new].peer_url().to_owned()], is_learner: false };
         eventually("a new member", async || cluster[leader].cluster().member_add(request.clone()).await.ok())
             .await;
-        page.sees("has not started. This member reaches 3 of 3 voting members; a quorum needs 2.").await;
+        page.sees("has not started").await;
+        page.sees("This member reaches 3 of 3 voting members; a quorum needs 2.").await;
         cluster.network().set_between(leader, new, Weather::BLOCKED);
         cluster.finds(new, &[follower, third, leader, new]);
         cluster.begin(new).await;
-        page.sees("has no vote yet; it gets one when it has caught up. This member reaches 3 of 3").await;
+        page.sees("has no vote yet").await;
+        page.sees("This member reaches 3 of 3").await;
         page.sees("Health\ndegraded\nSurvives\n1 failure").await;
 
         cluster.network().heal();

@@ -1,0 +1,192 @@
+//! `check cluster`: what is slow, running out or unsafe. The crate [`diagnosis`] has the rules.
+
+use std::time::Duration;
+
+use api::etcdrs::v1::finding::Severity;
+use api::etcdrs::v1::{CheckClusterResponse, Finding};
+use api::status;
+use client::{Code, Error};
+use diagnosis::Certificate;
+use tls::Validity;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::probe;
+use crate::command::du::is_json;
+use crate::command::{Command, Invocation};
+use crate::failure::{Failure, Outcome};
+use crate::global::Globals;
+use crate::go::printable_lines;
+use crate::output::{out, out_line};
+
+/// A member responds within five seconds, whatever its peers do.
+const CALL_TIMEOUT: Duration = Duration::from_millis(6500);
+const TIMEOUT: Duration = Duration::from_millis(9500);
+/// The usual two seconds are too short for a login on slow disks.
+const DIAL_TIMEOUT: &str = "5s";
+const METRICS_DELAY: Duration = Duration::from_secs(2);
+const COLUMNS: usize = 80;
+/// The width of the column with the severity.
+const INDENT: usize = 11;
+
+pub(super) static COMMAND: Command =
+    Command::new("cluster", "", "Reports what is slow, running out or unsafe", run!(run)).long(
+        "Reports what is slow, running out or unsafe on any member, worst first. It\n\
+         changes no data, needs only one endpoint, and takes less than 10 seconds.\n\
+         It also works against etcd, from the status and metrics of its members.\n\
+         \n\
+         The exit status is 1 with a warning or critical finding, and 2 if no endpoint\n\
+         can be used. Advice and unchecked items do not fail the command.",
+    );
+
+async fn run(invocation: Invocation) -> Outcome {
+    if !invocation.args().is_empty() {
+        return Err(Failure::bad_args(
+            "check cluster accepts no arguments; give the address with --endpoints",
+        ));
+    }
+    let (mut session, _) = invocation.session()?;
+    session.globals.set_default("dial-timeout", DIAL_TIMEOUT);
+    let is_json = is_json(&session, "check cluster")?;
+    let mut report = Box::pin(examine(&session.globals)).await?;
+    if let (_, Some(own)) = session.globals.plain_http("")? {
+        let own = Validity::of_files(own.cert_file.as_deref(), own.trusted_ca_file.as_deref());
+        let own = Certificate::list(own, "this client's --cert", "this client's --cacert");
+        diagnosis::add_own_certificates(&mut report, own, probe::now());
+    }
+    if is_json {
+        out_line(diagnosis::json(&report).to_string())?;
+    } else {
+        out(text(&report))?;
+    }
+    if report.findings.iter().any(diagnosis::is_problem) { Err(Failure::silent(1)) } else { Ok(()) }
+}
+
+/// A login is a write, so it may hang just when the diagnosis is needed. The metrics need none, and are read meanwhile.
+async fn examine(globals: &Globals) -> Outcome<CheckClusterResponse> {
+    let (logs_in, endpoints) = (globals.credentials()?.is_some(), globals.endpoints().await?.join(","));
+    let deadline = Instant::now() + TIMEOUT.max(globals.command_timeout());
+    let late = Failure::bad_connection(Error::DeadlineExceeded);
+    let asking = async {
+        let asked = timeout_at(deadline, Box::pin(ask(globals))).await.unwrap_or_else(|_| Err(late.clone()));
+        let is_late = |text: &String| {
+            Some(text) == late.message.as_ref()
+                || [status::TIMEOUT, status::NO_LEADER].iter().any(|known| text.contains(known.text()))
+        };
+        // An error ends the wait for the metrics.
+        if asked.as_ref().is_err_and(|failure| failure.message.as_ref().is_some_and(is_late)) {
+            Ok(())
+        } else {
+            Err(asked)
+        }
+    };
+    let scraping = async {
+        sleep(METRICS_DELAY).await;
+        Ok(if logs_in { Box::pin(probe::endpoints(globals)).await } else { None })
+    };
+    let outcome = match tokio::try_join!(asking, scraping) {
+        Err(asked) => asked,
+        Ok(((), Some(cluster))) => Ok(diagnosis::diagnose(&cluster)),
+        Ok(((), None)) => Err(Failure::bad_connection(format!("no response from {endpoints}"))
+            .with_hint("Give another member as --endpoints.")),
+    };
+    if outcome.is_err() {
+        timeout_at(deadline, globals.log_trouble()).await.unwrap_or(());
+    }
+    outcome
+}
+
+async fn ask(globals: &Globals) -> Outcome<CheckClusterResponse> {
+    let client = globals.connect().await?;
+    let failed = |error: Error| match Failure::bad_connection(&error) {
+        failure if error.is(status::USER_EMPTY) => {
+            failure.with_hint("The cluster has authentication. Give --user.")
+        }
+        failure if error.is(status::NOT_SUPPORTED_FOR_LEARNER) => {
+            failure.with_hint("Give a voter as --endpoints.")
+        }
+        failure => failure,
+    };
+    let checked = timeout(globals.explicit_timeout().unwrap_or(CALL_TIMEOUT), client.check_cluster()).await;
+    match checked.unwrap_or(Err(Error::DeadlineExceeded)) {
+        Err(error) if error.code() == Some(Code::Unimplemented) => {
+            let list = client.members_serializable().await.map_err(failed)?;
+            Ok(diagnosis::diagnose(&probe::members(globals, &client, list).await?))
+        }
+        checked => checked.map_err(failed),
+    }
+}
+
+fn text(report: &CheckClusterResponse) -> String {
+    let subject = |checks: &str, Finding { members, text, .. }: &Finding| match &members[..] {
+        [] => format!("[{checks}] {text}"),
+        _ => format!("[{checks}] {}: {text}", members.join(", ")),
+    };
+    let (mut text, mut unchecked) = (String::new(), Vec::<(String, &Finding)>::new());
+    for finding in &report.findings {
+        let has_same_cause = |(_, first): &&mut (_, &Finding)| {
+            (&first.members, &first.text) == (&finding.members, &finding.text)
+        };
+        if finding.severity() != Severity::Unchecked {
+            // This line is not wrapped, so that grep shows all of it.
+            let line = printable_lines(subject(&finding.check, finding).as_bytes()).replace('\n', "\\n");
+            text += &format!(
+                "{:INDENT$}{line}\n{}",
+                finding.severity().as_str_name(),
+                wrapped("", &finding.action)
+            );
+        } else if let Some((checks, _)) = unchecked.iter_mut().find(has_same_cause) {
+            *checks += &format!(", {}", finding.check);
+        } else {
+            unchecked.push((finding.check.clone(), finding));
+        }
+    }
+    for (checks, finding) in &unchecked {
+        text += &wrapped("UNCHECKED", &subject(checks, finding));
+    }
+    if !report.passed.is_empty() {
+        text += &wrapped("PASSED", &report.passed.join(", "));
+    }
+    text + &match report.findings.iter().filter(|finding| diagnosis::is_problem(finding)).count() {
+        0 if unchecked.is_empty() => "No problems found.\n".to_owned(),
+        0 => "No problems found in what could be checked.\n".to_owned(),
+        1 => "1 problem found.\n".to_owned(),
+        problems => format!("{problems} problems found.\n"),
+    }
+}
+
+fn wrapped(label: &str, text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in printable_lines(text.as_bytes()).split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < COLUMNS => *line += &format!(" {word}"),
+            Some(_) => lines.push(format!("{:INDENT$}{word}", "")),
+            None => lines.push(format!("{label:INDENT$}{word}")),
+        }
+    }
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_and_checks_with_one_obstacle_share_a_line() {
+        let mut report = CheckClusterResponse::default();
+        for (severity, check) in
+            [(Severity::Warning, "lag"), (Severity::Unchecked, "cpu"), (Severity::Unchecked, "disk")]
+        {
+            let mut finding = Finding::default();
+            (finding.severity, finding.check) = (severity.into(), check.into());
+            (finding.members, finding.text, finding.action) =
+                (vec!["a\x1b\nb".into()], "text".into(), "Act.".into());
+            report.findings.push(finding);
+        }
+        let expected = r"WARNING    [lag] a\x1b\nb: text
+           Act.
+UNCHECKED  [cpu, disk] a\x1b b: text
+1 problem found.
+";
+        assert_eq!(text(&report), expected);
+    }
+}

@@ -1,0 +1,27 @@
+//! Decides what is slow, running out or unsafe in a cluster. This crate is internal, and has no stable API.
+//!
+//! The rules are pure functions from facts to findings, and the facts have two sources. A member collects them from its
+//! peers, for the console and for `etcd-rs-ctl check cluster`. For an etcd or an older etcd-rs, that command derives
+//! them from two scrapes of `/metrics`. A check whose facts are missing is reported as unchecked.
+
+mod facts;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
+mod report;
+mod rules;
+mod scrape;
+#[cfg(test)]
+mod tests;
+mod units;
+
+#[doc(hidden)]
+pub use facts::{
+    CATCH_UP, Certificate, Check, ClientRate, ClusterFacts, DiskSpace, ELECTIONS_WINDOW, Fsyncs, HEARTBEAT,
+    History, Latency, Listeners, MEMORY_LIMIT, MemberFacts, Presence, STALL_SECONDS, Share, SurveyedMember,
+    member_name,
+};
+#[doc(hidden)]
+pub use report::{add_own_certificates, diagnose, is_problem, json, problems};
+#[doc(hidden)]
+pub use scrape::Scrape;

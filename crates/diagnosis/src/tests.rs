@@ -1,0 +1,148 @@
+//! Each rule with its fault, and with the harmless situations that look like it.
+
+use serde_json::Value;
+
+use crate::rules::RULES;
+use crate::{ClusterFacts, MemberFacts, Presence, Scrape, SurveyedMember, diagnose};
+
+/// The members a, b and c. `changes` has words `PATH=JSON`, which replace facts of b, or with a `*` those of all.
+fn cluster(changes: &str) -> ClusterFacts {
+    let member = |(id, name): (u64, &str)| {
+        // Released members send these names.
+        let mut facts: Value = serde_json::from_str(include_str!("healthy.json")).unwrap();
+        for change in changes.split_whitespace().filter(|change| name == "b" || change.starts_with('*')) {
+            let (path, value) = change.trim_start_matches('*').split_once('=').unwrap();
+            *facts.pointer_mut(&format!("/{}", path.replace('+', " "))).unwrap() = value.parse().unwrap();
+        }
+        SurveyedMember {
+            id,
+            name: name.to_owned(),
+            has_started: true,
+            is_voter: true,
+            version: Some("1".to_owned()),
+            lag: Some(0.0),
+            facts: serde_json::from_value(facts).unwrap(),
+            ..SurveyedMember::default()
+        }
+    };
+    let members = [(1, "a"), (2, "b"), (3, "c")].map(member).into();
+    ClusterFacts {
+        members,
+        is_partial: false,
+        read: Some(Ok(())),
+        alarms: Some(Vec::new()),
+        has_auth: Some(false),
+    }
+}
+
+fn findings(cluster: &ClusterFacts) -> String {
+    let findings = diagnose(cluster).findings;
+    let lines =
+        findings.iter().map(|one| format!("{:?} {} {}", one.severity(), one.check, one.members.concat()));
+    lines.collect::<Vec<_>>().join("; ")
+}
+
+const CASES: &str = r#"
+    leader=0 -> Critical reachability b
+    links/3=false -> Warning reachability b
+    *is_stuck=true -> Critical quorum
+    fsyncs/latency/seconds=350 -> Warning fsync b
+    fsyncs/latency/seconds=30 ->
+    fsyncs/latency={"count":1,"seconds":0.08} -> Unchecked fsync b
+    fsyncs/latency={"count":0,"seconds":0} -> Unchecked fsync b
+    fsyncs/stalls=1 -> Warning fsync b
+    fsyncs/current_seconds=9 -> Critical fsync b
+    throttling={"used":30,"limit":50} -> Warning cpu b
+    throttling={"used":2,"limit":4} ->
+    *round_trips/2=0.2 round_trips/1=0.2 round_trips/3=0.2 -> Warning round-trip b
+    *round_trips/2=0.2 round_trips/1=0.2 -> Warning round-trip a; Warning round-trip b
+    *round_trips/2=0.2 round_trips/1=0.2 *limits/--heartbeat-interval=250 ->
+    round_trips/1=0.4 ->
+    *elections=4 -> Warning elections abc
+    *elections=3 ->
+    clients/0/calls=5000 -> Advice clients b
+    clients/0/bytes=8e6 writes/seconds=450 -> Warning clients b; Warning writes b
+    *clients/0/calls=500 clients/0/calls=1000 clients/0/name="other" ->
+    writes={"count":1,"seconds":2} ->
+    slow_watchers=1 -> Warning watchers b
+    disk/missing=1 memory/used=99 -> Critical memory b; Warning disk b
+    disk/snapshot_missing=1 -> Critical disk b
+    quota/used=80 *history/is_automatic=true -> Warning quota b
+    quota/used=80 quota/limit=0 ->
+    fullest_prefix=0.9 -> Warning quota b
+    files/used=80 memory/used=59 -> Warning descriptors b
+    *quota/used=60 -> Warning compaction abc
+    *quota/used=60 *history/keys=499 ->
+    *history/revision=1e6 -> Advice compaction abc
+    *history/revision=1e6 *history/compact_revision=5 -> Advice compaction abc
+    *history/revision=1e6 *history/compact_revision=5 *history/compacted_at=999999700 ->
+    certificates/0/not_after=1002500000 ->
+    certificates/0/not_after=1001000000 -> Warning certificates b
+    certificates/0/not_after=999999999 -> Critical certificates b
+    certificates/0/not_after=999999999 certificates/0/is_spare=true -> Advice certificates b
+    certificates/0/not_before=999999000 certificates/0/not_after=1000085400 uptime_seconds=9 -> Critical certificates b
+    certificates/0/not_before=999999000 certificates/0/not_after=1000085400 -> Advice certificates b
+    certificates/0/not_before=999999000 certificates/0/not_after=1000002600 uptime_seconds=9 -> Advice certificates b
+    certificates/0/not_before=999996500 certificates/0/not_after=1000000100 -> Critical certificates b
+    listeners/client_urls=["http://0.0.0.0:1"] listeners/verifies_clients=true -> Advice auth b; Advice tls b
+    listeners/client_urls=["http://localhost:1","unix://a:1","https://a:1"] listeners/verifies_clients=true ->
+    listeners/verifies_peers=false -> Advice auth b
+    listeners/verifies_peers=null -> Unchecked auth b
+    limits/the+memory+limit=500 -> Advice limits b
+    limits/the+memory+limit=990 ->"#;
+
+#[test]
+fn a_fault_names_its_member_and_its_look_alike_passes() {
+    assert_eq!(diagnose(&cluster("")).passed.len(), RULES.len());
+    for (changes, expected) in CASES.lines().filter_map(|line| line.split_once("->")) {
+        assert_eq!(findings(&cluster(changes)).trim(), expected.trim(), "{changes}");
+    }
+}
+
+#[test]
+fn no_check_passes_for_a_member_without_facts() {
+    let mut cluster = cluster("*round_trips={}");
+    let member = &mut cluster.members[1];
+    (member.facts, member.lag, member.version) = (MemberFacts::default(), None, None);
+    assert_eq!(diagnose(&cluster).passed, ["quorum", "alarms", "voters"]);
+    cluster.is_partial = true;
+    assert!(diagnose(&cluster).passed.is_empty());
+}
+
+#[test]
+fn the_quorum_is_lost_only_if_reads_fail() {
+    let mut cluster = cluster("");
+    for member in &mut cluster.members[1..] {
+        member.presence = Presence::Unreachable("does not respond".to_owned());
+    }
+    assert!(findings(&cluster).starts_with("Critical reachability bc"));
+    cluster.read = Some(Err("timeout".to_owned()));
+    assert!(findings(&cluster).starts_with("Critical quorum"));
+}
+
+#[test]
+fn the_member_with_the_rarer_version_is_named() {
+    let mut cluster = cluster("");
+    cluster.members[2].version = Some("2".to_owned());
+    assert_eq!(findings(&cluster), "Advice versions c");
+}
+
+#[test]
+fn totals_since_the_start_are_not_taken_for_recent_values() {
+    let page = |count, seconds| {
+        let name = "etcd_disk_wal_fsync_duration_seconds";
+        Scrape::parse(&format!(
+            "{name}_bucket{{le=\"1.024\"}} {count}\n{name}_count {count}\n{name}_sum {seconds}\n\
+             process_start_time_seconds 9e+08\netcd_server_leader_changes_seen_total 50\n"
+        ))
+    };
+    for (before, after, is_slow) in
+        [(page(9000, 9), page(9010, 13), true), (page(10, 9), page(1010, 10), false)]
+    {
+        let mut cluster = cluster("");
+        after.describe(&before, &mut cluster.members[1]);
+        let found = findings(&cluster);
+        assert_eq!(found.contains("Warning"), is_slow, "{found}");
+        assert!(found.contains("Unchecked elections b"), "{found}");
+    }
+}

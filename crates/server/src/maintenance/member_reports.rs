@@ -1,0 +1,50 @@
+//! What members tell each other about their disks, their health and their load.
+
+use std::time::Duration;
+
+use api::internal::peer_request::Request;
+use api::internal::peer_response::Response;
+use api::internal::{
+    DiskStatus, MemberStatus, MemberStatusRequest, PeerRequest, PeerResponse, Report, ReportRequest,
+};
+use bytes::Bytes;
+use prost::Message as _;
+use raftlog::Node;
+
+use crate::state::MemberState;
+
+/// How long an operator's call waits for the report of a member.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The status of this member's disk.
+pub(crate) fn own_disk(member: &MemberState) -> DiskStatus {
+    let (check, mut status) = (member.disk.last(), DiskStatus::default());
+    status.missing_bytes = check.decision.missing;
+    status.snapshot_missing_bytes = check.facts.snapshot_missing;
+    status
+}
+
+/// The status of a member and of its disk; `None` if the member does not respond.
+pub(crate) async fn ask(node: &Node, id: u64, timeout: Duration) -> Option<(MemberStatus, DiskStatus)> {
+    ask_for(node, id, &ReportRequest::default(), timeout).await.map(|(status, disk, _)| (status, disk))
+}
+
+/// Like [`ask`], with a report. It is empty if the member is older, or has only begun to start.
+pub(crate) async fn ask_for(
+    node: &Node,
+    id: u64,
+    wanted: &ReportRequest,
+    timeout: Duration,
+) -> Option<(MemberStatus, DiskStatus, Report)> {
+    let request = PeerRequest { request: Some(Request::MemberStatus(MemberStatusRequest {})) };
+    let request = [request.encode_to_vec(), wanted.encode_to_vec()].concat();
+    decode(node.call(id, request.into(), timeout).await.ok()?)
+}
+
+/// Reads all messages from one response. A released member lacks no space, unless it says that space is scarce.
+fn decode(response: Bytes) -> Option<(MemberStatus, DiskStatus, Report)> {
+    let Response::MemberStatus(status) = PeerResponse::decode(response.clone()).ok()?.response? else {
+        return None;
+    };
+    Some((status, DiskStatus::decode(response.clone()).ok()?, Report::decode(response).ok()?))
+}

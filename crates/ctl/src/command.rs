@@ -26,8 +26,11 @@ pub(crate) mod fuzzing;
 mod get;
 pub(crate) mod help;
 mod history;
+mod key_files;
+mod key_scan;
 mod lease;
 mod lock;
+mod ls;
 mod make_mirror;
 mod member;
 mod move_leader;
@@ -97,7 +100,10 @@ static VERSION: Flag = Flag::bool("version", "show the version");
 
 /// The commands that etcdctl does not have. Their names must be complete, so that abbreviations such as `h` and
 /// `u` still mean commands of etcdctl.
-const ADDED: [&str; 8] = ["backup", "du", "history", "quota", "restore", "standby", "top", "undelete"];
+const ADDED: [&str; 12] = [
+    "backup", "cluster", "du", "export", "history", "import", "ls", "quota", "restore", "standby", "top",
+    "undelete",
+];
 
 /// The root command of etcdctl.
 pub(crate) static ROOT: Command = Command::new(
@@ -117,11 +123,14 @@ pub(crate) static ROOT: Command = Command::new(
         &du::COMMAND,
         &elect::COMMAND,
         &endpoint::COMMAND,
+        &key_files::EXPORT,
         &get::COMMAND,
         &help::COMMAND,
         &history::COMMAND,
+        &key_files::IMPORT,
         &lease::COMMAND,
         &lock::COMMAND,
+        &ls::COMMAND,
         &make_mirror::COMMAND,
         &member::COMMAND,
         &move_leader::COMMAND,

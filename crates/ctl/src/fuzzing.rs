@@ -1,6 +1,6 @@
 //! Fuzz targets for the parsers of user input. They panic if an invariant is violated.
 
-pub use crate::command::fuzzing::{flags, line};
+pub use crate::command::fuzzing::{flags, import, line};
 use crate::{go, kubernetes};
 
 /// Parses and formats Go's strings, numbers and durations.
@@ -39,6 +39,7 @@ mod tests {
         smoke::run("ctl_go", go);
         smoke::run("ctl_line", line);
         smoke::run("ctl_flags", flags);
+        smoke::run("ctl_import", import);
         smoke::run("ctl_kubernetes", kubernetes);
     }
 }

@@ -1,5 +1,6 @@
-//! Fuzz targets for command lines, for the lines of transactions and for those of interactive watches.
+//! Fuzz targets for command lines, the lines of transactions and interactive watches, and the input of `import`.
 
+use super::key_files::{FileEntry, json};
 use super::{Flag, ROOT, del, find, first_word, flags_of, get, put, tokens, txn, watch};
 use crate::flags;
 
@@ -34,4 +35,17 @@ pub fn flags(bytes: &[u8]) {
         assert!(parsed.positionals.len() <= rest.len());
         assert!(parsed.before_dashes.is_none_or(|before| before <= parsed.positionals.len()));
     }
+}
+
+/// Parses the input of `import`, and exports the same bytes as a key and a value, which must come back.
+pub fn import(bytes: &[u8]) {
+    drop(json::read(bytes, &mut |_| Ok(())));
+    let (exported, mut found) =
+        (json::start(bytes, 1) + &json::line(bytes, bytes, true) + json::END, Vec::new());
+    let mut add = |entry| {
+        found.push(entry);
+        Ok(())
+    };
+    json::read(exported.as_bytes(), &mut add).expect("an export is valid");
+    assert_eq!(found, [FileEntry { key: bytes.to_vec(), value: Some(bytes.to_vec()) }]);
 }

@@ -22,7 +22,21 @@ pub(crate) static COMMAND: Command = Command::new(
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Key-value commands",
-        &["compaction", "del", "get", "history", "lease", "put", "restore", "txn", "undelete", "watch"],
+        &[
+            "compaction",
+            "del",
+            "export",
+            "get",
+            "history",
+            "import",
+            "lease",
+            "ls",
+            "put",
+            "restore",
+            "txn",
+            "undelete",
+            "watch",
+        ],
     ),
     (
         "Cluster maintenance commands",

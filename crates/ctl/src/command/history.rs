@@ -1,6 +1,6 @@
 //! `history`: every revision of a key that the cluster still has.
 
-mod diff;
+pub(super) mod diff;
 mod read;
 mod replay;
 

@@ -11,7 +11,7 @@ use crate::kubernetes;
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// The changed lines with three lines around them. Values that are not text are only compared.
-pub(super) fn lines(before: &[u8], now: &[u8]) -> String {
+pub(crate) fn lines(before: &[u8], now: &[u8]) -> String {
     if before == now {
         return "(same value)\n".to_owned();
     }

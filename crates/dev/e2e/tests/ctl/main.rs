@@ -8,6 +8,7 @@ mod backup;
 mod get;
 mod golden;
 mod history;
+mod key_files;
 mod locks;
 mod members;
 mod mirror;

@@ -240,6 +240,7 @@ pages! {
     deployment_commands_work: "docs/deployment.md"
     disaster_commands_work: "docs/disaster.md"
     embedding_commands_work: "docs/embedding.md"
+    export_commands_work: "docs/export.md"
     extensions_commands_work: "docs/extensions.md"
     formats_commands_work: "docs/formats.md"
     glossary_commands_work: "docs/glossary.md"

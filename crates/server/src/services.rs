@@ -103,6 +103,8 @@ pub(crate) struct GrpcServer {
     /// What this member did in the last hour.
     pub(crate) activity: Arc<Activity>,
     pub(crate) trends: Arc<trends::Trends>,
+    /// Any user may start a survey, which takes work on all members. So only a few run at once.
+    pub(crate) surveys: tokio::sync::Semaphore,
     pub(crate) security: Security,
     /// The maximum number of connections for each client listener.
     pub(crate) connections_max: usize,

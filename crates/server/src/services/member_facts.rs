@@ -1,5 +1,6 @@
 //! Collects what the [diagnosis] needs to know about this member.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ::state::prefix_quotas;
@@ -15,7 +16,9 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (disk, memory) = (member.disk.last(), member.memory.last());
     let peers = server.node.metrics().peers;
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
-    let open_files = member.host.blocking(serve::open_files).await.ok().flatten();
+    let shared = Arc::clone(member);
+    let counting = member.host.blocking(move || (serve::open_files(), Some(clients(&shared))));
+    let (open_files, clients) = counting.await.unwrap_or_default();
     let quota = member.quota.limit().unwrap_or(0) as f64;
     let limits = [
         ("--quota-backend-bytes", quota),
@@ -29,7 +32,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
         leader: Some(server.node.status().leader.unwrap_or(0)),
         is_stuck: server.node.is_stuck(),
         links: peers.iter().map(|(id, peer)| (*id, peer.is_active)).collect(),
-        clients: Some(clients(member)),
+        clients,
         quota: Some(Share { used: member.reader.live_bytes() as f64, limit: quota }),
         fullest_prefix: fullest_prefix(member),
         disk: (config.disk_reserve_bytes > 0).then(|| DiskSpace {

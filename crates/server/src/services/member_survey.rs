@@ -64,6 +64,7 @@ async fn survey(
     server: &GrpcServer,
     caller: &Caller,
 ) -> (CheckClusterResponse, Vec<(Member, Option<SurveyResponse>)>) {
+    let _turn = server.surveys.acquire().await;
     let (responses, read) = join(ask_all(server), timeout(CATCH_UP, server.read(ReadScope::Keys))).await;
     let is_root = server.root(caller).await.is_ok();
     let members =

@@ -44,6 +44,8 @@ use crate::watch_hub::{SharedLines, Watches};
 const PAGE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often waiting requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
+/// Enough for several open consoles while each survey waits for a dead member.
+const SURVEYS_MAX: usize = 8;
 /// How many bytes a request may have on the wire beyond the limit, as in etcd: the limit applies to the
 /// replicated request.
 const RECEIVE_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -282,6 +284,7 @@ impl Joined {
             metrics,
             activity,
             trends,
+            surveys: tokio::sync::Semaphore::new(SURVEYS_MAX),
             security: self.security.clone(),
             connections_max: self.connections_max,
             tracer: server.tracer.clone(),

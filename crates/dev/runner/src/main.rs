@@ -88,13 +88,14 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
         }
         let (mut verdicts, mut summary) = (Vec::new(), String::new());
         for (test, took, outcome) in results {
-            let (verdict, word, output) = match outcome {
+            let cpu = outcome.as_ref().map_or(Duration::ZERO, |success| success.cpu).as_secs_f64();
+            let (verdict, word, output) = match outcome.map(|success| success.output) {
                 Ok(output) if output.contains(NOT_COMPARED) => (Verdict::Skipped, "SKIPPED", output),
                 Ok(_) => (Verdict::Passed, "ok", String::new()),
                 Err(_) if is_interrupted.load(Ordering::Relaxed) => continue,
                 Err(error) => (Verdict::Failed, "FAILED", format!("{error:#}\n")),
             };
-            let line = format!("{word:7} {:6.1} s  {}\n", took.as_secs_f64(), test.id);
+            let line = format!("{word:7} {:6.1} s {cpu:6.2} s CPU  {}\n", took.as_secs_f64(), test.id);
             print!("{line}{output}");
             if verdict != Verdict::Passed {
                 summary += &line;

@@ -34,13 +34,13 @@ tests:
     eval_time: 5m
     exp_alerts:
     - exp_labels: {severity: warning, job: etcd, instance: c}
-      exp_annotations: {summary: c does not answer.}
+      exp_annotations: {summary: c is unreachable.}
   - {alertname: EtcdQuorumLost, eval_time: 10m}
   - alertname: EtcdQuorumLost
     eval_time: 20m
     exp_alerts:
     - exp_labels: {severity: critical, job: etcd}
-      exp_annotations: {summary: "etcd has no majority: members that answer: 1."}
+      exp_annotations: {summary: "etcd has no quorum. Reachable members: 1."}
   - alertname: EtcdNoLeader
     eval_time: 20m
     exp_alerts:

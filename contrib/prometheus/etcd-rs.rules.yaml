@@ -34,13 +34,13 @@ groups:
     for: 3m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} does not answer."
+      summary: "{{ $labels.instance }} is unreachable."
   - alert: EtcdQuorumLost
     expr: sum by (job) (up{job=~".*etcd.*", job!~".*(observer|backup)s?"}) <= count by (job) (up{job=~".*etcd.*"}) / 2
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.job }} has no majority: members that answer: {{ $value }}."
+      summary: "{{ $labels.job }} has no quorum. Reachable members: {{ $value }}."
   - alert: EtcdNoLeader
     expr: etcd_server_has_leader == 0
     for: 1m
@@ -52,7 +52,7 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader in 15 minutes."
+      summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes."
       description: Look for slow disks, slow peers and members without enough CPU time.
   - alert: EtcdPeerSlow
     expr: instance:etcd_network_peer_round_trip_time_seconds:p99 > 0.15
@@ -132,7 +132,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync the log."
+      summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to fsync the log."
   - alert: EtcdCommitSlow
     expr: instance:etcd_disk_backend_commit_duration_seconds:p99 > 0.25
     for: 10m
@@ -144,7 +144,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "The keys of {{ $labels.instance }} take {{ $value | humanizePercentage }} of the memory that they may."
+      summary: "The keys of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their memory budget."
       description: Raise the memory limit of the member; see docs/limits.md.
   - alert: EtcdMemoryFull
     expr: increase(etcd_rs_memory_refusals_total[10m]) > 0
@@ -165,7 +165,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "The disk of {{ $labels.instance }} should have {{ $value | humanize1024 }}B more free space."
-      description: A snapshot or a rewrite of the data may not fit. Enlarge the disk or free space on it; see docs/space.md.
+      description: A snapshot or a RocksDB compaction may not fit. Enlarge the disk or free space on it; see docs/space.md.
   - alert: EtcdDiskFull
     expr: etcd_rs_disk_full > 0 or etcd_rs_snapshot_missing_bytes > 0
     for: 1m

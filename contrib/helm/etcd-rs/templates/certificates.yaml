@@ -30,7 +30,7 @@
 {{- $_ := set $secrets $role (dict "ca.crt" (b64enc (first $pair).Cert) "tls.crt" (b64enc (last $pair).Cert) "tls.key" (b64enc (last $pair).Key)) }}
 {{- end }}
 {{- else if ne (len $secrets) 3 }}
-{{- fail (printf "of the secrets %s-peer, %s-server and %s-client only some exist, and a new authority would lock out members or clients: put the others back, or set tls.peerSecret, tls.serverSecret and tls.clientSecret" $name $name $name) }}
+{{- fail (printf "of the secrets %s-peer, %s-server and %s-client only some exist, and a new CA would lock out members or clients: put the others back, or set tls.peerSecret, tls.serverSecret and tls.clientSecret" $name $name $name) }}
 {{- else }}
 {{- /* In a release of the first chart, the certificate for clients is that of root. */}}
 {{- $_ := set $secrets "root" ((lookup "v1" "Secret" .Release.Namespace (print $name "-root")).data | default $secrets.client) }}

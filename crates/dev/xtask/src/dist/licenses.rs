@@ -85,7 +85,7 @@ pub(super) fn of_program(root: &Path, arch: &str) -> Result<String, String> {
     }
 
     let mut all =
-        "The program etcd-rs contains the following code of others, each with its licences.\n".to_owned();
+        "The binary etcd-rs contains the following code of others, each with its licences.\n".to_owned();
     let rule = "=".repeat(79);
     for (text, codes) in notices.0 {
         all += &format!("\n{rule}\n{}\n{rule}\n\n{text}\n", codes.join("\n"));

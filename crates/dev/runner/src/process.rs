@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
-const POLL: Duration = Duration::from_millis(5);
+/// A long test is polled less often, because each wakeup takes CPU time from the tests.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// A process that has succeeded.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ pub(crate) fn run(mut command: Command, deadline: Duration, is_interrupted: &Ato
         if has_ended || began.elapsed() >= deadline || is_interrupted.load(Ordering::Relaxed) {
             break has_ended;
         }
-        thread::sleep(POLL);
+        thread::sleep((began.elapsed() / 50).clamp(POLL_MIN, POLL_MAX));
     };
     let cpu = cpu_time(child.id()).unwrap_or_default();
     // This fails if no process of the group is left.

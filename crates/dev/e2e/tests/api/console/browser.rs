@@ -50,7 +50,7 @@ pub(super) struct Browser {
     session: String,
     url: String,
     /// Its drop removes the directory.
-    profile: TempDir,
+    _profile: TempDir,
 }
 
 /// Finds a program: `variable` names it, or it has one of these names in `PATH`.
@@ -82,6 +82,8 @@ impl Browser {
         let port = free_port();
         let driver = Command::new(program("CHROMEDRIVER", &["chromedriver"]))
             .envs(home.map(|home| ("HOME", home)))
+            // The driver creates the browser's profile here.
+            .env("TMPDIR", profile.path())
             .arg(format!("--port={port}"))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -89,7 +91,7 @@ impl Browser {
             .unwrap();
         let url = format!("{client_url}/console/");
         let address = format!("127.0.0.1:{port}");
-        let mut browser = Self { driver, address, session: String::new(), url, profile };
+        let mut browser = Self { driver, address, session: String::new(), url, _profile: profile };
         eventually("a driver that answers", async || {
             TcpStream::connect(&browser.address).await.ok()?;
             browser.send("GET", "/status", &json!({})).await.ok()
@@ -97,12 +99,13 @@ impl Browser {
         .await;
 
         let mut flags: Vec<String> = FLAGS.iter().map(|&flag| flag.to_owned()).collect();
-        flags.push(format!("--user-data-dir={}", browser.profile.path().display()));
         if rustix::process::geteuid().is_root() {
             // Chromium does not start as root with its sandbox.
             flags.push("--no-sandbox".to_owned());
         }
-        let binary = program("CHROMIUM", &["chromium", "chromium-browser", "google-chrome"]);
+        // The headless shell starts in a quarter of the CPU time, but it presents no client certificate.
+        let names = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+        let binary = program("CHROMIUM", &names[usize::from(home.is_some())..]);
         let any_certificate = json!({ "*,*": { "setting": { "filters": [{}] } } });
         let prefs = json!({ "profile.content_settings.exceptions.auto_select_certificate": any_certificate });
         let options = json!({ "binary": binary, "args": flags, "prefs": prefs });

@@ -22,13 +22,22 @@ use tonic::Code;
 use attempts::Attempt;
 use etcd_rs_e2e as e2e;
 use model::{KEYS, Leased, Rights, contains};
-use world::World;
+use world::{LEASES, World};
 
 const DENIED: &str = "etcdserver: permission denied";
 
-/// Makes the same attempt in both worlds.
-async fn try_both(worlds: &[World; 2], rights: &Rights, leased: &Leased, attempt: &Attempt) {
-    let before = [worlds[0].all().await, worlds[1].all().await];
+/// The keys of both worlds.
+type States = [Vec<KeyValue>; 2];
+
+/// The keys of each lease.
+fn leased(kvs: &[KeyValue]) -> Leased {
+    let keys = |id| kvs.iter().filter(|kv| kv.lease == id).map(|kv| kv.key.clone()).collect();
+    LEASES.into_iter().map(|id| (id, keys(id))).collect()
+}
+
+/// Makes the same attempt in both worlds, and returns their states after it.
+async fn try_both(worlds: &[World; 2], before: &States, rights: &Rights, attempt: &Attempt) -> States {
+    let leased = &leased(&before[0]);
     let outcomes = [worlds[0].attempt(attempt).await, worlds[1].attempt(attempt).await];
     let after = [worlds[0].all().await, worlds[1].all().await];
     let story = || format!("{attempt:?}\nwith {rights:?}\nleased {leased:?}");
@@ -45,6 +54,7 @@ async fn try_both(worlds: &[World; 2], rights: &Rights, leased: &Leased, attempt
             story()
         );
     }
+    after
 }
 
 /// The keys that differ between the two states.
@@ -99,10 +109,11 @@ async fn tries_everything(target: Target, seed: u64) {
             since = world.write_history(&rights, |number| (gone ^ flip) >> number & 1 == 1).await;
         }
         assert_eq!(worlds[0].revision().await, worlds[1].revision().await, "the worlds have equal histories");
+        let mut states = [worlds[0].all().await, worlds[1].all().await];
         for _ in 0..30 {
-            let leased = worlds[0].leased().await;
+            let leased = leased(&states[0]);
             let attempt = Attempt::any(&mut source, since, |attempt| rights.lacks(attempt, &leased));
-            try_both(&worlds, &rights, &leased, &attempt).await;
+            states = try_both(&worlds, &states, &rights, &attempt).await;
         }
         watch_both(&worlds, &rights, &mut source).await;
     }

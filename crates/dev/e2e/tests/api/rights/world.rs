@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use etcd_rs_e2e as e2e;
 
 use super::attempts::Attempt;
-use super::model::{KEYS, Leased, Rights};
+use super::model::{KEYS, Rights};
 
 /// All leases. Two of them have keys.
 pub(crate) const LEASES: [i64; 3] = [101, 102, 103];
@@ -101,17 +101,6 @@ impl World {
     /// All keys.
     pub(crate) async fn all(&self) -> Vec<KeyValue> {
         self.root.kv().range(range("\0", "\0")).await.expect("range").into_inner().kvs
-    }
-
-    /// The keys of each lease.
-    pub(crate) async fn leased(&self) -> Leased {
-        let mut leased = Leased::new();
-        for id in LEASES {
-            let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-            let answer = self.root.lease().lease_time_to_live(request).await.expect("time to live");
-            leased.insert(id, answer.into_inner().keys);
-        }
-        leased
     }
 
     pub(crate) async fn revision(&self) -> i64 {

@@ -55,6 +55,8 @@ pub(super) static KEYS: Command = Command::new(
 const BUMP_MARGIN: i64 = 1_000_000_000;
 /// A backup that runs has a time record for every second, and saves those within seconds if something changes.
 const TIME_DISTANCE_MILLIS_MAX: i64 = 15_000;
+/// After the end of the backup, the next upload may still bring changes. A point may miss one second anyway.
+const END_DISTANCE_MILLIS_MAX: i64 = 1000;
 /// If nothing changes, it saves them every ten minutes.
 const IDLE_DISTANCE_MILLIS_MAX: i64 = 11 * 60_000;
 /// A larger file is not read to see whether it is a key file.
@@ -115,6 +117,7 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
         ));
     }
     let (wanted, distance_max) = match options.target {
+        Target::Time(time) if revision == highest => (time, END_DISTANCE_MILLIS_MAX),
         Target::Time(time) => (time, TIME_DISTANCE_MILLIS_MAX),
         Target::Latest => (times::now(), IDLE_DISTANCE_MILLIS_MAX),
         _ => return Ok(restored),
@@ -122,7 +125,7 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
     let distance = wanted - restored.point().time;
     if distance > distance_max {
         err_line(format!(
-            "Warning: this state is {} older; in between, the cluster was idle or was not backed up",
+            "Warning: this state is {} older; in between, the cluster was idle or its changes are not in the backup",
             span(distance)
         ));
     }

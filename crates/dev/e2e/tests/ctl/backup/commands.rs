@@ -175,6 +175,27 @@ fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
 }
 
 /// Runs the command line of the systemd unit with its environment file, and with other paths and addresses.
+/// Regression: a restore to a time just after the last upload lacked the newest keys, without a warning.
+#[test]
+fn a_time_after_the_end_of_the_backup_causes_a_warning() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        backup.finish(backup.begin(&member, "").await, &member).await;
+        let end = backup.json("export @ out.db")["point"]["time"].as_str().unwrap().to_owned();
+        let warning = |time: &str| {
+            let said = backup.ask(&format!("restore-keys @ --prefix p/ --to-time {time}"));
+            assert!(said.out.contains("Would change"), "{said:?}");
+            let (_, warning) = said.err.split_once("Warning: this state is ")?;
+            Some(warning.to_owned())
+        };
+        assert_eq!(warning(&end), None);
+        member.put("p/unsaved", "1").await;
+        let first = eventually("a warning", async || warning("now")).await;
+        // Inside the backup, only a gap of more than 15 s causes the warning.
+        assert!(first.split_once("s older").unwrap().0.parse::<u32>().unwrap() < 15, "{first}");
+    });
+}
+
 #[test]
 fn the_systemd_unit_saves_a_backup() {
     run(Target::Binary, async |member| {

@@ -38,6 +38,14 @@ pub fn open_files_max() -> u32 {
         .expect("it is at most 8,192")
 }
 
+/// Sets the number of threads on which all RocksDB instances of this process flush. By default they share one. An
+/// instance of ours uses one at a time, so with a thread for each, none waits behind another's flush.
+#[doc(hidden)]
+pub fn set_flush_threads(threads: u8) {
+    let mut shared = rocksdb::Env::new().expect("the default environment exists");
+    shared.set_high_priority_background_threads(threads.into());
+}
+
 /// When and how RocksDB merges the files of a table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Levels {

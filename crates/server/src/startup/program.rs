@@ -23,6 +23,9 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     notices.log();
+    // Behind a flush of the state, the log's buffers would fill, and RocksDB would stop all writes. The threads belong
+    // to the process, so an embedded server leaves them to its host.
+    backend::set_flush_threads(2);
     Server::run_with(settings)
 }
 

@@ -5,6 +5,8 @@ use std::ffi::c_long;
 use std::thread;
 use std::time::Duration;
 
+use nix::sys::resource::{UsageWho, getrusage};
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -14,17 +16,16 @@ const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 /// large put costs a quarter more CPU time.
 const KEEP_MILLIS: c_long = 30_000;
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A process is quiet if it uses less CPU time than this in an interval.
-const QUIET_MILLIS: usize = 100;
-/// Fewer quiet intervals are only a gap between two bursts.
-const QUIET_INTERVALS: u32 = 5;
-/// The free memory is about 50 MB. A process that has always been smaller than this cannot afford that.
-const PEAK_BYTES_MIN: usize = 384 << 20;
+/// A process that faults in this many pages in an interval needs its free memory again. That is 1 MiB on x86-64.
+const BUSY_FAULTS: c_long = 256;
+/// The number of intervals for which such a process releases nothing.
+const PAUSE_INTERVALS: u32 = 30;
 /// Within one interval, the free memory of a busy process may grow by about half of this.
 const MARGIN_BYTES: usize = 128 << 20;
 
-/// Starts a thread that returns free memory to the system: rarely while the process is large and busy, and otherwise
-/// each second. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of its last peak.
+/// Starts a thread that returns free memory to the system: every 30 s while the process keeps needing it again, and
+/// otherwise each second. mimalloc does so only when more memory is freed, so a quiet process would keep the memory of
+/// its last peak.
 pub fn release_free_memory() {
     release_free_memory_within(None);
 }
@@ -44,7 +45,7 @@ pub fn release_free_memory_following(read_limit: impl Fn() -> Option<usize> + Se
     };
     keep_unless(Usage::of_process().was_near(limit));
     let release = move || {
-        let mut activity = Activity::default();
+        let mut pace = Pace::START;
         for round in (0..4).cycle() {
             thread::sleep(INTERVAL);
             if round == 0 {
@@ -52,7 +53,7 @@ pub fn release_free_memory_following(read_limit: impl Fn() -> Option<usize> + Se
             }
             let usage = Usage::of_process();
             let is_near = usage.was_near(limit);
-            let is_due = activity.is_release_due(usage) || is_near;
+            let is_due = pace.is_release_due(usage.page_faults) || is_near;
             // SAFETY: Any thread may call both functions at any time, and they touch no memory that is in use.
             unsafe {
                 libmimalloc_sys::mi_thread_init();
@@ -65,25 +66,32 @@ pub fn release_free_memory_following(read_limit: impl Fn() -> Option<usize> + Se
     drop(thread::Builder::new().name("allocator".to_owned()).spawn(release));
 }
 
-#[derive(Default)]
-struct Activity {
-    cpu_millis: usize,
-    quiet_intervals: u32,
+/// Page faults are the cost of a release, for writes and reads alike. So they decide when the next one is due.
+struct Pace {
+    page_faults: c_long,
+    /// The intervals until the next release.
+    pause: u32,
 }
 
-impl Activity {
-    /// Takes the usage at the end of each interval.
-    fn is_release_due(&mut self, usage: Usage) -> bool {
-        let is_quiet = usage.cpu_millis.saturating_sub(self.cpu_millis) < QUIET_MILLIS;
-        self.cpu_millis = usage.cpu_millis;
-        self.quiet_intervals = if is_quiet { self.quiet_intervals.saturating_add(1) } else { 0 };
-        usage.peak_bytes < PEAK_BYTES_MIN || self.quiet_intervals >= QUIET_INTERVALS
+impl Pace {
+    /// The faults of the start are not caused by a release, so the first interval ends with one.
+    const START: Self = Self { page_faults: 0, pause: 1 };
+
+    /// Takes the page faults since the start of the process, at the end of each interval.
+    fn is_release_due(&mut self, page_faults: c_long) -> bool {
+        let is_busy = page_faults.wrapping_sub(self.page_faults) >= BUSY_FAULTS;
+        self.page_faults = page_faults;
+        self.pause = match self.pause {
+            0 if is_busy => PAUSE_INTERVALS - 1,
+            pause => pause.saturating_sub(1),
+        };
+        self.pause == 0
     }
 }
 
 /// What a process has used since its start.
 struct Usage {
-    cpu_millis: usize,
+    page_faults: c_long,
     peak_bytes: usize,
 }
 
@@ -92,23 +100,11 @@ impl Usage {
         limit.is_some_and(|limit| self.peak_bytes + MARGIN_BYTES + limit / 4 > limit)
     }
 
-    #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
     fn of_process() -> Self {
-        let (mut user, mut system, mut peak_bytes, none) = (0, 0, 0, std::ptr::null_mut());
-        // SAFETY: The function writes only to the pointers that are not null.
-        unsafe {
-            libmimalloc_sys::mi_process_info(
-                none,
-                &raw mut user,
-                &raw mut system,
-                none,
-                &raw mut peak_bytes,
-                none,
-                none,
-                none,
-            );
-        };
-        Self { cpu_millis: user + system, peak_bytes }
+        let usage = getrusage(UsageWho::RUSAGE_SELF).expect("each process can read its own usage");
+        let unit = if cfg!(target_os = "macos") { 1 } else { 1024 };
+        let peak_bytes = usize::try_from(usage.max_rss()).unwrap_or_default() * unit;
+        Self { page_faults: usage.minor_page_faults(), peak_bytes }
     }
 }
 
@@ -116,35 +112,50 @@ impl Usage {
 mod tests {
     use super::*;
 
-    /// Takes `#` for a busy interval, and returns `r` for a release.
-    fn releases(peak_bytes: usize, intervals: &str) -> String {
-        let (mut activity, mut cpu_millis) = (Activity::default(), 0);
-        let end = |interval| {
-            cpu_millis += if interval == '#' { 500 } else { 5 };
-            if activity.is_release_due(Usage { cpu_millis, peak_bytes }) { 'r' } else { '.' }
+    /// The intervals that end with a release, if the process has this number of faults in each.
+    fn releases(faults: impl Fn(u32) -> c_long) -> Vec<u32> {
+        let (mut pace, mut total) = (Pace::START, 0);
+        let is_due = |interval: &u32| {
+            total += faults(*interval);
+            pace.is_release_due(total)
         };
-        intervals.chars().map(end).collect()
+        (0..64).filter(is_due).collect()
     }
 
     #[test]
-    fn only_a_large_process_keeps_memory_and_only_between_bursts() {
-        assert_eq!(releases(100 << 20, "##..#"), "rrrrr");
-        assert_eq!(releases(1 << 30, "#..#......#"), "........rr.");
+    fn a_process_with_few_faults_releases_memory_each_second_from_its_start() {
+        let faults = |interval| if interval == 0 { 10_000 } else { BUSY_FAULTS - 1 };
+        assert_eq!(releases(faults), Vec::from_iter(0..64));
+    }
+
+    #[test]
+    fn a_process_that_needs_its_memory_again_releases_it_rarely() {
+        assert_eq!(releases(|_| 10_000), [0, 30, 60]);
+        // While it keeps its memory, it has no faults.
+        assert_eq!(releases(|interval| if interval % 30 == 1 { 10_000 } else { 0 }), [0, 30, 60]);
+    }
+
+    #[test]
+    fn the_memory_of_a_burst_is_released_after_one_pause() {
+        let faults = |interval| if (1..20).contains(&interval) { 10_000 } else { 0 };
+        assert_eq!(releases(faults), Vec::from_iter([0].into_iter().chain(30..64)));
     }
 
     #[test]
     fn only_a_process_near_its_limit_keeps_no_memory() {
         let was_near = |peak: usize, limit: Option<usize>| {
-            Usage { cpu_millis: 0, peak_bytes: peak << 20 }.was_near(limit.map(|mib| mib << 20))
+            Usage { page_faults: 0, peak_bytes: peak << 20 }.was_near(limit.map(|mib| mib << 20))
         };
         assert!(was_near(0, Some(128)) && was_near(700, Some(1024)));
         assert!(!was_near(600, Some(1024)) && !was_near(3000, None));
     }
 
     #[test]
-    fn the_peak_counts_bytes() {
+    fn new_memory_raises_the_page_faults_and_the_peak_in_bytes() {
+        let before = Usage::of_process();
         let used = std::hint::black_box(vec![1_u8; 32 << 20]);
-        assert!(Usage::of_process().peak_bytes >= used.len());
+        let after = Usage::of_process();
+        assert!(after.page_faults > before.page_faults && after.peak_bytes >= used.len());
     }
 
     #[test]

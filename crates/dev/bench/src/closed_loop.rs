@@ -38,12 +38,18 @@ pub(crate) trait Load {
 pub(crate) struct Numbered<F> {
     next: u64,
     message: F,
+    interval: Duration,
 }
 
 impl<F: FnMut(u64, &mut Vec<u8>)> Numbered<F> {
     /// Creates a load whose first request has the number `first`.
     pub(crate) fn new(first: u64, message: F) -> Self {
-        Self { next: first, message }
+        Self { next: first, message, interval: Duration::ZERO }
+    }
+
+    /// Limits the load to this number of requests per second.
+    pub(crate) fn at_rate(self, rate: u32) -> Self {
+        Self { interval: Duration::from_secs(1) / rate, ..self }
     }
 }
 
@@ -51,6 +57,10 @@ impl<F: FnMut(u64, &mut Vec<u8>)> Load for Numbered<F> {
     fn request(&mut self, _slot: usize, out: &mut Vec<u8>) {
         (self.message)(self.next, out);
         self.next += 1;
+    }
+
+    fn interval(&self) -> Duration {
+        self.interval
     }
 }
 
@@ -169,9 +179,7 @@ async fn run_at_once<L: Load>(
     let count = connections.min(shape.in_flight);
     let mut connections = Vec::with_capacity(count);
     for target in targets.iter().cycle().take(count) {
-        let mut connection = Connection::open(target.address).await.context("connect")?;
-        connection.show(target.token.clone());
-        connections.push(connection);
+        connections.push(target.connect().await?);
     }
     let left = match shape.until {
         Until::Requests(requests) => requests,
@@ -183,10 +191,11 @@ async fn run_at_once<L: Load>(
         .into_iter()
         .enumerate()
         .map(|(index, connection)| {
-            let slots = (index..shape.in_flight).step_by(count).collect();
+            let slots = (index..shape.in_flight).step_by(count).map(|slot| (slot, shared.begun)).collect();
             let (due, interval) = (shared.begun + interval * factor(index), interval * factor(count));
             let (busy, scratch) = (HashMap::new(), Vec::new());
-            Lane { shared: &shared, connection, waiting: slots, busy, scratch, due, interval }.run()
+            Lane { shared: &shared, connection, waiting: slots, busy, scratch, started: due, due, interval }
+                .run()
         })
         .collect();
     let mut latencies = Histogram::default();
@@ -200,10 +209,13 @@ async fn run_at_once<L: Load>(
 struct Lane<'a, L> {
     shared: &'a Shared<'a, L>,
     connection: Connection,
-    waiting: VecDeque<usize>,
+    /// The free slots, each with the time at which it became free.
+    waiting: VecDeque<(usize, Instant)>,
     busy: HashMap<u32, Request>,
     /// The message of the first waiting slot while it does not fit into the server's window.
     scratch: Vec<u8>,
+    /// The time from which the latency of that message counts at a fixed rate.
+    started: Instant,
     /// The earliest time for the next request, and the time between two requests of this connection.
     due: Instant,
     interval: Duration,
@@ -240,11 +252,13 @@ impl<L: Load> Lane<'_, L> {
 
     /// Starts a request in every free slot, as far as the end of the loop, its rate and the server's window allow.
     fn fill(&mut self) -> Result<()> {
-        while let Some(&slot) = self.waiting.front() {
+        while let Some(&(slot, freed)) = self.waiting.front() {
             if self.scratch.is_empty() {
                 if !self.shared.may_start() || (!self.interval.is_zero() && self.due > now()) {
                     break;
                 }
+                // A request that a stall has kept from starting has waited, too. A late timer is not the server's fault.
+                self.started = if freed > self.due { self.due } else { now() };
                 self.due += self.interval;
                 self.shared.left.set(self.shared.left.get() - 1);
                 self.shared.load.borrow_mut().request(slot, &mut self.scratch);
@@ -258,8 +272,7 @@ impl<L: Load> Lane<'_, L> {
             };
             self.scratch.clear();
             self.waiting.pop_front();
-            // At a fixed rate, a request that a stall has kept from starting has waited, too.
-            let sent = if self.interval.is_zero() { now() } else { self.due - self.interval };
+            let sent = if self.interval.is_zero() { now() } else { self.started };
             self.busy.insert(stream, Request { slot, sent, body: Vec::new() });
         }
         Ok(())
@@ -281,12 +294,13 @@ impl<L: Load> Lane<'_, L> {
             }
             Frame::Headers { stream, .. } => {
                 let request = self.busy.remove(&stream).context("a response without a request")?;
-                latencies.record(request.sent.elapsed());
+                let answered = now();
+                latencies.record(answered.duration_since(request.sent));
                 self.shared.answered.set(self.shared.answered.get() + 1);
                 if L::WANTS_ANSWERS {
                     self.shared.load.borrow_mut().answer(request.slot, &request.body)?;
                 }
-                self.waiting.push_back(request.slot);
+                self.waiting.push_back((request.slot, answered));
             }
             // A server may reset a stream after answering it; etcd does so under load.
             Frame::Reset { stream, code } => {

@@ -36,8 +36,8 @@ pub(crate) struct Flags {
     /// The size of a value in the load `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed load, in seconds. `fairness` and `kubernetes` measure six times as long, and the lag of `standby`
-    /// twice as long.
+    /// The duration of each timed load, in seconds. `fairness` and `kubernetes` measure six times as long, `rates` three
+    /// times, and the lag of `standby` twice as long.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
     /// How long the load `kubernetes` runs at a steady rate, in seconds.
@@ -46,7 +46,10 @@ pub(crate) struct Flags {
     /// The updates per second in that time [default: half the highest rate of the slower server]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
-    /// Give the load `kubernetes` objects that do not compress, like encrypted ones.
+    /// The updates per second in the load `rates`.
+    #[arg(long, value_delimiter = ',', default_value = "100,300,1000,2000", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rates: Vec<u32>,
+    /// Give the loads `kubernetes` and `rates` objects that do not compress, like encrypted ones.
     #[arg(long)]
     pub(crate) random_objects: bool,
     /// How long the load `soak` runs, in seconds.
@@ -86,7 +89,7 @@ pub(crate) struct Flags {
     /// The directory for the servers' data. Use a real disk to get meaningful figures.
     #[arg(long, value_name = "DIR", default_value = "target/bench/data")]
     pub(crate) data: PathBuf,
-    /// The directory for the table and the plot.
+    /// The directory for the table and the plots.
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     pub(crate) out: PathBuf,
     #[command(flatten)]
@@ -119,7 +122,7 @@ pub(crate) enum LoadName {
     Fairness,
     /// The memory of a new member, and after 500,000 puts and a million reads of one key.
     Memory,
-    /// 1000 watchers on one prefix over 10 streams.
+    /// 1000 watchers on one prefix over 10 streams: the highest rate of events, and their delay at a fixed rate.
     Fanout,
     /// A client that puts one key after the other, with up to 10,000 watches on the key over 100 streams.
     Serial,
@@ -133,8 +136,10 @@ pub(crate) enum LoadName {
     Cluster,
     /// Puts and reads on three members whose syncs and round trips take milliseconds.
     Cloud,
-    /// Updates of 100,000 large objects on three members, beside node leases, lists, watches and compactions.
+    /// Updates of 100,000 large objects on three members with mTLS, beside node leases, lists, watches and compactions.
     Kubernetes,
+    /// Updates of 15,000 large objects on three members with mTLS: idle, saturated and at fixed rates, with the delay of events.
+    Rates,
     /// The time from `kill -9` of the leader of three members until the next successful put.
     Failover,
     /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.

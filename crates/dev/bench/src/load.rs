@@ -17,6 +17,7 @@ pub(crate) mod lease;
 pub(crate) mod list;
 pub(crate) mod memory;
 pub(crate) mod proxy;
+pub(crate) mod rates;
 pub(crate) mod safeguards;
 pub(crate) mod snapshot;
 pub(crate) mod soak;

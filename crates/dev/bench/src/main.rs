@@ -4,7 +4,7 @@
 //! killed. In loads of single requests, the two servers take turns of half a second. Short groups are repeated in
 //! rounds, and the median is reported. The load generator needs little
 //! CPU time (see `wire`), because it shares the machine with the servers. Compare ratios and the server's CPU
-//! time per request rather than rates. The table and the plot are written to `target/bench/`.
+//! time per request rather than rates. The table and the plots are written to `target/bench/`.
 //!
 //! It measures one member and three members on one machine, also with the delays of a cloud. No figure makes
 //! it fail; only the loads `safeguards` and `large` have a verdict.
@@ -28,6 +28,7 @@ mod results;
 mod server;
 mod stats;
 mod streams;
+mod tls;
 mod turns;
 mod wire;
 
@@ -46,12 +47,12 @@ use crate::baton::Baton;
 use crate::conditions::Conditions;
 use crate::flags::LoadName::{
     Audit, Auth, Backup, Cloud, Cluster, Comparison, Expiry, Failover, Fairness, Fanout, Faults, Get,
-    KeepAlive, Keys, Kubernetes, List, Memory, Proxy, Put, Serial, Snapshot, Soak, Standby, Txn,
+    KeepAlive, Keys, Kubernetes, List, Memory, Proxy, Put, Rates, Serial, Snapshot, Soak, Standby, Txn,
 };
 use crate::flags::{Flags, LoadName, Side};
 use crate::load::Bench;
 use crate::results::Results;
-use crate::server::{Product, Server};
+use crate::server::{Product, Server, Setup};
 
 fn main() -> Result<()> {
     let flags = Flags::parse().settled();
@@ -113,7 +114,7 @@ async fn bench(flags: &Flags) -> Result<()> {
     // Write the results also after a failure.
     let table = report::markdown(flags, &products, &results);
     println!("{table}");
-    let written = write_out(&flags.out, &results, &table)?;
+    let written = write_out(&flags.out, &products, &results, &table)?;
     println!("written: {}", written.join(", "));
     if outcome.is_ok() {
         // Keep the servers' logs after a failure.
@@ -150,6 +151,7 @@ async fn groups(flags: &Flags, products: &[Product], results: &RefCell<Results>)
         (&[Cluster], flags.rounds),
         (&[Cloud], flags.rounds),
         (&[Kubernetes], 1),
+        (&[Rates], flags.rounds),
         (&[Put, Get, Txn], flags.rounds),
         (&[Fanout, Serial], flags.rounds),
         (&[KeepAlive, Expiry], 1),
@@ -196,19 +198,24 @@ async fn measure(
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
     let members = match group {
-        Cluster | Cloud | Kubernetes | Failover | Soak => 3,
+        Cluster | Cloud | Kubernetes | Rates | Failover | Soak => 3,
         // Each trial starts its own members.
         Faults => 0,
         _ => 1,
     };
-    let conditions = (group == Cloud).then(Conditions::default);
+    let setup = match group {
+        Cloud => Setup::Delayed(Conditions::default()),
+        Kubernetes | Rates => Setup::Tls,
+        _ => Setup::Plain,
+    };
     let further = if group == Soak { load::soak::FLAGS.map(str::to_owned).into() } else { Vec::new() };
-    let mut server = Server::start(product, members, &flags.data, further, conditions).await?;
+    let mut server = Server::start(product, members, &flags.data, further, setup).await?;
     let bench = &mut Bench { flags, server: &mut server, product: index, results, baton };
     match group {
         Cluster => load::cluster::all(bench).await,
         Cloud => load::cloud::all(bench).await,
         Kubernetes => load::kubernetes::all(bench).await,
+        Rates => load::rates::all(bench).await,
         Put | Get | Txn => load::kv::all(bench).await,
         Fanout | Serial => load::watch::all(bench).await,
         KeepAlive | Expiry => load::lease::all(bench).await,
@@ -233,8 +240,9 @@ async fn measure(
     if flags.shut_down { bench.server.stop("TERM").await } else { Ok(()) }
 }
 
-fn write_out(out: &Path, results: &Results, table: &str) -> Result<Vec<String>> {
-    let files = [("table.md", table.to_owned()), ("ratios.svg", plot::ratios(results))];
+fn write_out(out: &Path, products: &[Product], results: &Results, table: &str) -> Result<Vec<String>> {
+    let mut files = vec![("table.md", table.to_owned()), ("ratios.svg", plot::ratios(results))];
+    files.extend(plot::latencies(results, products).map(|svg| ("latencies.svg", svg)));
     let mut written = Vec::new();
     for (name, text) in files {
         let path = out.join(name);

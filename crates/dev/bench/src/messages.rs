@@ -1,9 +1,14 @@
 //! The messages and keys of the loads.
 
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use prost::Message;
+
+use crate::server::now;
 
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -21,6 +26,9 @@ pub(crate) const PREFIX: &str = "/registry/pods/";
 
 /// The size of a value: about that of a small Kubernetes object.
 pub(crate) const VALUE_BYTES: usize = 256;
+
+/// The time from which [`stamped`] counts.
+static EPOCH: LazyLock<Instant> = LazyLock::new(now);
 
 /// Appends a message with its gRPC frame header of five bytes: a zero for "not compressed", and the length.
 pub(crate) fn frame(message: &impl Message, out: &mut Vec<u8>) {
@@ -146,26 +154,66 @@ pub(crate) fn watch(key: &str, prefix: bool) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// The number of events in a `WatchResponse`, and whether it confirms a watch. Avoids the cost of decoding
-/// it.
-pub(crate) fn skim_watch_response(mut message: &[u8]) -> Option<(u64, bool)> {
+/// Overwrites the first eight bytes of a value with the current time, for [`age`].
+pub(crate) fn stamped(value: Bytes) -> Bytes {
+    let mut value = Vec::from(value);
+    if let Some(stamp) = value.first_chunk_mut() {
+        *stamp = u64::try_from(EPOCH.elapsed().as_nanos()).unwrap_or(u64::MAX).to_le_bytes();
+    }
+    value.into()
+}
+
+/// The time from the [stamp](stamped) in the value of an encoded `Event` until it `arrived`.
+pub(crate) fn age(event: &[u8], arrived: Instant) -> Option<Duration> {
+    let stamp = bytes_field(bytes_field(event, 2)?, 5)?.first_chunk()?;
+    arrived.duration_since(*EPOCH).checked_sub(Duration::from_nanos(u64::from_le_bytes(*stamp)))
+}
+
+/// Passes each encoded event of a `WatchResponse` to `take`. Returns their number, and whether the response confirms
+/// a watch. Avoids the cost of decoding it.
+pub(crate) fn skim_watch_response(
+    mut message: &[u8],
+    mut take: impl FnMut(&[u8]) -> Option<()>,
+) -> Option<(u64, bool)> {
     let (mut events, mut created) = (0, false);
     while !message.is_empty() {
-        let tag = varint(&mut message)?;
-        match tag & 7 {
-            0 => {
-                let number = varint(&mut message)?;
-                created |= tag >> 3 == 3 && number != 0;
+        match field(&mut message)? {
+            (3, Field::Number(number)) => created = number != 0,
+            (11, Field::Bytes(event)) => {
+                take(event)?;
+                events += 1;
             }
-            2 => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
-                events += u64::from(tag >> 3 == 11);
-                message = message.get(length..)?;
-            }
-            _ => return None,
+            _ => {}
         }
     }
     Some((events, created))
+}
+
+/// The value of a protobuf field.
+enum Field<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+/// Takes the first field from a message, with its number.
+fn field<'a>(message: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
+    let (tag, number) = (varint(message)?, varint(message)?);
+    let value = match tag & 7 {
+        0 => Field::Number(number),
+        2 => Field::Bytes(message.split_off(..usize::try_from(number).ok()?)?),
+        _ => return None,
+    };
+    Some((tag >> 3, value))
+}
+
+fn bytes_field(mut message: &[u8], wanted: u64) -> Option<&[u8]> {
+    loop {
+        if let (number, Field::Bytes(bytes)) = field(&mut message)?
+            && number == wanted
+        {
+            return Some(bytes);
+        }
+    }
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
@@ -203,7 +251,21 @@ mod tests {
             events: vec![api::mvccpb::Event::default(); 3],
             ..Default::default()
         };
-        assert_eq!(skim_watch_response(&response.encode_to_vec()), Some((3, true)));
-        assert_eq!(skim_watch_response(&[0x5a, 9, 1]), None);
+        assert_eq!(skim_watch_response(&response.encode_to_vec(), |_| Some(())), Some((3, true)));
+        assert_eq!(skim_watch_response(&[0x5a, 9, 1], |_| Some(())), None);
+    }
+
+    /// Regression: the reported delay of events was the latency of the puts.
+    #[test]
+    fn the_age_of_an_event_counts_from_the_stamp_of_its_new_value() {
+        let kv = |value| {
+            Some(api::mvccpb::KeyValue { key: "key".into(), version: 2, value, ..Default::default() })
+        };
+        let (previous, before, new, after) = (stamped(value(1)), now(), stamped(value(2)), now());
+        let event = api::mvccpb::Event { kv: kv(new), prev_kv: kv(previous), ..Default::default() };
+        let arrived = after + Duration::from_secs(5);
+        let found = age(&event.encode_to_vec(), arrived).unwrap();
+        assert!((arrived - after..=arrived - before).contains(&found), "{found:?}");
+        assert_eq!(age(&api::mvccpb::Event::default().encode_to_vec(), arrived), None);
     }
 }

@@ -54,6 +54,11 @@ impl Figure {
         Self { value: outcome.rate(), ..Self::default() }.with(&outcome.latencies)
     }
 
+    /// The median of durations as the value, for a row in [`Unit::Seconds`].
+    pub(crate) fn median(durations: &Histogram) -> Self {
+        Self { value: durations.quantile(0.5).as_secs_f64(), ..Self::default() }.with(durations)
+    }
+
     /// Adds latencies.
     pub(crate) fn with(self, latencies: &Histogram) -> Self {
         let [p50, p99] = [0.5, 0.99].map(|share| Some(latencies.quantile(share)));
@@ -128,6 +133,13 @@ impl Results {
             self.rows.len() - 1
         });
         self.rows[position].figures[product].push(figure);
+    }
+
+    /// Notes once what could not be measured, although several rounds report it.
+    pub(crate) fn omit(&mut self, omission: String) {
+        if !self.omissions.contains(&omission) {
+            self.omissions.push(omission);
+        }
     }
 
     /// The lowest value of a load among the products.

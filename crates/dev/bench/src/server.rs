@@ -15,6 +15,7 @@ use crate::closed_loop::call;
 use crate::conditions::{self, Conditions};
 use crate::messages::{STATUS, framed, unframed};
 use crate::proc::{self, Usage};
+use crate::tls::Tls;
 use crate::wire::Connection;
 
 /// The timeout for a server to become healthy, or to stop.
@@ -56,6 +57,16 @@ impl Product {
     }
 }
 
+/// What lies between the members, their clients and their disks.
+#[derive(Debug)]
+pub(crate) enum Setup {
+    Plain,
+    /// Mutual TLS for clients and peers.
+    Tls,
+    /// Slow syncs and links.
+    Delayed(Conditions),
+}
+
 /// A running server.
 #[derive(Debug)]
 pub(crate) struct Server {
@@ -70,11 +81,27 @@ pub(crate) struct Server {
     token: Option<String>,
 }
 
-/// The address of a member, and the token to send to it.
+/// The address of a member, and the credentials for it.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
-    pub(crate) token: Option<String>,
+    token: Option<String>,
+    tls: Option<Tls>,
+}
+
+impl Target {
+    /// A target without TLS and authentication.
+    pub(crate) const fn plain(address: SocketAddr) -> Self {
+        Self { address, token: None, tls: None }
+    }
+
+    /// Opens a connection that sends the token.
+    pub(crate) async fn connect(&self) -> Result<Connection> {
+        let mut connection =
+            Connection::open_with(self.address, self.tls.as_ref()).await.context("connect")?;
+        connection.show(self.token.clone());
+        Ok(connection)
+    }
 }
 
 /// A member of the server.
@@ -85,6 +112,9 @@ pub(crate) struct Member {
     pub(crate) peer: SocketAddr,
     /// The address at which the other members reach `peer`.
     pub(crate) advertised: SocketAddr,
+    /// The address that serves `/health` without TLS.
+    health: SocketAddr,
+    tls: Option<Tls>,
     child: Option<Child>,
 }
 
@@ -96,18 +126,26 @@ impl Server {
         members: usize,
         data: &Path,
         flags: Vec<String>,
-        conditions: Option<Conditions>,
+        setup: Setup,
     ) -> Result<Self> {
         let directory = data.join(product.name.replace(' ', "-"));
         if directory.exists() {
             fs::remove_dir_all(&directory).with_context(|| format!("delete {}", directory.display()))?;
         }
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
+        let (tls, conditions) = match setup {
+            Setup::Plain => (None, None),
+            Setup::Tls => (Some(Tls::create(&directory)?), None),
+            Setup::Delayed(conditions) => (None, Some(conditions)),
+        };
         let members = (1..=members)
             .map(|number| {
                 let mut member = Member::new(&format!("bench{number}"))?;
                 if let Some(conditions) = &conditions {
                     member.advertised = conditions::relay(member.peer, &conditions.link)?;
+                }
+                if tls.is_some() {
+                    (member.tls, member.health) = (tls.clone(), free_address()?);
                 }
                 Ok(member)
             })
@@ -136,9 +174,8 @@ impl Server {
 
     /// The index of the leader among the [`targets`](Self::targets).
     pub(crate) async fn leader(&self) -> Result<usize> {
-        for (index, member) in self.members.iter().enumerate() {
-            let mut connection = Connection::open(member.client).await?;
-            let status = call(&mut connection, STATUS, &framed(&pb::StatusRequest {})).await?;
+        for (index, target) in self.targets().iter().enumerate() {
+            let status = call(&mut target.connect().await?, STATUS, &framed(&pb::StatusRequest {})).await?;
             let status: pb::StatusResponse = unframed(&status)?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 return Ok(index);
@@ -160,7 +197,11 @@ impl Server {
 
     /// The targets for loads, one for each member.
     pub(crate) fn targets(&self) -> Vec<Target> {
-        let target = |member: &Member| Target { address: member.client, token: self.token.clone() };
+        let target = |member: &Member| Target {
+            address: member.client,
+            token: self.token.clone(),
+            tls: member.tls.clone(),
+        };
         self.members.iter().map(target).collect()
     }
 
@@ -281,7 +322,7 @@ impl Server {
         let started = now();
         let log = self.directory.display();
         for member in &mut self.members {
-            while !answers_healthy(member.client) {
+            while !answers_healthy(member.health) {
                 if let Some(status) = member.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
                     bail!("{} exited during startup: {status}; see the logs in {log}", self.product.name);
                 }
@@ -332,13 +373,17 @@ impl Drop for Server {
 impl Member {
     /// A member with free ports, which does not run yet.
     pub(crate) fn new(name: &str) -> Result<Self> {
-        let peer = free_address()?;
-        Ok(Self { name: name.to_owned(), client: free_address()?, peer, advertised: peer, child: None })
+        let (name, client, peer) = (name.to_owned(), free_address()?, free_address()?);
+        Ok(Self { name, client, peer, advertised: peer, health: client, tls: None, child: None })
+    }
+
+    fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
     }
 
     /// The member's part of `--initial-cluster`.
     pub(crate) fn cluster_entry(&self) -> String {
-        format!("{}=http://{}", self.name, self.advertised)
+        format!("{}={}", self.name, self.url(self.advertised))
     }
 
     /// The command that starts the member, with its data and its log in `directory`.
@@ -346,7 +391,7 @@ impl Member {
         let name = &self.name;
         let log = File::options().create(true).append(true).open(directory.join(format!("{name}.log")))?;
         let [client, peer, advertised] =
-            [self.client, self.peer, self.advertised].map(|at| format!("http://{at}"));
+            [self.client, self.peer, self.advertised].map(|address| self.url(address));
         let mut command = Command::new(&product.program);
         command
             .env_clear()
@@ -360,6 +405,9 @@ impl Member {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
+        if let Some(tls) = &self.tls {
+            command.args(tls.flags()).arg(format!("--listen-metrics-urls=http://{}", self.health));
+        }
         Ok(command)
     }
 }

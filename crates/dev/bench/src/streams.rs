@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, bail};
 
+use crate::server::Target;
 use crate::wire::{Connection, Frame};
 
 /// A connection with its streams.
@@ -18,7 +19,12 @@ pub(crate) struct Streams {
 impl Streams {
     /// Opens a connection without streams.
     pub(crate) async fn connect(address: SocketAddr) -> Result<Self> {
-        Ok(Self { connection: Connection::open(address).await.context("connect")?, partial: HashMap::new() })
+        Self::connect_to(&Target::plain(address)).await
+    }
+
+    /// Like [`connect`](Self::connect), with the TLS and the token of a target.
+    pub(crate) async fn connect_to(target: &Target) -> Result<Self> {
+        Ok(Self { connection: target.connect().await?, partial: HashMap::new() })
     }
 
     /// Sets the token to send with each new stream.

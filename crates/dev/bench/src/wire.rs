@@ -7,9 +7,10 @@
 //!
 //! It announces a header table of size zero, so that each header block can be read on its own, and windows so
 //! large that the server never waits. It respects the server's windows, answers pings, and treats everything
-//! unexpected as an error. It supports HTTP/2 without TLS only, and exerts no backpressure.
+//! unexpected as an error. It exerts no backpressure.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -18,6 +19,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+
+use crate::tls::Tls;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADER_BYTES: usize = 9;
@@ -45,10 +48,16 @@ pub(crate) enum Frame {
 /// A frame of any type: type, flags, stream, payload.
 type RawFrame = (u8, u8, u32, Range<usize>);
 
+trait Socket: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for S {}
+
 /// An HTTP/2 connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    socket: TcpStream,
+    socket: Box<dyn Socket>,
+    /// The index of `:scheme` in HPACK's static table.
+    scheme: u8,
     authority: String,
     /// The unread input is `input[start..end]`.
     input: Vec<u8>,
@@ -70,12 +79,22 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects and exchanges settings, so that ours apply to everything that follows.
+    /// Connects without TLS.
     pub(crate) async fn open(address: SocketAddr) -> io::Result<Self> {
+        Self::open_with(address, None).await
+    }
+
+    /// Connects and exchanges settings, so that ours apply to everything that follows.
+    pub(crate) async fn open_with(address: SocketAddr, tls: Option<&Tls>) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
+        let (socket, scheme): (Box<dyn Socket>, _) = match tls {
+            Some(tls) => (Box::new(Box::pin(tls.connect(socket)).await?), 7),
+            None => (Box::new(socket), 6),
+        };
         let mut connection = Self {
             socket,
+            scheme,
             authority: address.to_string(),
             input: vec![0; 1 << 19],
             start: 0,
@@ -136,7 +155,7 @@ impl Connection {
         self.next_stream += 2;
         let header_at = self.output.len();
         self.frame_header(0, 1, 4, stream);
-        self.output.extend_from_slice(&[0x83, 0x86]);
+        self.output.extend_from_slice(&[0x83, 0x80 | self.scheme]);
         self.field(1, ":authority", self.authority.clone());
         self.field(4, ":path", path.to_owned());
         self.field(31, "content-type", "application/grpc".to_owned());
@@ -224,6 +243,10 @@ impl Connection {
                 Poll::Ready(result) => self.written += result?,
                 Poll::Pending => break,
             }
+        }
+        // TLS keeps what the socket has not taken.
+        if let Poll::Ready(result) = Pin::new(&mut self.socket).poll_flush(context) {
+            result?;
         }
         if self.written == self.output.len() {
             self.output.clear();

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Bench, kv};
-use crate::server::Server;
+use crate::server::{Server, Setup};
 
 const IN_FLIGHT: [usize; 2] = [1, 200];
 const TURNS: u32 = 5;
@@ -14,7 +14,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     if bench.server.name() == "etcd-rs" {
         let data = bench.flags.data.join("audited");
         let flag = format!("--audit-log={}", data.join("audit.log").display());
-        audited = Some(Server::start(bench.server.product(), 1, &data, vec![flag], None).await?);
+        audited = Some(Server::start(bench.server.product(), 1, &data, vec![flag], Setup::Plain).await?);
     }
     let window = bench.flags.window() / TURNS;
     for in_flight in IN_FLIGHT {

@@ -16,7 +16,7 @@ use crate::machine::SeparateCores;
 use crate::messages::{self, PUT, frame};
 use crate::proc::{self, Usage};
 use crate::results::{Figure, Meter, Unit};
-use crate::server::{Server, now};
+use crate::server::{Server, Setup, now};
 
 /// The puts of one turn of the source or its twin.
 const TURN_PUTS: u64 = 5000;
@@ -45,7 +45,8 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     let total = bench.flags.backup_changes.unwrap_or(keys);
     let half = total / 2;
     let twin =
-        Server::start(bench.server.product(), 1, &bench.flags.data.join("twin"), Vec::new(), None).await?;
+        Server::start(bench.server.product(), 1, &bench.flags.data.join("twin"), Vec::new(), Setup::Plain)
+            .await?;
     for server in [&*bench.server, &twin] {
         run(&server.targets(), shape(keys), &puts(keys, 0).into()).await?;
     }

@@ -68,6 +68,7 @@ impl Load for Guarded {
         self.in_flight.insert(slot, number);
         let ((key, mod_revision), value) =
             (&self.keys[number], (self.value)(self.requests, (self.size)(number)));
+        let value = messages::stamped(value);
         self.bytes += (key.len() + value.len()) as u64;
         frame(&messages::guarded_put(key, value, *mod_revision), out);
     }

@@ -1,6 +1,5 @@
 //! A million keys: load, count, page, read, compact, defragment and restart, with the memory that this needs.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,7 +12,7 @@ use super::list::put_other_key;
 use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
 use crate::messages::{self, COMPACT, DEFRAGMENT, PREFIX, PUT, RANGE, frame, framed};
 use crate::results::{Figure, Meter, Unit};
-use crate::server::now;
+use crate::server::{Target, now};
 use crate::stats::Histogram;
 use crate::wire::Connection;
 
@@ -65,7 +64,7 @@ async fn count(bench: &Bench<'_>, in_flight: usize) -> Result<()> {
 #[expect(clippy::cast_precision_loss, reason = "pages and keys are few enough")]
 async fn page(bench: &Bench<'_>, name: &str, revision: i64) -> Result<()> {
     let (meter, begun) = (Meter::start(bench.server)?, now());
-    let Pages { latencies, keys, are_all } = read_pages(bench.server.address(), PREFIX, revision).await?;
+    let Pages { latencies, keys, are_all } = read_pages(&bench.server.targets()[0], PREFIX, revision).await?;
     anyhow::ensure!(!are_all || keys == bench.flags.keys(), "paging found {keys} keys");
     let share = keys as f64 / bench.flags.keys() as f64;
     let note = (!are_all).then(|| format!("extrapolated from {:.0} %", share * 100.0));
@@ -84,8 +83,8 @@ pub(super) struct Pages {
 }
 
 /// Reads the keys with a prefix in pages at a revision; 0 stands for that of the first page.
-pub(super) async fn read_pages(address: SocketAddr, prefix: &str, revision: i64) -> Result<Pages> {
-    let mut connection = Connection::open(address).await?;
+pub(super) async fn read_pages(target: &Target, prefix: &str, revision: i64) -> Result<Pages> {
+    let mut connection = target.connect().await?;
     let mut request =
         pb::RangeRequest { limit: PAGE, revision, count_only: false, ..messages::count(prefix) };
     let (mut pages, begun) = (Pages::default(), now());

@@ -1,4 +1,4 @@
-//! The load of a large Kubernetes cluster on three members.
+//! The load of a large Kubernetes cluster on three members with mTLS.
 //!
 //! Clients of all members update objects of 2 to 20 kB with compare-and-put. Beside them, nodes renew their leases,
 //! a client lists one kind of objects after the other in pages, a follower has a watch with previous values on each kind,
@@ -8,21 +8,22 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 
 use super::Bench;
 use super::guarded::Guarded;
 use super::keys::read_pages;
-use super::watch::{Audience, DELIVERY_LIMIT};
+use super::watch::Audience;
 use crate::closed_loop::{Outcome, Shape, Until, call, run, run_over};
 use crate::messages::{self, COMPACT, TXN, framed};
 use crate::results::{Figure, Meter, Unit};
 use crate::server::{Target, now};
 use crate::stats::Histogram;
-use crate::wire::Connection;
 
+/// The prefix of all objects, but not of the node leases.
+pub(super) const OBJECTS: &str = "/registry/kind-";
 const KINDS: usize = 50;
 const NODES: usize = 1000;
 /// The kubelet's interval.
@@ -36,18 +37,8 @@ const STEADY: &str = "Kubernetes: updates at a steady rate";
 
 /// Runs the load.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    let count = bench.flags.scaled(100_000);
-    let keys =
-        (0..count).map(|number| format!("{}namespace-{:03}/object-{number:06}", kind(number), number % 997));
-    let mut objects = RefCell::new(Guarded::new(keys, size));
-    if !bench.flags.random_objects {
-        objects.get_mut().value = messages::object_of;
-    }
-    let mut leases = RefCell::new(Guarded::node_leases(NODES));
-    for (load, count) in [(&objects, count), (&leases, NODES)] {
-        let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Requests(count as u64) };
-        run(&bench.server.targets(), shape, load).await?;
-    }
+    let mut objects = create_objects(bench, bench.flags.scaled(100_000)).await?;
+    let mut leases = create(bench, Guarded::node_leases(NODES), NODES).await?;
     leases.get_mut().interval = RENEWAL_INTERVAL / u32::try_from(NODES)?;
     bench.server.settle().await?;
     bench.baton.pass().await;
@@ -70,9 +61,27 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Writes this number of objects, and returns the load that updates them.
+pub(super) async fn create_objects(bench: &Bench<'_>, count: usize) -> Result<RefCell<Guarded>> {
+    let keys =
+        (0..count).map(|number| format!("{}namespace-{:03}/object-{number:06}", kind(number), number % 997));
+    let mut objects = Guarded::new(keys, size);
+    if !bench.flags.random_objects {
+        objects.value = messages::object_of;
+    }
+    create(bench, objects, count).await
+}
+
+async fn create(bench: &Bench<'_>, load: Guarded, count: usize) -> Result<RefCell<Guarded>> {
+    let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Requests(count as u64) };
+    let load = RefCell::new(load);
+    run(&bench.server.targets(), shape, &load).await?;
+    Ok(load)
+}
+
 /// The prefix of the kind of an object.
 fn kind(number: usize) -> String {
-    format!("/registry/kind-{:02}/", number % KINDS)
+    format!("{OBJECTS}{:02}/", number % KINDS)
 }
 
 /// The size of an object: 2 to 20 kB, on average 8 kB. Small objects are more common.
@@ -91,27 +100,23 @@ async fn measure(
     leases: &RefCell<Guarded>,
 ) -> Result<()> {
     let ([_, follower], targets) = (bench.server.roles().await?, bench.server.targets());
-    let mut audience = Audience::open_each(follower.address, KINDS, KINDS, watch).await?;
+    let mut audience = Audience::open_each(&follower, KINDS, KINDS, |number| watch(&kind(number))).await?;
     let put_bytes = || objects.borrow().bytes + leases.borrow().bytes;
     let (meter, put_before, updated) = (Meter::start(bench.server)?, put_bytes(), Cell::new(None));
     let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Drained(time) };
     let updating = async {
         let outcome = run(&targets, shape, objects).await?;
-        updated.set(Some((outcome.latencies.count(), now())));
+        updated.set(Some(outcome.latencies.count()));
         anyhow::Ok(outcome)
     };
-    let listening = audience.listen_until(|events| {
-        updated.get().is_some_and(|(updates, end)| events >= updates || end.elapsed() > DELIVERY_LIMIT)
-    });
-    let (updates, renewals, lists, arrived, ()) = tokio::try_join!(
+    let (updates, renewals, lists, _, ()) = tokio::try_join!(
         updating,
         run_over(&targets, targets.len(), shape, leases),
         list(&follower, time),
-        listening,
+        audience.receive(&updated),
         compact(&follower, time, objects),
     )?;
     let count = updates.latencies.count();
-    ensure!(arrived.events == count, "{} of {count} events arrived", arrived.events);
     bench.server.settle().await?;
 
     let figure = meter.outcome(bench.server, &updates)?;
@@ -124,8 +129,9 @@ async fn measure(
     Ok(())
 }
 
-fn watch(number: usize) -> Vec<u8> {
-    let mut request = messages::watch(&kind(number), true);
+/// The framed request for a watch with previous values.
+pub(super) fn watch(prefix: &str) -> Vec<u8> {
+    let mut request = messages::watch(prefix, true);
     if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
         create.prev_kv = true;
     }
@@ -139,7 +145,7 @@ async fn list(target: &Target, time: Duration) -> Result<Outcome> {
     for number in 0..usize::try_from(time.as_secs().div_ceil(LIST_INTERVAL.as_secs()))? {
         ticks.tick().await;
         if begun.elapsed() < time {
-            latencies.merge(&read_pages(target.address, &kind(number), 0).await?.latencies);
+            latencies.merge(&read_pages(target, &kind(number), 0).await?.latencies);
         }
     }
     Ok(Outcome { latencies, elapsed: time })
@@ -152,7 +158,7 @@ async fn compact(target: &Target, time: Duration, objects: &RefCell<Guarded>) ->
     for _ in 1..time.as_secs() / interval.as_secs() {
         let request = pb::CompactionRequest { revision: objects.borrow().revision, physical: false };
         ticks.tick().await;
-        call(&mut Connection::open(target.address).await?, COMPACT, &framed(&request)).await?;
+        call(&mut target.connect().await?, COMPACT, &framed(&request)).await?;
     }
     Ok(())
 }

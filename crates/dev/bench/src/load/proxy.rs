@@ -1,5 +1,6 @@
 //! The gRPC proxy of each product in front of its own member: the cost of many watches through it.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -13,12 +14,11 @@ use crate::closed_loop::{Numbered, Shape, Until, run};
 use crate::messages::{self, PUT, frame, framed};
 use crate::proc::Usage;
 use crate::results::{Figure, Unit};
-use crate::server::{answers_healthy, free_address, now};
+use crate::server::{Target, answers_healthy, free_address, now};
 
 const WATCHES: usize = 10_000;
 const STREAMS: usize = 100;
-/// How long the events of a round may take.
-const ROUND_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// A proxy that is killed when this is dropped.
 struct Proxy {
@@ -41,7 +41,7 @@ impl Proxy {
         let proxy = Self { child, address };
         let begun = now();
         while !answers_healthy(address) {
-            ensure!(begun.elapsed() < ROUND_LIMIT, "the proxy does not become healthy");
+            ensure!(begun.elapsed() < START_LIMIT, "the proxy does not become healthy");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         Ok(proxy)
@@ -79,9 +79,9 @@ async fn watches(
 ) -> Result<()> {
     let proxy = Proxy::start(bench).await?;
     let message = |number: usize| framed(&messages::watch(&key(number as u64), false));
-    let mut audience = Audience::open_each(proxy.address, WATCHES, STREAMS, message).await?;
+    let mut audience = Audience::open_each(&Target::plain(proxy.address), WATCHES, STREAMS, message).await?;
     let targets = bench.server.targets();
-    let expected = u64::try_from(WATCHES)?;
+    let expected = Cell::new(Some(WATCHES as u64));
     let (before, begun) = (proxy.usage()?, now());
     for _ in 0..rounds {
         let load = Numbered::new(0, move |number, out: &mut Vec<u8>| {
@@ -89,11 +89,9 @@ async fn watches(
         });
         let shape = Shape { path: PUT, in_flight: 50, until: Until::Requests(keys) };
         let load = load.into();
-        let (_, arrived) =
-            tokio::try_join!(run(&targets, shape, &load), audience.listen(expected, ROUND_LIMIT))?;
-        ensure!(arrived.events == expected, "{} of {expected} events arrived", arrived.events);
+        tokio::try_join!(run(&targets, shape, &load), audience.receive(&expected))?;
     }
-    let (after, events) = (proxy.usage()?, (rounds * expected) as f64);
+    let (after, events) = (proxy.usage()?, (rounds * WATCHES as u64) as f64);
     let cpu = after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6 / events;
     let rate =
         Figure { value: events / begun.elapsed().as_secs_f64(), cpu_micros: Some(cpu), ..Figure::default() };

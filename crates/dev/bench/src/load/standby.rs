@@ -22,7 +22,7 @@ use super::snapshot::seconds;
 use crate::closed_loop::{Load, Numbered, Shape, Until, call, run};
 use crate::messages::{self, LEASE_GRANT, LEASE_KEEP_ALIVE, PUT, RANGE, frame, framed, unframed};
 use crate::results::{Figure, Meter, Unit};
-use crate::server::{Product, Server, now};
+use crate::server::{Product, Server, Setup, now};
 use crate::stats::Histogram;
 use crate::wire::Connection;
 
@@ -94,7 +94,7 @@ pub(crate) async fn all(bench: &Bench<'_>) -> Result<()> {
 
 async fn start_standby(bench: &Bench<'_>, data: &Path) -> Result<Server> {
     let flags = vec![format!("--standby-of=http://{}", bench.server.address())];
-    Server::start(&Product::new("standby", &bench.flags.server)?, 1, data, flags, None).await
+    Server::start(&Product::new("standby", &bench.flags.server)?, 1, data, flags, Setup::Plain).await
 }
 
 /// Puts at the source during the first comparison of a standby, and then for at least as long without a comparison.

@@ -162,7 +162,7 @@ pub(super) async fn fill(member: u8, keys: u64) -> Result<()> {
         frame(&messages::put(messages::hot_key(number), messages::value_of(number, 4000)), out);
     });
     let shape = Shape { path: PUT, in_flight: 1, until: Until::Requests(keys) };
-    let target = Target { address: client_address(member), token: None };
+    let target = Target::plain(client_address(member));
     closed_loop::run_over(&[target], 1, shape, &load.into()).await.map(drop)
 }
 

@@ -168,6 +168,6 @@ async fn write_mib(host: u8, mib: u64) -> Result<()> {
         frame(&messages::put(messages::hot_key(number), messages::value_of(number, VALUE_BYTES)), out);
     });
     let shape = Shape { path: PUT, in_flight: 16, until: Until::Requests(VALUES_PER_MIB) };
-    let target = Target { address: client_address(host), token: None };
+    let target = Target::plain(client_address(host));
     closed_loop::run_over(&[target], 1, shape, &load.into()).await.map(drop)
 }

@@ -207,7 +207,7 @@ async fn watched_delete(client: &BulkClient, keys: u64) -> Result<()> {
         while missing > 0 {
             let take = |_, message: &[u8]| {
                 let (events, created) =
-                    messages::skim_watch_response(message).context("a malformed response")?;
+                    messages::skim_watch_response(message, |_| Some(())).context("a malformed response")?;
                 ensure!(events > 0 || created, "the member has canceled the watch");
                 missing = missing.saturating_sub(events + u64::from(created));
                 Ok(())

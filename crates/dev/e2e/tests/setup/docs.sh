@@ -67,6 +67,8 @@ repeat_while_late() {
     for _ in {1..100}; do
         output=$(command etcd-rs-ctl "$@" 2>&1) && status=0 || status=$?
         [[ $output =~ $late ]] || break
+        # A change that has succeeded must not run again, even if it quotes the obstacles that it has overridden.
+        [[ $status != 0 || " $* " == *' standby status '* ]] || break
         sleep 0.2
     done
     echo "$output"

@@ -56,7 +56,9 @@ async fn patiently(ctl: &Shell, line: &str) -> Said {
     eventually(line, async || {
         let said = ctl.run(&words(line));
         let text = format!("{}{}", said.out, said.err);
-        if !slow.iter().any(|problem| text.contains(problem)) {
+        // A forced promotion quotes the problems that it has overridden.
+        let is_done = said.code == Some(0) && line.contains("--force");
+        if is_done || !slow.iter().any(|problem| text.contains(problem)) {
             return Some(said);
         }
         if !seen.contains(&said.err) {

@@ -16,8 +16,12 @@ use etcd_rs_e2e as e2e;
 fn packaged(name: &str) -> (PathBuf, String) {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     drop(fs::remove_dir_all(&directory));
+    // The symbols are a third of an unoptimised binary, which the task compresses four times.
+    let scratch = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let binary = scratch.path().join("etcd-rs-ctl");
+    run(Command::new("strip").arg("-o").arg(&binary).arg(&programs().ctl));
     let mut task = Command::new(xtask());
-    task.arg("dist").arg(&programs().ctl).arg(&directory);
+    task.arg("dist").arg(&binary).arg(&directory);
     // Otherwise a commit during the tests would change the files' time.
     task.env("SOURCE_DATE_EPOCH", "1700000000");
     let listed = run(task.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../..")));

@@ -60,8 +60,6 @@ test: ## Run the tests that need only Rust and the compilers; ONLY="kv:: lease" 
 prepare-tests: ## Install real etcds, a browser and the other programs that `make test-all` needs.
 	@ETCD_REAL=$(OPPONENT) scripts/prepare tests
 
-# The tests of full disks need a RocksDB whose flushes keep up with the puts.
-test-all: export OPTIMISE_ROCKSDB = 1
 test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make test`.
 	@$(call build_tests,--test '*')
 	@$(if $(ONLY),,$(CARGO) test --locked --workspace --doc --quiet)

@@ -15,42 +15,32 @@ use std::{env, fs, io};
 /// More files at a time save little, and need more memory.
 const AT_A_TIME: usize = 16;
 
-/// Without optimisation, the headers take most of the time and the memory.
-const UNOPTIMISED_AT_A_TIME: usize = 48;
+/// With little optimisation, the headers take most of the time and the memory.
+const AT_A_TIME_AT_LEVEL_1: usize = 48;
 
-/// How the paths of the files begin that each read, write or flush passes. At `opt-level = 1`, only these are optimised.
-const HOT: &[&str] = &[
-    "cache/lru_cache",
-    "cache/sharded_cache",
-    "db/arena_wrapped_db_iter",
-    "db/compaction/compaction_iterator",
-    "db/db_impl/db_impl_write",
-    "db/db_iter",
-    "db/dbformat",
-    "db/log_writer",
-    "db/memtable.",
-    "db/output_validator",
-    "db/write_batch.",
-    "db/write_thread",
-    "file/writable_file_writer",
-    "memory/arena",
-    "memory/concurrent_arena",
-    "memtable/skiplistrep",
-    "table/block_based/block.",
-    "table/block_based/block_based_table_builder",
-    "table/block_based/block_based_table_iterator",
-    "table/block_based/block_builder",
-    "table/format",
-    "table/get_context",
-    "table/merging_iterator",
-    "util/coding",
-    "util/comparator",
-    "util/hash",
-    "util/xxhash",
+/// Path prefixes of the features that etcd-rs does not use. At `opt-level = 1`, they are not optimised.
+const UNUSED: &[&str] = &[
+    "db/blob/",
+    "db/db_impl/compacted_db_impl",
+    "db/db_impl/db_impl_follower",
+    "db/db_impl/db_impl_secondary",
+    "db/compaction/compaction_picker_fifo",
+    "db/compaction/compaction_picker_universal",
+    "db/compaction/compaction_service_job",
+    "db/experimental",
+    "db/forward_iterator",
+    "db/repair",
+    "env/env_encryption",
+    "env/file_system_tracer",
+    "env/mock_env",
+    "memtable/hash_",
+    "table/cuckoo/",
+    "table/plain/",
+    "test_util/",
+    "tools/",
+    "trace_replay/",
+    "utilities/",
 ];
-
-/// With this variable set to 1, every profile compiles RocksDB as a release does.
-const OPTIMISE_ALL: &str = "OPTIMISE_ROCKSDB";
 
 /// RocksDB's sources of the checksum function.
 const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm64.cc"];
@@ -63,7 +53,6 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=checksum");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
-    println!("cargo::rerun-if-env-changed={OPTIMISE_ALL}");
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR"));
     if !matches!(&*variable("ROCKSDB_COMPILE").to_lowercase(), "1" | "true")
         && let Some(dir) = env::var_os("ROCKSDB_LIB_DIR")
@@ -128,21 +117,18 @@ fn compile(sources: &Path) -> io::Result<()> {
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
     let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
     let files = files.filter(|file| !(is_macos() && file == SYNCS));
-    let is_hot =
-        |file: &String| HOT.iter().any(|start| file.trim_start_matches("rocksdb/").starts_with(start));
-    let is_forced = variable(OPTIMISE_ALL) == "1";
-    let optimises_all = is_forced || variable("OPT_LEVEL") != "1";
-    let (hot, cold): (Vec<_>, Vec<_>) =
-        files.chain(["build_version.cc".to_owned()]).partition(|file| optimises_all || is_hot(file));
+    let is_level_1 = variable("OPT_LEVEL") == "1";
+    let at_a_time = if is_level_1 { AT_A_TIME_AT_LEVEL_1 } else { AT_A_TIME };
+    let is_unused =
+        |file: &String| UNUSED.iter().any(|start| file.trim_start_matches("rocksdb/").starts_with(start));
+    let (cold, hot): (Vec<_>, Vec<_>) =
+        files.chain(["build_version.cc".to_owned()]).partition(|file| is_level_1 && is_unused(file));
     let mut library = compiler(sources);
-    if is_forced {
-        library.opt_level(3);
-    }
-    library.files(join(sources, "", hot.chunks(AT_A_TIME))?);
+    library.files(join(sources, "", hot.chunks(at_a_time))?);
     if !cold.is_empty() {
         // Of several copies of an inline function the linker takes the first, so the optimised objects come first.
         let optimised = library.compile_intermediates();
-        let groups = join(sources, "cold-", cold.chunks(UNOPTIMISED_AT_A_TIME))?;
+        let groups = join(sources, "cold-", cold.chunks(at_a_time))?;
         let unoptimised = compiler(sources).opt_level(0).files(groups).compile_intermediates();
         library = compiler(sources);
         library.objects(optimised).objects(unoptimised);

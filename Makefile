@@ -49,19 +49,19 @@ cluster: quick-build ## Run three members on this host until Ctrl-C; see contrib
 BUILD = $(CARGO) build --locked --workspace --message-format=json-render-diagnostics
 DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 RUN_TESTS = $(DEBUG)/etcd-rs-runner $(DEBUG)/tests.json
-# `cargo test` leaves out the end-to-end programs, so the argument names them.
-build_tests = mkdir -p $(DEBUG) && { $(BUILD) --all-targets && $(BUILD) $(1); } >$(DEBUG)/tests.json
+# `cargo test` leaves out the end-to-end programs, so the second argument names them.
+build_tests = mkdir -p $(DEBUG) && { $(BUILD) $(1) && $(BUILD) $(2); } >$(DEBUG)/tests.json
 
 test: ## Run the tests that need only Rust and the compilers; ONLY="kv:: lease" selects by name.
 	@scripts/prepare
-	@$(call build_tests,--test api --test ctl --test cluster)
+	@$(call build_tests,--bins --tests $(addprefix --exclude etcd-rs-,bench examples sim),--test api --test ctl --test cluster)
 	@$(RUN_TESTS) quick -- $(ONLY)
 
 prepare-tests: ## Install real etcds, a browser and the other programs that `make test-all` needs.
 	@ETCD_REAL=$(OPPONENT) scripts/prepare tests
 
 test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make test`.
-	@$(call build_tests,--test '*')
+	@$(call build_tests,--all-targets,--test '*')
 	@$(if $(ONLY),,$(CARGO) test --locked --workspace --doc --quiet)
 	@$(RUN_TESTS) $(if $(AFTER_TEST),,quick) \
 		full="$$(ETCD_REAL=$(OPPONENT) scripts/real-etcd)" old="$$(ETCD_REAL= scripts/real-etcd)" -- $(ONLY)

@@ -1,5 +1,6 @@
 //! Tests of the public API. Power failures and full disks are in the crate `e2e`.
 
+mod parked;
 mod snapshots;
 
 use std::fs;

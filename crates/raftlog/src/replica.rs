@@ -10,6 +10,7 @@ mod handover;
 mod initial_state;
 mod machine;
 mod machine_application;
+mod machine_lock;
 mod machine_writer;
 mod origin;
 mod outputs;

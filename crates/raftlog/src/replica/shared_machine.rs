@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use tokio::sync::{Mutex, RwLock, watch};
+use tokio::sync::{Mutex, watch};
 
 use super::founders::Founders;
 use super::machine::{Machine, check_version};
+use super::machine_lock::MachineLock;
 use super::machine_writer::fill;
 use super::outputs::Outputs;
 use super::standing::Standing;
@@ -51,7 +52,7 @@ pub(super) fn state_version<M: Machine>(machine: &M) -> u32 {
 
 pub(super) struct SharedMachine<M: Machine> {
     /// `None` after a panic or an error, which may have left half a batch.
-    state: RwLock<Option<MachineState<M>>>,
+    state: MachineLock<Option<MachineState<M>>>,
     /// The apply thread waits here for a save. At `state` it would block the readers, too.
     turn: Mutex<()>,
     pub(super) dir: StateDir,
@@ -75,7 +76,7 @@ impl<M: Machine> SharedMachine<M> {
         let state = file.into();
         publish(&standing, &state);
         Arc::new(Self {
-            state: RwLock::new(Some(state)),
+            state: MachineLock::new(Some(state)),
             turn: Mutex::default(),
             dir,
             founders,
@@ -87,7 +88,7 @@ impl<M: Machine> SharedMachine<M> {
     }
 
     pub(super) async fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
-        self.state.read().await.as_ref().map(|state| read(&state.machine))
+        self.state.read(|state| state.as_ref().map(|state| read(&state.machine))).await
     }
 
     /// Only the apply thread calls this.
@@ -95,11 +96,13 @@ impl<M: Machine> SharedMachine<M> {
         &self,
         change: impl FnOnce(&mut MachineState<M>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (_turn, mut place) = (self.turn.blocking_lock(), self.state.blocking_write());
-        let mut state = place.take().ok_or_else(failed)?;
-        change(&mut state)?;
-        publish(&self.standing, place.insert(state));
-        Ok(())
+        let _turn = self.turn.blocking_lock();
+        self.state.write(|place| {
+            let mut state = place.take().ok_or_else(failed)?;
+            change(&mut state)?;
+            publish(&self.standing, place.insert(state));
+            Ok(())
+        })
     }
 
     /// Replaces the saved machine if it is outdated. Returns whether it was.

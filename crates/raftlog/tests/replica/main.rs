@@ -7,6 +7,7 @@ mod basics;
 mod counter;
 mod founding;
 mod moves;
+mod parked;
 mod saves;
 mod upgrades;
 

@@ -1,11 +1,13 @@
 //! Authentication: fetches tokens and renews them.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use api::status;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
@@ -25,11 +27,10 @@ pub(crate) fn refuses_user(error: &Error) -> bool {
 impl Core {
     /// Fetches a token for the configured user. Does nothing if no user is configured, or if the cluster has
     /// authentication disabled.
-    pub(crate) async fn log_in(&self) -> Result<()> {
+    pub(crate) async fn log_in(self: &Arc<Self>) -> Result<()> {
         let Some(user) = self.options.credentials.clone() else { return Ok(()) };
         let request = AuthenticateRequest { name: user.name, password: user.password };
         let send = |stub: Stub, request: Request<_>| async move { stub.auth().authenticate(request).await };
-        // Boxed, because `unary` calls this function again when a token is refused.
         match Box::pin(self.authenticate(request, send)).await {
             Ok(response) => self.set_token(&response.token),
             Err(error) if error.is(status::AUTH_NOT_ENABLED) => Ok(()),
@@ -40,13 +41,16 @@ impl Core {
     /// Logs in again after the server has refused the token. If several calls are refused together, one logs
     /// in and the others wait for its token, because servers take long to check a password. If that login
     /// fails or its call is dropped, the next call logs in.
-    pub(crate) async fn log_in_again(&self) -> Result<()> {
-        self.log_in_once(self.log_in()).await
+    ///
+    /// The login is a task, because the application may stop polling the call. Dropping the set ends it.
+    pub(crate) fn log_in_again(self: &Arc<Self>) -> JoinSet<Result<()>> {
+        let core = Arc::clone(self);
+        JoinSet::from_iter([async move { core.log_in_once(core.log_in()).await }])
     }
 
     async fn log_in_once(&self, login: impl Future<Output = Result<()>>) -> Result<()> {
         let before = self.logins.load(Ordering::Relaxed);
-        // The future that holds the lock may not be polled at the moment, so the wait has a timeout.
+        // The runtime of the task that holds the lock may not be running, so the wait has a timeout.
         let _turn = timeout(LOGIN_WAIT, self.logging_in.lock()).await;
         if self.logins.load(Ordering::Relaxed) != before {
             return Ok(());
@@ -59,7 +63,7 @@ impl Core {
     /// Tries one endpoint after the other. Each has the connect timeout, and all together the sum of these
     /// timeouts.
     async fn authenticate<F, Fut>(
-        &self,
+        self: &Arc<Self>,
         request: AuthenticateRequest,
         send: F,
     ) -> Result<AuthenticateResponse>
@@ -97,7 +101,7 @@ mod tests {
     /// tried endpoints.
     async fn log_in(options: ConnectOptions, seconds: u64) -> Result<usize> {
         let (endpoints, asked) = (options.endpoints.len(), Cell::new(0));
-        let core = Core::new(options)?;
+        let core = Arc::new(Core::new(options)?);
         let answer = core.authenticate(AuthenticateRequest::default(), |_, _| {
             asked.set(asked.get() + 1);
             let answers = asked.get() == endpoints;

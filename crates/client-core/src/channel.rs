@@ -15,7 +15,7 @@ pub use self::dial::dialed;
 
 use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use api::etcdrs::v1::store_client::StoreClient;
@@ -25,7 +25,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::watch_client::WatchClient;
-use tokio::sync::OnceCell;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
@@ -45,13 +45,16 @@ const SKIP_TIME_MAX: Duration = Duration::from_secs(30);
 /// timeout, half of it is used if that is shorter, because no call takes longer than the timeout.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The receive window of a [reopened](Pool::reopened) connection. It bounds the memory that one client of a proxy takes.
+const OWN_CONNECTION_WINDOW: u32 = 8 << 20;
+
 /// The connections to all endpoints of a client.
 #[derive(Debug)]
 pub(crate) struct Pool {
     connections: Vec<Arc<Connection>>,
     next: AtomicUsize,
-    /// Set by [`wait_for_endpoint`](Self::wait_for_endpoint).
-    probed: OnceCell<()>,
+    /// Changes or closes when [`wait_for_endpoint`](Self::wait_for_endpoint) may return.
+    probed: OnceLock<watch::Receiver<()>>,
 }
 
 /// The connection to one endpoint.
@@ -106,11 +109,12 @@ impl Pool {
 
     /// Uses connections that may also belong to another pool.
     pub(crate) fn of(connections: Vec<Arc<Connection>>) -> Self {
-        Self { connections, next: AtomicUsize::new(0), probed: OnceCell::new() }
+        Self { connections, next: AtomicUsize::new(0), probed: OnceLock::new() }
     }
 
     /// Other connections to the same endpoints. An endpoint that is down in one pool is down in both.
     pub(crate) fn reopened(&self, options: &ConnectOptions) -> Result<Self> {
+        let options = &ConnectOptions { connection_window: Some(OWN_CONNECTION_WINDOW), ..options.clone() };
         let reopen = |old: &Arc<Connection>| {
             let new = Connection::open(&old.dialer, &old.endpoint, options)?;
             Ok(Arc::new(Connection { down: Arc::clone(&old.down), ..new }))
@@ -118,7 +122,7 @@ impl Pool {
         Ok(Self {
             connections: self.connections.iter().map(reopen).collect::<Result<_>>()?,
             next: AtomicUsize::new(self.next.fetch_add(1, Ordering::Relaxed)),
-            probed: OnceCell::new(),
+            probed: OnceLock::new(),
         })
     }
 

@@ -39,6 +39,8 @@ pub struct ConnectOptions {
     pub(crate) keepalive_while_idle: bool,
     pub(crate) max_send_bytes: Option<usize>,
     pub(crate) max_recv_bytes: Option<usize>,
+    /// The receive window of a connection, if it must bound the memory of unread responses.
+    pub(crate) connection_window: Option<u32>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) token: Option<String>,
     pub(crate) tls: Option<TlsOptions>,
@@ -115,6 +117,7 @@ impl ConnectOptions {
             keepalive_while_idle: false,
             max_send_bytes: None,
             max_recv_bytes: None,
+            connection_window: None,
             credentials: None,
             token: None,
             tls: None,

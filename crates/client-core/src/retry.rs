@@ -6,6 +6,7 @@
 //! only the caller knows whether it may be repeated. A call that was refused because of its token is repeated
 //! once with a new token, if a user is configured.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::status;
@@ -93,7 +94,12 @@ fn judge(status: &Status, repeat: Repeat) -> Verdict {
 
 impl Core {
     /// Makes a unary call with the request timeout.
-    pub(crate) async fn unary<Q, A, F, Fut>(&self, repeat: Repeat, request: Q, send: F) -> Result<A>
+    pub(crate) async fn unary<Q, A, F, Fut>(
+        self: &Arc<Self>,
+        repeat: Repeat,
+        request: Q,
+        send: F,
+    ) -> Result<A>
     where
         Q: Clone + prost::Message,
         F: Fn(Stub, Request<Q>) -> Fut,
@@ -109,7 +115,7 @@ impl Core {
         }
     }
 
-    async fn attempts<Q, A, F, Fut>(&self, repeat: Repeat, request: Q, send: F) -> Result<A>
+    async fn attempts<Q, A, F, Fut>(self: &Arc<Self>, repeat: Repeat, request: Q, send: F) -> Result<A>
     where
         Q: Clone,
         F: Fn(Stub, Request<Q>) -> Fut,
@@ -147,7 +153,11 @@ impl Core {
                 }
                 Verdict::NewToken if self.options.credentials.is_some() && !logged_in => {
                     logged_in = true;
-                    self.log_in_again().await?;
+                    self.log_in_again()
+                        .join_next()
+                        .await
+                        .and_then(std::result::Result::ok)
+                        .ok_or(failure)??;
                 }
                 Verdict::Again if left > 0 => {
                     left -= 1;
@@ -205,12 +215,12 @@ mod tests {
         Status::failed_precondition(status::NOT_SUPPORTED_FOR_LEARNER.text())
     }
 
-    fn core(endpoints: &[&str]) -> Core {
-        Core::new(ConnectOptions::new(endpoints.iter().copied())).unwrap()
+    fn core(endpoints: &[&str]) -> Arc<Core> {
+        Core::new(ConnectOptions::new(endpoints.iter().copied())).unwrap().into()
     }
 
     /// Makes a call whose attempts take these times in seconds and have these results.
-    async fn call(core: &Core, repeat: Repeat, attempts: Vec<(u64, Answer)>) -> Result<()> {
+    async fn call(core: &Arc<Core>, repeat: Repeat, attempts: Vec<(u64, Answer)>) -> Result<()> {
         let attempts = RefCell::new(attempts.into_iter());
         let answered = core.unary(repeat, RangeRequest::default(), |_, _| {
             let (seconds, answer) = attempts.borrow_mut().next().expect("no more attempts than these");
@@ -281,7 +291,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_endpoint_is_skipped_after_a_short_request_timeout() {
         let options = ConnectOptions::new(["127.0.0.1:0"; 2]).request_timeout(Duration::from_millis(500));
-        let core = Core::new(options).unwrap();
+        let core = Arc::new(Core::new(options).unwrap());
         let failure = call(&core, Repeat::Harmless, vec![(60, Ok(()))]).await.unwrap_err();
         assert!(matches!(failure, Error::DeadlineExceeded), "{failure}");
         assert!(one_is_left(&core));

@@ -241,7 +241,9 @@ fn transport(uri: &str, options: &ConnectOptions) -> std::result::Result<Endpoin
         .keep_alive_timeout(options.keepalive_timeout)
         .keep_alive_while_idle(options.keepalive_while_idle)
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(8 << 20);
+        // Calls that are not polled keep their part of the window and their place in the buffer. Other calls need the rest.
+        .initial_connection_window_size(options.connection_window.unwrap_or(1 << 30))
+        .buffer_size(1 << 20);
     if let Some(time) = options.keepalive_time {
         transport = transport.http2_keep_alive_interval(time);
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
@@ -30,19 +30,22 @@ impl Down {
 impl Pool {
     /// Probes all endpoints once, and waits until one has responded or all have failed.
     pub(crate) async fn wait_for_endpoint(&self) {
-        let probe_all = || async {
-            let mut probes = JoinSet::new();
+        let probe_all = || {
+            let (responded, probed) = watch::channel(());
             for connection in &self.connections {
                 connection
                     .down()
                     .get_or_insert(Down { until: Instant::now(), ..Down::lasting(SKIP_TIME_MIN).probing() });
-                // The probe goes on when the set is dropped.
-                probes.spawn(tokio::spawn(connection.probe()));
+                let (connection, responded) = (Arc::clone(connection), responded.clone());
+                tokio::spawn(async move {
+                    connection.probe().await;
+                    responded.send_if_modified(|()| connection.responds());
+                });
             }
-            while probes.join_next().await.is_some() && !self.connections.iter().any(|one| one.responds()) {}
+            probed
         };
-        if self.has_others() && !self.probed.initialized() {
-            Box::pin(self.probed.get_or_init(probe_all)).await;
+        if self.has_others() {
+            self.probed.get_or_init(probe_all).clone().changed().await.ok();
         }
     }
 
@@ -85,6 +88,7 @@ impl Connection {
 mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Context, Waker};
 
     use hyper::server::conn::http2;
     use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -119,6 +123,22 @@ mod tests {
             pool.skip_silent_endpoints().await;
             assert_eq!(pool.pick().endpoint, expected);
         }
+    }
+
+    /// Regression: the calls beyond the size of tonic's buffer got its places, and kept them until their next poll.
+    #[tokio::test(start_paused = true)]
+    async fn thousands_of_parked_calls_block_no_other_call() {
+        let options =
+            ConnectOptions::new(["a:1"]).open_with(|_: String| async { Ok(connection_to_server()) });
+        let pool = Pool::new(&options).unwrap();
+        let call = || Box::pin(tokio::task::coop::unconstrained(pool.pick().probe()));
+        let mut parked: Vec<_> = (0..2100).map(|_| call()).collect();
+        for call in &mut parked {
+            assert!(call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        pool.pick().mark_down();
+        call().await;
+        assert!(pool.pick().responds());
     }
 
     /// Regression: a dead endpoint got the first call, and another one every 30 seconds.

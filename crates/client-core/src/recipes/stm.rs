@@ -82,7 +82,7 @@ impl Client {
         let mut state = AccessSets::default();
         loop {
             let state_of_attempt = Arc::new(Mutex::new(state));
-            let stm = Stm { client: self.clone(), isolation, state: state_of_attempt, first: Arc::default() };
+            let stm = Stm { client: self.clone(), isolation, state: state_of_attempt };
             let outcome = code(stm.clone()).await;
             if stm.state().is_compacted {
                 state = AccessSets::default();
@@ -104,8 +104,6 @@ pub struct Stm {
     isolation: Isolation,
     /// Locked only for single reads and writes.
     state: Arc<Mutex<AccessSets>>,
-    /// Held by the first read while others wait, if all must be of its revision.
-    first: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// What a transaction has read and written so far.
@@ -184,7 +182,12 @@ impl Stm {
 
     /// Adds the keys to those that were read.
     async fn fetch(&self, mut keys: Vec<Bytes>) -> Result<()> {
-        let first = self.first.lock().await;
+        while !self.try_fetch(&mut keys).await? {}
+        Ok(())
+    }
+
+    /// Returns false if a concurrent read has chosen another revision for the transaction.
+    async fn try_fetch(&self, keys: &mut Vec<Bytes>) -> Result<bool> {
         let revision = {
             let AccessSets { revision, reads, prefetched, .. } = &mut *self.state();
             keys.retain(|key| match prefetched.remove(key) {
@@ -197,22 +200,23 @@ impl Stm {
             if self.isolation.reads_one_revision() { *revision } else { 0 }
         };
         if keys.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
-        let is_first = self.isolation.reads_one_revision() && revision == 0;
-        let _first = is_first.then_some(first);
         let gets = keys.iter().map(|key| self.get_at(key.clone(), revision));
         let response = self.client.txn(Txn::new().then(gets)).await;
         let mut state = self.state();
         let response = response.inspect_err(|error| state.is_compacted = error.is(api::status::COMPACTED))?;
+        let newest = response.header.as_ref().map_or(0, |header| header.revision);
         if state.revision == 0 {
-            state.revision = response.header.as_ref().map_or(0, |header| header.revision);
+            state.revision = newest;
+        } else if self.isolation.reads_one_revision() && revision == 0 && newest != state.revision {
+            return Ok(false);
         }
-        for (key, kv) in keys.into_iter().zip(values(response)) {
+        for (key, kv) in keys.drain(..).zip(values(response)) {
             // Another call may have read the key meanwhile, and its caller has that value.
             state.reads.entry(key).or_insert(kv);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn get_at(&self, key: Bytes, revision: i64) -> Get {

@@ -17,6 +17,7 @@ mod lease;
 mod log;
 mod login;
 mod maintenance;
+mod parked;
 mod profile;
 mod proxy;
 #[path = "../../../../server/tests/common/raw.rs"]

@@ -46,7 +46,7 @@ impl SmallDisk {
     }
 
     /// The command prefix that runs a program in the namespace of the disk.
-    pub(crate) fn inside(&self) -> Vec<String> {
+    pub fn inside(&self) -> Vec<String> {
         let holder = self.holder.id().to_string();
         let words = ["nsenter", "--target", &holder, "--user", "--preserve-credentials", "--mount", "--"];
         words.map(str::to_owned).to_vec()

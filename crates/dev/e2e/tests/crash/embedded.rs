@@ -7,9 +7,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
+use bytes::Bytes;
 use db::{Db, RangeOptions};
 use etcd_rs_e2e::linear::{self, Answer, Call, Event, Found, Request, Return, Step, StepResult};
-use etcd_rs_e2e::{CONDITION_TIMEOUT, PowerFailures, eventually, free_port};
+use etcd_rs_e2e::random::Source;
+use etcd_rs_e2e::{CONDITION_TIMEOUT, PowerFailures, SmallDisk, eventually, free_port, incompressible};
 use futures_util::future::join_all;
 use raftlog::{Config, Machine, Replica};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -26,7 +28,11 @@ impl Embedder {
     fn start(test: &str, dir: &Path, disk: &PowerFailures, arguments: &str) -> Self {
         std::fs::create_dir_all(dir.join("disk")).unwrap();
         let dir = dir.canonicalize().unwrap();
-        let words = disk.inside(&dir.join("disk"), &dir.join("image"));
+        Self::start_inside(&disk.inside(&dir.join("disk"), &dir.join("image")), test, arguments)
+    }
+
+    /// `words` are the prefix of the command.
+    fn start_inside(words: &[String], test: &str, arguments: &str) -> Self {
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).arg(std::env::current_exe().unwrap()).args([test, "--nocapture"]);
         command.env(ARGUMENTS, arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -44,6 +50,16 @@ impl Embedder {
         }
     }
 
+    /// Kills [`write_forever`], and returns the highest revision in its remaining output.
+    async fn kill_writer(&mut self) -> i64 {
+        self.child.kill().await.unwrap();
+        let mut seen = 0;
+        while let Some(line) = self.line().await {
+            seen = seen.max(line.parse().unwrap_or(0));
+        }
+        seen
+    }
+
     async fn send(&mut self, request: &str) {
         self.child.stdin.as_mut().unwrap().write_all(format!("{request}\n").as_bytes()).await.unwrap();
     }
@@ -58,7 +74,7 @@ fn data_dir() -> String {
     std::env::var("POWERFAIL_DIRECTORY").unwrap() + "/data"
 }
 
-/// Prints the revision that it finds, and then each one that a writer, a reader or a watcher sees.
+/// Prints the revision that it finds, and then each one that a writer, a reader or a watcher sees. 0 is a refused write.
 async fn write_forever() {
     let db = Db::builder().history(200).open(data_dir()).await.unwrap();
     let found = db.range(RangeOptions::prefix("")).await.unwrap();
@@ -67,13 +83,17 @@ async fn write_forever() {
     println!("=> {}", found.revision);
     let mut watcher = db.watch("a").await.unwrap();
     let write = async |writer: u8| {
+        let value = Bytes::from(incompressible(2000 * usize::from(writer)));
         loop {
-            let value = vec![writer; 2000 * usize::from(writer)];
+            let value = value.clone();
             let written = db.transact(|txn| {
                 txn.put("a", value.clone()).and(txn.put("b", value)).map(|()| txn.revision())
             });
-            println!("=> {}", written.await.unwrap());
-            println!("=> {}", db.get("b").await.unwrap().unwrap().mod_revision);
+            match written.await {
+                Err(db::Error::NoSpace) => println!("=> 0"),
+                written => println!("=> {}", written.unwrap()),
+            }
+            println!("=> {}", db.get("b").await.unwrap().map_or(1, |kv| kv.mod_revision));
         }
     };
     let watch = async {
@@ -99,16 +119,61 @@ async fn a_db_loses_nothing_that_was_seen() {
             for _ in 0..if has_lost { 0 } else { lines } {
                 seen = seen.max(embedder.line().await.unwrap().parse().unwrap());
             }
-            embedder.child.kill().await.unwrap();
-            while let Some(line) = embedder.line().await {
-                seen = seen.max(line.parse().unwrap_or(0));
-            }
+            seen = seen.max(embedder.kill_writer().await);
             if has_lost {
                 break;
             }
         }
         assert_eq!(has_lost, lies, "{early} % of the writes were early");
     }
+}
+
+/// Another program fills and frees the disk at seeded moments, also before an open. `ETCD_RS_SEED` selects other moments.
+#[tokio::test]
+async fn a_db_on_a_disk_that_fills_loses_nothing_that_was_seen() {
+    if std::env::var(ARGUMENTS).is_ok() {
+        println!("=> started");
+        io::stdin().read_line(&mut String::new()).unwrap();
+        return write_forever().await;
+    }
+    let mut source = Source::new(std::env::var("ETCD_RS_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let (mount, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (disk, mut seen, mut refusals) = (SmallDisk::new(mount.path(), 64 << 20), 0, 0);
+    for run in 0..10 {
+        let power = PowerFailures { early: 30, seed: source.below(u64::MAX), lies: false };
+        let words = [disk.inside(), power.inside(&mount.path().join("disk"), &outside.path().join("image"))];
+        let mut embedder = Embedder::start_inside(&words.concat(), "a_db_on_a_disk_that_fills", "");
+        // The simulated disk has restored its files, which needs space.
+        embedder.line().await.unwrap();
+        let mut was_full = false;
+        let mut fill_or_free = |may_fill: bool| {
+            let is_full = may_fill && source.below(2) == 0;
+            // Filling a full disk again takes the reserve that the `Db` has released.
+            match (std::mem::replace(&mut was_full, is_full), is_full) {
+                (_, true) => disk.fill(),
+                (true, false) => disk.make_room(),
+                (false, false) => {}
+            }
+            (is_full, source.below(400))
+        };
+        fill_or_free(run > 0);
+        embedder.send("open").await;
+        assert!(embedder.line().await.unwrap().parse::<i64>().unwrap() >= seen, "run {run}");
+        for _ in 0..6 {
+            let ((is_full, lines), before, begun) = (fill_or_free(true), seen, Instant::now());
+            for line in 0.. {
+                let revision = embedder.line().await.expect("the database stays open").parse().unwrap();
+                (seen, refusals) = (seen.max(revision), refusals + u32::from(revision == 0));
+                assert!(begun.elapsed() < CONDITION_TIMEOUT, "run {run}: writes do not resume");
+                if line >= lines && (is_full || seen > before + 20) {
+                    break;
+                }
+            }
+        }
+        seen = seen.max(embedder.kill_writer().await);
+        fill_or_free(false);
+    }
+    assert!(refusals > 0);
 }
 
 /// All values of one key. The number of values is the revision.

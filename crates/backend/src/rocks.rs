@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fmt, fs, io};
 
 use bytes::Bytes;
+use durable::descriptors;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::inspect::{self, Fault};
 use rocksdb::{
@@ -185,8 +186,8 @@ impl DiskBackend {
             let (path, detail) = (self.path.clone(), "its data has already been replaced".to_owned());
             return Err(Error::Engine { operation: "replace", path, detail });
         }
-        let incoming = self.generation.next(dir, at)?;
-        if !has_database(&incoming.dir())? {
+        let incoming = descriptors::retry(|| self.generation.next(dir, at))?;
+        if !descriptors::retry(|| has_database(&incoming.dir()))? {
             return Err(Error::Corrupt { path: dir.to_owned(), detail: "it has no database".to_owned() });
         }
         // The disk holds both generations now, so compactions have less room than before.
@@ -358,8 +359,10 @@ impl Backend for DiskBackend {
 
     fn unfinished_bytes(&self) -> Result<u64> {
         let size = self.size()?;
-        let files = fs::read_dir(&self.path).map_err(|error| self.listing(&error))?.flatten();
-        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        let files = descriptors::retry(|| fs::read_dir(&self.path)).map_err(|error| self.listing(&error))?;
+        let tables = files
+            .flatten()
+            .filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
         // A file may be deleted meanwhile.
         let bytes: u64 = tables.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
         Ok(bytes.saturating_sub(size.total_bytes - size.unflushed_bytes))

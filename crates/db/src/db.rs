@@ -18,7 +18,8 @@ use crate::{Error, Result, Status, Txn, WatchBuilder};
 /// A database. Clones are handles to the same one, and dropping the last one closes it.
 ///
 /// All calls can fail with [`Error::Storage`] and [`Error::Closed`]. Reads need a tokio runtime.
-/// On a full disk, transactions that put a key or grant a lease fail with [`Error::NoSpace`].
+/// On a full disk, transactions that put a key or grant a lease fail with [`Error::NoSpace`], and without file
+/// descriptors with [`Error::NoDescriptors`].
 #[derive(Debug, Clone)]
 pub struct Db(Arc<OpenDb>);
 

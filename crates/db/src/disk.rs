@@ -231,8 +231,9 @@ impl Disk {
         store.replace(Store::open(Arc::new(MemBackend::new()))?);
         self.backend = None;
         self.reserve.release();
-        let backend = JournaledBackend::open(&self.directory, &mut self.reserve).map_err(Error::storage)?;
-        self.backend = Some(Arc::new(backend));
+        let backend =
+            durable::descriptors::retry(|| JournaledBackend::open(&self.directory, &mut self.reserve));
+        self.backend = Some(Arc::new(backend.map_err(Error::storage)?));
         store.replace(Store::open(self.backend())?);
         (*for_snapshots, *for_reads) = (Some(self.backend()), Some(store.reader()));
         // Attempts that keep failing take a small part of the time.
@@ -258,7 +259,7 @@ impl Storage for Disk {
         let has_room = self.make_room(purpose, journal::changes_bytes(batch) + COMMIT_BYTES);
         if !has_room.inspect_err(|error| self.failure = Some(error.clone()))? {
             self.hold_reserve(!self.reclaim.is_rewriting());
-            return Err(Error::NoSpace);
+            return Err(self.files().refusal());
         }
         if purpose == Purpose::Compaction {
             self.reclaim.request();

@@ -38,6 +38,10 @@ pub enum Error {
     /// [`compact`](crate::Db::compact) work, and puts succeed again once there is space.
     #[error("not enough disk space")]
     NoSpace,
+    /// The process has had no free file descriptor for ten seconds. The call has changed nothing. The database stays open,
+    /// and puts succeed again once descriptors are free. Before this error, writes and lease expiry wait.
+    #[error("too many open files: the process has no free file descriptor")]
+    NoDescriptors,
 }
 
 impl Error {

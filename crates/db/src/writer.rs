@@ -182,7 +182,7 @@ impl Writer {
             let expire = |txn: &mut Txn<'_, '_>| txn.revoke(lease).and_then(|()| txn.admit(storage));
             match Txn::run(&mut batch, &mut self.lessor, done_until, expire) {
                 // The lessor returns the lease again after a few seconds.
-                Err(Error::NoSpace) => {}
+                Err(Error::NoSpace | Error::NoDescriptors) => {}
                 expired => expired?,
             }
         }

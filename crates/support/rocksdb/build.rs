@@ -48,23 +48,26 @@ const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm6
 /// RocksDB's source of all calls that sync a file or a directory.
 const SYNCS: &str = "rocksdb/env/io_posix.cc";
 
+/// Our own subclass of RocksDB's file system.
+const RETRYING_ENV: &str = "src/retrying_env.cc";
+
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=checksum");
+    println!("cargo::rerun-if-changed={RETRYING_ENV}");
+    println!("cargo::rustc-check-cfg=cfg(has_sources)");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR"));
-    if !matches!(&*variable("ROCKSDB_COMPILE").to_lowercase(), "1" | "true")
-        && let Some(dir) = env::var_os("ROCKSDB_LIB_DIR")
-    {
-        if !has_library(Path::new(&dir)) {
-            compile_replacements(&sources);
-            compile(&sources)?;
-        }
-    } else {
-        compile_replacements(&sources);
+    let is_upstream_forced = matches!(&*variable("ROCKSDB_COMPILE").to_lowercase(), "1" | "true");
+    let library_dir = env::var_os("ROCKSDB_LIB_DIR").filter(|_| !is_upstream_forced);
+    if library_dir.as_ref().is_some_and(|dir| has_library(Path::new(dir))) {
+        return Ok(());
     }
-    Ok(())
+    println!("cargo::rustc-cfg=has_sources");
+    compiler(&sources).file(RETRYING_ENV).compile("etcd_rs_retrying_env");
+    compile_replacements(&sources);
+    if library_dir.is_some() { compile(&sources) } else { Ok(()) }
 }
 
 /// Compiles the checksum function, and on macOS the syncs. Only the checksum uses instructions that some processors

@@ -184,7 +184,7 @@ impl Incoming {
     pub(super) fn switch(self, at: &mut dyn FnMut(Step)) -> Result<Generation> {
         let (next, pointer) = (self.generation.root.join(NEXT_POINTER), self.generation.root.join(POINTER));
         let switch = |at: &mut dyn FnMut(Step)| {
-            let mut file = File::create(&next)?;
+            let mut file = durable::descriptors::retry(|| File::create(&next))?;
             writeln!(file, "{}", self.generation.number)?;
             at(Step::Pointed);
             durable::publish(&file, &next, &pointer)?;

@@ -90,6 +90,7 @@ impl Options {
         let options = rocksdb::Options::default()
             .get_options_from_string("allow_fallocate=false;strict_bytes_per_sync=true");
         let mut options = options.expect("RocksDB knows these options");
+        rocksdb::wait_for_descriptors(&mut options, durable::descriptors::TIMEOUT);
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_paranoid_checks(true);

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rocksdb::{DB, LogLevel, properties};
 
@@ -18,6 +19,8 @@ use super::{DiskBackend, Options, open_files_max, opening};
 use crate::{Error, Result, Table};
 
 const FILE_BYTES: u64 = 8 << 20;
+/// The owner survives a failed flush, and its callers may hold the descriptors until they get a response.
+const DESCRIPTOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn adjust(table: Table, options: &mut rocksdb::Options) {
     options.set_max_compaction_bytes(FILE_BYTES);
@@ -35,6 +38,7 @@ fn database(dir: &Path, options: Options, paused: bool) -> Result<DB> {
     let database =
         options.database(open_files_max()).get_options_from_string("avoid_flush_during_shutdown=true");
     let mut database = database.expect("RocksDB knows this option");
+    rocksdb::wait_for_descriptors(&mut database, DESCRIPTOR_TIMEOUT);
     database.set_log_level(LogLevel::Warn);
     database.set_keep_log_file_num(2);
     DB::open_cf_descriptors(&database, dir, options.adjusted_tables(paused, adjust))

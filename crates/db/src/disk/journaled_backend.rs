@@ -1,7 +1,8 @@
 //! A backend whose commits are durable on return, with one sync of the [journal].
 //!
-//! The journal has its space already, so a commit needs none. RocksDB takes no more writes once it has met a full disk. The
-//! backend is then *stalled* until it is opened again: it flushes nothing, and keeps its commits in the [`Overlay`].
+//! The journal has its space already, so a commit needs none. RocksDB takes no more writes once it has lacked space or a
+//! file descriptor. The backend is then *stalled* until it is opened again: it flushes nothing, and keeps its commits in the
+//! [`Overlay`].
 
 use std::fs;
 use std::io;
@@ -30,6 +31,8 @@ pub(super) struct JournaledBackend {
     journal: Mutex<JournalFile>,
     pub(super) journal_path: PathBuf,
     is_stalled: AtomicBool,
+    /// Whether the cause of the stall is not the disk.
+    lacks_descriptors: AtomicBool,
     skips_journal: AtomicBool,
     unflushed_bytes: AtomicU64,
     /// Declared last, so that the lock is released after the files are closed.
@@ -83,6 +86,7 @@ impl JournaledBackend {
             journal: Mutex::new(journal.map_err(failure("open", &path))?),
             journal_path: path,
             is_stalled: is_stalled.into(),
+            lacks_descriptors: false.into(),
             skips_journal: false.into(),
             unflushed_bytes: 0.into(),
             _directory: Arc::clone(directory),
@@ -109,6 +113,11 @@ impl JournaledBackend {
         self.is_stalled.load(Relaxed)
     }
 
+    /// The error for a request that gets no room.
+    pub(super) fn refusal(&self) -> crate::Error {
+        if self.lacks_descriptors.load(Relaxed) { crate::Error::NoDescriptors } else { crate::Error::NoSpace }
+    }
+
     /// About the most that the next flush writes.
     pub(super) fn unflushed_bytes(&self) -> u64 {
         self.unflushed_bytes.load(Relaxed)
@@ -123,13 +132,15 @@ impl JournaledBackend {
             return Ok(None);
         }
         match work(&self.state) {
-            // After `Failed`, the thread that has met the failure reports it.
-            Err(error) if error.is_no_space() || matches!(error, Error::Failed { .. }) => {
-                self.is_stalled.store(true, Relaxed);
-                Ok(None)
+            Err(error) if durable::descriptors::are_exhausted(&error) => {
+                self.lacks_descriptors.store(true, Relaxed);
             }
-            result => result.map(Some),
+            // After `Failed`, the thread that has met the failure reports it.
+            Err(error) if error.is_no_space() || matches!(error, Error::Failed { .. }) => {}
+            result => return result.map(Some),
         }
+        self.is_stalled.store(true, Relaxed);
+        Ok(None)
     }
 
     /// The commits of `work` are durable only after a flush. This suits the deletes of a compaction, which it repeats after a crash.

@@ -3,6 +3,8 @@
 //! The deletes only add tombstones, which RocksDB acts on when later writes make it compact. A *rewrite* does not wait for
 //! that. It may copy all remaining data, so it runs only if the deleted data is a large enough part.
 
+use std::fs::File;
+use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -17,6 +19,8 @@ use crate::{Error, Result};
 
 /// After this time, a rewrite that lacked space is tried again although nothing has changed.
 const SETBACK: Duration = Duration::from_secs(60);
+/// What an open and the next flush need, besides the file descriptors that the stalled backend returns.
+const REOPEN_DESCRIPTORS: usize = 16;
 
 /// How much a rewrite is wanted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,8 +123,13 @@ impl Disk {
         Ok(())
     }
 
-    /// A stalled RocksDB keeps the files that it could not complete.
+    /// A stalled RocksDB keeps the files that it could not complete. Without file descriptors, no space is usable.
     pub(super) fn usable_after_reopen(&mut self) -> Result<u64> {
+        let spare: io::Result<Vec<_>> =
+            (0..REOPEN_DESCRIPTORS).map(|_| File::open(&self.directory.path)).collect();
+        if spare.is_err_and(|error| durable::descriptors::are_exhausted(&error)) {
+            return Ok(0);
+        }
         let unfinished = self.files().state.unfinished_bytes().map_err(Error::storage)?;
         Ok(self.measure().usable.saturating_add(unfinished))
     }

@@ -74,7 +74,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("proxy", &["api", "client", "dns", "profile", "serve", "tcp", "tls"]),
     ("races", &[]),
     ("raftlog", &["durable", "host", "rocksdb", "serve", "tcp", "tls"]),
-    ("rocksdb", &[]),
+    ("rocksdb", &["durable"]),
     ("runner", &[]),
     ("serve", &["tcp", "tls"]),
     (

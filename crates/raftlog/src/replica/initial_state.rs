@@ -64,7 +64,11 @@ pub(super) async fn agree(
 
 /// Gives up at the first failure, so the pieces of an attempt have no gap.
 async fn propose(node: &Node, config: &Config, version: u32, path: &Path) -> Option<()> {
-    let unreadable = |error| node.fail("reading the initial state", error);
+    let unreadable = |error| {
+        if !durable::descriptors::are_exhausted(&error) {
+            node.fail("reading the initial state", error);
+        }
+    };
     let (file, attempt) = (File::open(path).map_err(unreadable).ok()?, Host::REAL.random().to_be_bytes());
     node.propose(ReplicaEntry::Version(version).encode()).await.ok()?;
     loop {

@@ -92,7 +92,7 @@ impl<M: Machine> Application for MachineApplication<M> {
         let received = dir.join(state_dir::NAME);
         let file = state_file::read(&received, load)?;
         let applied = file.header.applied.clone();
-        self.shared.dir.install(&received, &applied)?;
+        durable::descriptors::retry(|| self.shared.dir.install(&received, &applied))?;
         self.shared.founders.learn(file.header.founders);
         self.shared.change(|state| {
             *state = file.into();

@@ -21,7 +21,7 @@ use crate::node::Node;
 
 /// A save is overdue at these multiples of [`Config::snapshot_entries`] and [`Config::snapshot_bytes`].
 const OVERDUE: (u64, u64) = (10, 2);
-/// After a full disk, the next attempt waits this many times as long as the failed one took.
+/// After a lack of space or of file descriptors, the next attempt waits this many times as long as the failed one took.
 const BACKOFF_FACTOR: u32 = 30;
 /// The limit of the log's files after a save. [`Config::keep_entries`] large commands could take gigabytes.
 const LOG_BYTES_MAX: usize = 512 << 20;
@@ -38,6 +38,8 @@ pub struct SaveMetrics {
     pub file_bytes: u64,
     /// Whether the last save did not fit on the disk. The log then grows until a save succeeds, or until the member stops.
     pub lacks_space: bool,
+    /// Whether the last save found no free file descriptor. It is retried, too.
+    pub lacks_descriptors: bool,
 }
 
 pub(super) struct Saver<'a, M: Machine> {
@@ -66,17 +68,24 @@ impl<M: Machine> Saver<'_, M> {
             let begun = Instant::now();
             match self.save().await {
                 // After an adoption, a first voter that starts late gets a snapshot, which older libraries know, too.
-                Ok(()) => self.node.purge_flushed(has_adopted.then(|| self.saved()), LOG_BYTES_MAX).await,
+                Ok(()) => {
+                    self.node.purge_flushed(has_adopted.then(|| self.saved()), LOG_BYTES_MAX).await;
+                    continue;
+                }
+                Err(error) if durable::descriptors::are_exhausted(&error) => {
+                    tracing::warn!(%error, "cannot save the machine without a free file descriptor; retrying");
+                    self.metrics.send_modify(|metrics| metrics.lacks_descriptors = true);
+                }
                 Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
                     tracing::error!(
                         %error, dir = %self.config.dir.display(),
                         "cannot save the machine, so the log keeps growing; enlarge the disk to hold the state twice"
                     );
                     self.metrics.send_modify(|metrics| metrics.lacks_space = true);
-                    due = Some(Instant::now() + begun.elapsed().max(self.config.heartbeat) * BACKOFF_FACTOR);
                 }
                 Err(error) => return error,
             }
+            due = Some(Instant::now() + begun.elapsed().max(self.config.heartbeat) * BACKOFF_FACTOR);
         }
     }
 
@@ -88,7 +97,7 @@ impl<M: Machine> Saver<'_, M> {
         self.announce(false);
         let has_saved = saved.map_err(|_| io::Error::other("the machine has panicked"))??;
         self.metrics.send_modify(|metrics| {
-            metrics.lacks_space = false;
+            (metrics.lacks_space, metrics.lacks_descriptors) = (false, false);
             if has_saved {
                 (metrics.completed, metrics.last_duration) = (metrics.completed + 1, begun.elapsed());
             }

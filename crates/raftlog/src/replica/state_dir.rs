@@ -21,6 +21,8 @@ const INSTALLING: &str = "raftlog-machine.new";
 
 pub(super) struct StateDir {
     dir: PathBuf,
+    /// The directory stays open, so that the sync after a rename needs no file descriptor.
+    names: File,
     /// The lock of the directory, until it is closed. A save holds the mutex.
     lock: Mutex<Option<File>>,
     /// The position of the file.
@@ -41,7 +43,8 @@ impl StateDir {
         })?;
         // A killed process may not have synced the name, and the log is purged up to this state.
         file.sync_all().map_err(failed)?;
-        Ok(Self { dir: path(), lock: Mutex::new(Some(file)), saved: Mutex::default() })
+        let names = File::open(dir).map_err(failed)?;
+        Ok(Self { dir: path(), names, lock: Mutex::new(Some(file)), saved: Mutex::default() })
     }
 
     pub(super) fn path(&self) -> PathBuf {
@@ -103,7 +106,7 @@ impl StateDir {
         }
         let replaced = File::options().write(true).open(self.path()).ok();
         fs::rename(complete, self.path())?;
-        durable::sync_name(&self.path())?;
+        self.names.sync_all()?;
         saved.clone_from(applied);
         Ok(replaced)
     }

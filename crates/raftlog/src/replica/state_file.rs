@@ -57,8 +57,8 @@ pub(super) fn read<T>(
     path: &Path,
     load: impl FnOnce(&StateHeader, &mut dyn Read) -> io::Result<T>,
 ) -> io::Result<StateFile<T>> {
-    let decoded =
-        File::open(path).and_then(|file| decode(BufReader::with_capacity(BUFFER_BYTES, file), load));
+    let file = durable::descriptors::retry(|| File::open(path));
+    let decoded = file.and_then(|file| decode(BufReader::with_capacity(BUFFER_BYTES, file), load));
     decoded.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 

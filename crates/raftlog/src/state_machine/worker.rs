@@ -289,7 +289,7 @@ fn with_membership(flushed: Applied, applied: &Applied) -> Result<Applied, Appli
 /// Creates `dir` as an empty directory, deleting its old content.
 fn empty(dir: &Path) -> std::io::Result<()> {
     if dir.exists() {
-        fs::remove_dir_all(dir)?;
+        durable::descriptors::retry(|| fs::remove_dir_all(dir))?;
     }
     fs::create_dir_all(dir)
 }

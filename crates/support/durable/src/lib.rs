@@ -2,6 +2,8 @@
 //!
 //! [`write()`] does all four steps. A caller that writes a large file or a directory itself ends with [`publish`].
 
+#[doc(hidden)]
+pub mod descriptors;
 mod paced_writer;
 mod partial_file;
 
@@ -52,7 +54,8 @@ pub fn create_dirs(dir: &Path, mode: u32) -> io::Result<()> {
 /// The directory cannot be read or synced.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent() else { return Ok(()) };
-    File::open(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?.sync_all()
+    let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+    descriptors::retry(|| File::open(parent))?.sync_all()
 }
 
 #[cfg(test)]

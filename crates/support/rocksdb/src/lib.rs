@@ -1,6 +1,8 @@
 //! RocksDB with fast checksums, whatever the compiler flags, and compiled quickly. `build.rs` explains how.
 
 pub mod inspect;
+#[cfg(has_sources)]
+mod retrying_env;
 
 pub use rocksdb_upstream::*;
 
@@ -11,3 +13,12 @@ use librocksdb_sys as _;
 #[used]
 static LZ4_PARTS: fn() -> [*const (); 2] =
     || [lz4_sys::LZ4_compress_fast as *const (), lz4_sys::LZ4_compress_HC as *const ()];
+
+/// Makes each open of a file wait this long for a free descriptor. A prebuilt RocksDB does not wait, because its C++
+/// interface may differ from our headers.
+#[doc(hidden)]
+#[cfg_attr(not(has_sources), expect(unused_variables, reason = "the function does nothing"))]
+pub fn wait_for_descriptors(options: &mut Options, timeout: std::time::Duration) {
+    #[cfg(has_sources)]
+    options.set_env(&retrying_env::get(timeout));
+}

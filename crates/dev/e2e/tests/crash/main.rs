@@ -5,6 +5,7 @@
 
 mod damage;
 mod db_disk;
+mod descriptors;
 mod disk;
 mod embedded;
 mod power;

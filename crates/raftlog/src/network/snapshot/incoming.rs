@@ -200,7 +200,8 @@ async fn write_files(
     folders.iter().try_for_each(|folder| fs::create_dir_all(dir.join(folder)))?;
     for (number, record) in files.iter().enumerate() {
         let part = parts.entry(record.name.clone()).or_default();
-        let file = File::options().write(true).create(true).truncate(false).open(dir.join(&record.name))?;
+        let open = || File::options().write(true).create(true).truncate(false).open(dir.join(&record.name));
+        let file = durable::descriptors::retry(open)?;
         loop {
             let piece = pieces.recv().await.ok_or_else(|| {
                 io::Error::new(
@@ -226,5 +227,7 @@ async fn write_files(
             break;
         }
     }
-    folders.iter().try_for_each(|folder| File::open(dir.join(folder))?.sync_all())
+    folders
+        .iter()
+        .try_for_each(|folder| durable::descriptors::retry(|| File::open(dir.join(folder)))?.sync_all())
 }

@@ -1,0 +1,72 @@
+//! Waits for a file descriptor, because a burst of connections can take all of them for a moment.
+//!
+//! An open that fails for this reason has changed nothing, so it is safe to retry. Its caller only sees a slow disk.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+/// How long [`retry`] waits. After that, the process probably leaks descriptors or its limit is too low.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(5);
+/// `ENFILE` and `EMFILE`, on Linux and macOS.
+const CODES: [i32; 2] = [23, 24];
+
+/// Whether an error says that the process or the system has no free descriptor. RocksDB tells this only in its message.
+pub fn are_exhausted(error: &dyn Display) -> bool {
+    let message = error.to_string();
+    CODES.into_iter().any(|code| {
+        let known = io::Error::from_raw_os_error(code).to_string();
+        known.split(" (os error").next().is_some_and(|text| message.contains(text))
+    })
+}
+
+/// Runs `open` again while it finds no free descriptor, for up to [`TIMEOUT`].
+///
+/// # Errors
+/// The last error of `open`.
+pub fn retry<T, E: Display>(open: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    retry_for(TIMEOUT, open)
+}
+
+/// Like [`retry`], with another timeout.
+///
+/// # Errors
+/// The last error of `open`.
+pub fn retry_for<T, E: Display>(timeout: Duration, mut open: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let mut since = None;
+    loop {
+        let error = match open() {
+            Err(error) if are_exhausted(&error) => error,
+            result => return result,
+        };
+        let since = since.get_or_insert_with(|| {
+            tracing::warn!(%error, "waiting for a free file descriptor; raise the limit of open files");
+            Instant::now()
+        });
+        if since.elapsed() >= timeout {
+            return Err(error);
+        }
+        thread::sleep(PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_all_system_errors_only_a_lack_of_descriptors_is_retried() {
+        let is_retried = |code: &i32| {
+            let mut error = Some(io::Error::from_raw_os_error(*code));
+            retry(|| error.take().map_or(Ok(()), Err)).is_ok()
+        };
+        assert_eq!((1..200).filter(is_retried).collect::<Vec<_>>(), [23, 24]);
+    }
+
+    #[test]
+    fn a_lasting_lack_returns_its_cause() {
+        let failed = retry_for(3 * PAUSE, || Err::<(), _>(io::Error::from_raw_os_error(24)));
+        assert_eq!(failed.unwrap_err().raw_os_error(), Some(24));
+    }
+}

@@ -58,3 +58,9 @@ impl Decoder for Verbatim {
         Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }
+
+/// Decodes a message that [`Verbatim`] has passed on, and fails as gRPC does.
+#[doc(hidden)]
+pub fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<M, Status> {
+    M::decode(bytes).map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+}

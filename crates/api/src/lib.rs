@@ -27,7 +27,7 @@ mod methods;
 pub mod status;
 
 #[cfg(any(feature = "client", feature = "server"))]
-pub use codec::Verbatim;
+pub use codec::{Verbatim, decode};
 pub use duration::GoDuration;
 pub use ids::{ClusterId, LeaseId, MemberId};
 pub use methods::Method;

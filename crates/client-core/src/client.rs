@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use crate::core::Core;
 use crate::lease::keeper;
 use crate::watch::worker;
-use crate::{ConnectOptions, Result};
+use crate::{ConnectOptions, Namespace, Result};
 
 /// A client of one cluster. Cloning is cheap; clones share the connections, the watch stream and the
 /// keep-alive stream.
@@ -15,6 +16,7 @@ use crate::{ConnectOptions, Result};
 pub struct Client {
     pub(crate) core: Arc<Core>,
     streams: Arc<Streams>,
+    pub(crate) namespace: Namespace,
 }
 
 /// The command channels of the two background tasks. A task starts at its first use, and ends when all
@@ -33,7 +35,8 @@ impl Client {
     /// There is no endpoint, an endpoint is invalid, or the login fails.
     pub async fn connect(options: ConnectOptions) -> Result<Self> {
         let given_token = options.token.is_some();
-        let client = Self { core: Arc::new(Core::new(options)?), streams: Arc::default() };
+        let core = Arc::new(Core::new(options)?);
+        let client = Self { core, streams: Arc::default(), namespace: Namespace::default() };
         if !given_token {
             client.core.log_in().await?;
         }
@@ -46,7 +49,28 @@ impl Client {
     /// # Errors
     /// As [`connect`](Self::connect).
     pub async fn only(&self, endpoint: impl Into<String>) -> Result<Self> {
-        Self::connect(self.core.options.clone().with_endpoints([endpoint.into()])).await
+        let client = Self::connect(self.core.options.clone().with_endpoints([endpoint.into()])).await?;
+        Ok(Self { namespace: self.namespace.clone(), ..client })
+    }
+
+    /// Returns a clone that puts a prefix before each key that it sends, and removes it from each key that it receives.
+    /// This covers ranges, transactions, watches, locks, elections, recipes and quotas. Namespaces nest.
+    ///
+    /// ```no_run
+    /// # async fn example(client: etcd_rs_client::Client) -> etcd_rs_client::Result<()> {
+    /// let shop = client.namespace("shop/");
+    /// shop.put("price", "3").await?;
+    /// assert_eq!(client.get("shop/price").await?.count, 1);
+    /// assert_eq!(shop.get("").prefix().await?.kvs[0].key, "price");
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// End the prefix with a separator, because `shop` also contains the keys of `shop2`. A namespace is no access control.
+    /// Revisions, lease ids, compactions, snapshots, the permissions of roles and the [`transport`](Self::transport) are
+    /// those of the whole cluster.
+    #[must_use]
+    pub fn namespace(&self, prefix: impl Into<Bytes>) -> Self {
+        Self { namespace: self.namespace.join(prefix.into()), ..self.clone() }
     }
 
     /// The endpoints of this client.

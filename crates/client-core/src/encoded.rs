@@ -18,11 +18,12 @@ impl Client {
     /// # Panics
     /// `path` is no valid path of a URL.
     pub async fn call_encoded(&self, path: &'static str, request: Bytes) -> Result<Bytes> {
+        let request = self.namespace.request(path, request)?;
         let call = self.core.unary(Repeat::Unsafe, request, |stub, request| async move {
             let mut client = stub.any();
             client.ready().await.map_err(|error| Status::from_error(error.into()))?;
             client.unary(request, PathAndQuery::from_static(path), Verbatim).await
         });
-        call.await
+        Ok(self.namespace.response(path, call.await?)?)
     }
 }

@@ -183,7 +183,7 @@ impl<'c> IntoFuture for Get<&'c Client> {
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, streamed, request } = self;
         match streamed {
-            true => Box::pin(client.core.unary(Repeat::Harmless, request, range_in_pieces)),
+            true => Box::pin(client.unary(Repeat::Harmless, request, range_in_pieces)),
             false => Box::pin(unary!(client, Repeat::Harmless, kv.range(request))),
         }
     }

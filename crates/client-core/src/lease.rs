@@ -78,7 +78,7 @@ impl Client {
 
     /// Renews each of these leases once, on one stream. The TTL in a response is 0 if that lease does not exist.
     pub async fn lease_keep_alive_each(&self, ids: &[LeaseId]) -> Result<Vec<LeaseKeepAliveResponse>> {
-        let call = self.core.unary(Repeat::Harmless, (), |stub, signed| async move {
+        let call = self.unary(Repeat::Harmless, (), |stub, signed| async move {
             let requests: Vec<_> = ids.iter().map(|id| LeaseKeepAliveRequest { id: id.get() }).collect();
             let stream = signed.map(|()| tokio_stream::iter(requests));
             let mut responses = stub.lease().lease_keep_alive(stream).await?.into_inner();

@@ -18,6 +18,7 @@ mod incoming;
 mod kv;
 mod lease;
 mod maintenance;
+mod namespace;
 pub mod naming;
 mod options;
 mod quotas;
@@ -44,6 +45,8 @@ pub use crate::error::{Error, Result};
 pub use crate::kv::{Compact, Delete, Get, Pages, Put};
 pub use crate::lease::LeaseKeeper;
 pub use crate::maintenance::SnapshotStream;
+#[doc(hidden)]
+pub use crate::namespace::Namespace;
 pub use crate::options::{ConnectOptions, TlsOptions};
 pub use crate::transport::Transport;
 pub use crate::txn::{Comparand, Compare, Op, Txn};

@@ -35,7 +35,7 @@ impl Client {
     /// # Errors
     /// Any of [`Error`](crate::Error).
     pub async fn quotas(&self) -> Result<ListQuotasResponse> {
-        let call = self.core.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
+        let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
             stub.store().list_quotas(current(request)).await
         });
         call.await
@@ -63,7 +63,7 @@ impl Client {
     /// # Errors
     /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
     pub async fn limits(&self) -> Result<ListLimitsResponse> {
-        let call = self.core.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
+        let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
             stub.store().list_limits(current(request)).await
         });
         call.await

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::channel::Stub;
 use crate::core::Core;
 use crate::error::{bare, effective_code, never_sent};
-use crate::{Error, Result};
+use crate::{Client, Error, Result};
 
 /// With the pauses of [`Backoff`] about ten seconds, which is longer than an election takes.
 const READ_ATTEMPTS: u32 = 20;
@@ -53,9 +53,11 @@ impl Backoff {
 /// Makes a unary call with a generated client: `unary!(client, Repeat::Harmless, kv.range(request))`.
 macro_rules! unary {
     ($client:expr, $repeat:expr, $service:ident.$method:ident($request:expr)) => {
-        $client
-            .core
-            .unary($repeat, $request, |stub, request| async move { stub.$service().$method(request).await })
+        $client.unary(
+            $repeat,
+            $request,
+            |stub, request| async move { stub.$service().$method(request).await },
+        )
     };
 }
 pub(crate) use unary;
@@ -90,6 +92,26 @@ fn judge(status: &Status, repeat: Repeat) -> Verdict {
         return Verdict::Again;
     }
     Verdict::GiveUp
+}
+
+impl Client {
+    /// Makes a unary call in the client's namespace.
+    pub(crate) async fn unary<Q, A: 'static, F, Fut>(
+        &self,
+        repeat: Repeat,
+        mut request: Q,
+        send: F,
+    ) -> Result<A>
+    where
+        Q: Clone + prost::Message + 'static,
+        F: Fn(Stub, Request<Q>) -> Fut,
+        Fut: Future<Output = std::result::Result<Response<A>, Status>>,
+    {
+        self.namespace.translate(&mut request);
+        let mut response = self.core.unary(repeat, request, send).await?;
+        self.namespace.translate(&mut response);
+        Ok(response)
+    }
 }
 
 impl Core {

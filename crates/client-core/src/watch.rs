@@ -36,7 +36,7 @@ use tokio_stream::Stream;
 
 use crate::kv::{Call, from_key_range, prefix_range};
 use crate::watch::worker::{WatchCommand, WatchKey};
-use crate::{Client, Error, Result};
+use crate::{Client, Error, Namespace, Result};
 
 impl Client {
     /// Watches a key; methods such as [`Watch::prefix`] select a range instead. Awaiting the builder waits
@@ -135,8 +135,10 @@ impl<'c> IntoFuture for Watch<'c> {
     }
 }
 
-async fn create(watch: Watch<'_>) -> Result<WatchStream> {
+async fn create(mut watch: Watch<'_>) -> Result<WatchStream> {
     static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+    let namespace = watch.client.namespace.clone();
+    namespace.watch(&mut watch.request);
     let commands = watch.client.watch_commands().clone();
     let key = WatchKey(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
     let (sender, events) = mpsc::unbounded_channel();
@@ -144,7 +146,7 @@ async fn create(watch: Watch<'_>) -> Result<WatchStream> {
         .send(WatchCommand::Create { key, request: watch.request, events: sender })
         .map_err(|_| Error::Closed)?;
     // From here on, dropping the stream cancels the watch, also if this future is dropped.
-    let mut stream = WatchStream { key, events, commands, created: ResponseHeader::default() };
+    let mut stream = WatchStream { key, events, commands, namespace, created: ResponseHeader::default() };
     let confirmed = match watch.client.core.options.ready_timeout {
         Some(limit) => tokio::time::timeout(limit, stream.next()).await.map_err(|_| Error::Unreachable {
             reason: "the server did not confirm the watch in time".to_owned(),
@@ -161,6 +163,7 @@ pub struct WatchStream {
     key: WatchKey,
     events: mpsc::UnboundedReceiver<Result<WatchResponse>>,
     commands: mpsc::UnboundedSender<WatchCommand>,
+    namespace: Namespace,
     created: ResponseHeader,
 }
 
@@ -168,7 +171,7 @@ impl WatchStream {
     /// The next response. It contains the events of one or more revisions, or none if it only reports
     /// progress. An error is always the last item; `None` follows it.
     pub async fn next(&mut self) -> Option<Result<WatchResponse>> {
-        self.events.recv().await
+        std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     /// The header of the server's confirmation. A watch without a start revision reports all changes after
@@ -191,7 +194,10 @@ impl Stream for WatchStream {
     type Item = Result<WatchResponse>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.events.poll_recv(cx)
+        self.events.poll_recv(cx).map_ok(|mut response| {
+            self.namespace.events(&mut response);
+            response
+        })
     }
 }
 

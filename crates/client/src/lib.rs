@@ -34,6 +34,7 @@
 //!   client.
 //! - **More than keys**: [`naming`] registers and finds services, [`recipes`] has queues, barriers, read-write
 //!   locks and transactional memory, and a [`Session`] holds locks and wins elections.
+//! - **Namespaces**: [`Client::namespace`] confines a client to a key prefix.
 //! - **Errors** contain the gRPC code and etcd's text as received; [`Error::is`] compares them with the list
 //!   in `api::status`.
 //!

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use api::Method;
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
+use client::Namespace;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
@@ -21,8 +22,7 @@ use tonic::body::Body;
 use crate::frames::{join, respond};
 use crate::lanes::Purpose;
 use crate::members::Members;
-use crate::messages::{COUNTED_MAX, Messages, decode, lacked_memory};
-use crate::namespace::Namespace;
+use crate::messages::{COUNTED_MAX, Messages, lacked_memory};
 use crate::renewals::Renewals;
 use crate::shared::{QUESTION_BYTES_MAX, Shared};
 use crate::upstream::{self, Caller, Identity, Upstream};
@@ -137,7 +137,7 @@ impl Calls {
 
     /// Reads a range. Clients that may be told something older share answers for a moment.
     async fn range(&self, caller: &Caller, request: Bytes) -> Result<Response<Body>, Status> {
-        let mut range: RangeRequest = decode(request.clone())?;
+        let mut range: RangeRequest = api::decode(request.clone())?;
         let shared = if range.serializable { self.shared_range(caller, &request).await? } else { None };
         if !self.is_ordered {
             drop(range);

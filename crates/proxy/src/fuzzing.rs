@@ -3,6 +3,7 @@
 use api::Method;
 use api::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchResponse};
 use bytes::Bytes;
+use client::Namespace;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
@@ -13,7 +14,6 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::messages::Messages;
-use crate::namespace::Namespace;
 
 const PREFIX: &[u8] = b"app/";
 
@@ -29,9 +29,7 @@ pub fn namespace(bytes: &[u8]) {
             assert!(range.key.is_empty() || is_inside(&range.key, &range.range_end), "{range:?}");
         }
     }
-    if let Ok(mut watch) = WatchCreateRequest::decode(bytes.clone())
-        && !watch.key.is_empty()
-    {
+    if let Ok(mut watch) = WatchCreateRequest::decode(bytes.clone()) {
         namespace.watch(&mut watch);
         assert!(is_inside(&watch.key, &watch.range_end), "{watch:?}");
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, ConnectOptions, TlsOptions};
+use client::{Client, ConnectOptions, Namespace, TlsOptions};
 use serve::{MemoryLimit, Port, TcpSource};
 use tls::{Acceptor, Connector, Settings, Side, Version};
 use tokio::net::TcpListener;
@@ -20,7 +20,6 @@ use crate::flags::{ClientOptions, GrpcProxyOptions};
 use crate::http::Http;
 use crate::lanes::IDLE_MAX;
 use crate::members::Members;
-use crate::namespace::Namespace;
 use crate::renewals::Renewals;
 use crate::shared::Shared;
 use crate::upstream::Upstream;

@@ -32,7 +32,6 @@ mod http;
 mod lanes;
 mod members;
 mod messages;
-mod namespace;
 mod program;
 mod relay;
 mod renewals;

@@ -192,11 +192,6 @@ pub(crate) fn lacked_memory(status: &Status) -> bool {
     status.message() == NO_MEMORY
 }
 
-/// Decodes a message of a client or a member.
-pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<M, Status> {
-    M::decode(bytes).map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;

@@ -13,7 +13,7 @@ use tonic::body::Body;
 
 use crate::frames::{join, respond};
 use crate::lanes::Purpose;
-use crate::messages::{Requests, decode};
+use crate::messages::Requests;
 use crate::shared::{QUESTION_BYTES_MAX, Shared};
 use crate::upstream::{self, Caller, Identity, Upstream};
 
@@ -58,7 +58,7 @@ impl Renewals {
     ) -> Result<(), Status> {
         let mut ids = Vec::new();
         let decoded = requests.into_iter().try_for_each(|request| {
-            ids.push(decode::<LeaseKeepAliveRequest>(request?)?.id);
+            ids.push(api::decode::<LeaseKeepAliveRequest>(request?)?.id);
             Ok(())
         });
         match ids[..] {

@@ -35,7 +35,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::frames::{Answer, respond};
-use crate::messages::{Requests, decode};
+use crate::messages::Requests;
 use crate::upstream::{Caller, Identity};
 
 pub(crate) use hub::Hub;
@@ -115,7 +115,7 @@ impl Reader {
         // Other clients may use the keys of the request for longer than this client is connected.
         let request = Bytes::copy_from_slice(&request?);
         self.hub.upstream.check_size(request.len())?;
-        match decode::<WatchRequest>(request)?.request_union {
+        match api::decode::<WatchRequest>(request)?.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
             Some(RequestUnion::CancelRequest(request)) => self.hub.cancel(&self.client, request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.hub.request_progress(&self.client),
@@ -137,10 +137,6 @@ impl Reader {
             return self.refuse(api::status::COMPACTED.text());
         }
         let (next, wants_progress) = (request.start_revision, request.progress_notify);
-        // For members, the empty key of a watch is the first one.
-        if request.key.is_empty() {
-            request.key = Bytes::from_static(&[0]);
-        }
         self.hub.namespace.watch(&mut request);
         let topic = Arc::new(Topic::new(self.identity.clone(), request));
         self.client.watches().insert(watch_id, topic.clone());

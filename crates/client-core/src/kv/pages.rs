@@ -79,7 +79,8 @@ impl Pages {
                 }
                 Rest::Stream(pieces) => match pieces.message().await {
                     Ok(Some(piece)) => {
-                        let piece = piece.range_response.unwrap_or_default();
+                        let mut piece = piece.range_response.unwrap_or_default();
+                        self.client.namespace.translate(&mut piece);
                         self.advance(&piece.kvs);
                         return Ok(Some(piece));
                     }

@@ -7,7 +7,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::Watch;
-use crate::{Error, Result};
+use crate::{Error, Namespace, Result};
 
 impl Watch<'_> {
     /// Opens the watch on a stream of its own, and waits for the confirmation. Unlike a
@@ -16,14 +16,15 @@ impl Watch<'_> {
     ///
     /// # Errors
     /// Any of [`Error`]. The call is not retried, not even with a new token.
-    pub async fn direct(self) -> Result<DirectWatch> {
-        let core = &self.client.core;
+    pub async fn direct(mut self) -> Result<DirectWatch> {
+        let (core, namespace) = (&self.client.core, self.client.namespace.clone());
+        namespace.watch(&mut self.request);
         let (requests, outgoing) = mpsc::unbounded_channel();
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request)) };
         requests.send(create).map_err(|_| Error::Closed)?;
         let mut stub = core.pool.pick().stub().watch();
         let responses = stub.watch(core.sign_stream(UnboundedReceiverStream::new(outgoing))).await?;
-        let mut watch = DirectWatch { responses: responses.into_inner(), _requests: requests };
+        let mut watch = DirectWatch { responses: responses.into_inner(), namespace, _requests: requests };
         watch.next().await?;
         Ok(watch)
     }
@@ -33,6 +34,7 @@ impl Watch<'_> {
 #[derive(Debug)]
 pub struct DirectWatch {
     responses: Streaming<WatchResponse>,
+    namespace: Namespace,
     /// Keeps the stream open.
     _requests: mpsc::UnboundedSender<WatchRequest>,
 }
@@ -45,7 +47,10 @@ impl DirectWatch {
     pub async fn next(&mut self) -> Result<WatchResponse> {
         match self.responses.message().await? {
             Some(response) if response.canceled => Err(Error::WatchCanceled(Box::new(response))),
-            Some(response) => Ok(response),
+            Some(mut response) => {
+                self.namespace.events(&mut response);
+                Ok(response)
+            }
             None => Err(Status::unavailable("the server closed the stream").into()),
         }
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCancelRequest, WatchResponse};
 use api::status::{NO_LEADER, NOT_SUPPORTED_FOR_LEARNER, REQUEST_TOO_MANY_REQUESTS};
+use client::Namespace;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
@@ -16,7 +17,6 @@ use super::source::{Received, Source, Subscription, Topic};
 use super::subscriber::{Resume, Subscriber};
 use super::{NO_WATCH, encode};
 use crate::messages::too_large;
-use crate::namespace::Namespace;
 use crate::upstream::{Identity, Upstream};
 
 /// A source that starts more revisions back belongs to [`Group::History`].

@@ -22,7 +22,7 @@ use super::source::{Received, Source};
 use super::{WATCH, encode};
 use crate::frames::{join, split_at_id};
 use crate::lanes::Purpose;
-use crate::messages::{Messages, decode};
+use crate::messages::Messages;
 use crate::upstream::{self, Caller, Identity};
 
 /// Reconnect backoff: starts at `PAUSE_MIN` and doubles up to `PAUSE_MAX`.
@@ -156,7 +156,7 @@ async fn stream(
     // The pieces of a response are passed on together, so that a watch never continues in the middle.
     let mut fragments: BTreeMap<i64, Vec<Received>> = BTreeMap::new();
     while let Some(mut bytes) = responses.next().await? {
-        let mut response: WatchResponse = decode(bytes.clone())?;
+        let mut response: WatchResponse = api::decode(bytes.clone())?;
         if !hub.namespace.is_empty() || split_at_id(&bytes).1 != response.watch_id {
             hub.namespace.events(&mut response);
             bytes = encode(&response);

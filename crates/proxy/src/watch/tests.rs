@@ -2,13 +2,12 @@ use std::task::Waker;
 
 use api::etcdserverpb::ResponseHeader;
 use api::mvccpb::{Event, KeyValue};
-use client::{Client, ConnectOptions};
+use client::{Client, ConnectOptions, Namespace};
 use serve::{ClientMemory, ConnectionId};
 
 use super::source::Received;
 use super::subscriber::Subscriber;
 use super::*;
-use crate::namespace::Namespace;
 use crate::upstream::Upstream;
 
 /// A hub whose member never answers: the tests say what it has sent.

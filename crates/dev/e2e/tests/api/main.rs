@@ -17,6 +17,7 @@ mod lease;
 mod log;
 mod login;
 mod maintenance;
+mod namespace;
 mod parked;
 mod profile;
 mod proxy;

@@ -1,9 +1,10 @@
-//! `--namespace`: puts a prefix before all keys that clients name, and removes it from those they are sent.
+//! Puts a prefix before all keys of requests, and removes it from those of responses. The gRPC proxy uses this, too.
 
-use api::Method;
+use std::any::Any;
+
 use api::etcdrs::v1::{
-    ClusterLoadResponse, ListLimitsResponse, ListQuotasResponse, RemoveQuotaRequest, SetLimitsRequest,
-    SetQuotaRequest, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
+    ClusterLoadResponse, KeyLoad, ListLimitsResponse, ListQuotasResponse, LoadResponse, RemoveQuotaRequest,
+    SetLimitsRequest, SetQuotaRequest, SpaceResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
@@ -18,168 +19,187 @@ use api::v3electionpb::{
     ResignRequest,
 };
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use api::{Method, decode};
 use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use crate::messages::decode;
+use crate::kv::prefix_range;
 
 /// The prefix of all keys; empty for none.
+#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Namespace(Bytes);
+pub struct Namespace(Bytes);
+
+/// A message in search of its rule.
+enum Payload<'a> {
+    /// The rule of the method sets the result.
+    Encoded { method: Method, bytes: &'a Bytes, result: &'a mut Option<Result<Bytes, Status>> },
+    /// The type selects the rule.
+    Decoded(&'a mut dyn Any),
+}
+
+impl Payload<'_> {
+    fn rule<M: Message + Default + 'static>(&mut self, methods: &[Method], translate: impl Fn(&mut M)) {
+        match self {
+            Self::Encoded { method, bytes, result } if methods.contains(method) => {
+                **result = Some(decode(bytes.clone()).map(|mut message: M| {
+                    translate(&mut message);
+                    message.encode_to_vec().into()
+                }));
+            }
+            Self::Encoded { .. } => {}
+            Self::Decoded(message) => message.downcast_mut().into_iter().for_each(translate),
+        }
+    }
+
+    /// These methods have keys only in the other direction.
+    fn pass(&mut self, methods: &[Method]) {
+        if let Self::Encoded { method, bytes, result } = self
+            && methods.contains(method)
+        {
+            **result = Some(Ok(bytes.clone()));
+        }
+    }
+}
 
 impl Namespace {
-    pub(crate) fn new(prefix: impl Into<Bytes>) -> Self {
+    pub fn new(prefix: impl Into<Bytes>) -> Self {
         Self(prefix.into())
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Translates a request of a client for a member.
-    pub(crate) fn request(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
-        if self.is_empty() {
-            return Ok(request);
-        }
-        match Method::from_path(path).ok_or_else(|| no_rule(path))? {
-            Method::Range | Method::RangeStream => self.map(request, Self::range),
-            Method::Put => self.map(request, Self::put),
-            Method::DeleteRange => self.map(request, Self::delete_range),
-            Method::Txn => self.map(request, Self::txn),
-            Method::Lock => self.map(request, |all, message: &mut LockRequest| all.add(&mut message.name)),
-            Method::Unlock => self.map(request, |all, message: &mut UnlockRequest| all.add(&mut message.key)),
-            Method::Campaign => {
-                self.map(request, |all, message: &mut CampaignRequest| all.add(&mut message.name))
-            }
-            Method::Leader | Method::Observe => {
-                self.map(request, |all, message: &mut LeaderRequest| all.add(&mut message.name))
-            }
-            Method::Proclaim => {
-                self.map(request, |all, message: &mut ProclaimRequest| all.leader(message.leader.as_mut()))
-            }
-            Method::Resign => {
-                self.map(request, |all, message: &mut ResignRequest| all.leader(message.leader.as_mut()))
-            }
-            Method::Usage | Method::Space => self.map(request, |all, message: &mut UsageRequest| {
-                all.put_before(&mut message.prefix);
-                all.add(&mut message.from);
-            }),
-            Method::Top | Method::Load | Method::ClusterLoad => {
-                self.map(request, |all, message: &mut TopRequest| all.put_before(&mut message.prefix))
-            }
-            Method::SetQuota => self.map(request, |all, message: &mut SetQuotaRequest| {
-                message.quota.iter_mut().for_each(|quota| all.put_before(&mut quota.prefix));
-            }),
-            Method::SetLimits => self.map(request, |all, message: &mut SetLimitsRequest| {
-                // A missing quota stands for all keys, which are those of the namespace.
-                all.put_before(
-                    &mut message.limits.get_or_insert_default().quota.get_or_insert_default().prefix,
-                );
-            }),
-            Method::RemoveQuota => {
-                self.map(request, |all, message: &mut RemoveQuotaRequest| all.put_before(&mut message.prefix))
-            }
-            Method::LeaseTimeToLive | Method::ListQuotas | Method::ListLimits => Ok(request),
-            other if other.has_keys() => Err(no_rule(path)),
-            _ => Ok(request),
+    /// A namespace within this one.
+    pub(crate) fn join(&self, mut prefix: Bytes) -> Self {
+        self.put_before(&mut prefix);
+        Self(prefix)
+    }
+
+    /// Translates an encoded request of a client for a member.
+    pub fn request(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
+        self.encoded(path, request, Self::request_rules)
+    }
+
+    /// Translates an encoded response of a member for a client.
+    pub fn response(&self, path: &str, response: Bytes) -> Result<Bytes, Status> {
+        self.encoded(path, response, Self::response_rules)
+    }
+
+    /// Translates a decoded request or response.
+    pub(crate) fn translate(&self, message: &mut dyn Any) {
+        if !self.is_empty() {
+            self.request_rules(Payload::Decoded(message));
+            self.response_rules(Payload::Decoded(message));
         }
     }
 
-    /// Translates a response of a member for a client.
-    pub(crate) fn response(&self, path: &str, response: Bytes) -> Result<Bytes, Status> {
+    fn encoded(&self, path: &str, bytes: Bytes, rules: fn(&Self, Payload<'_>)) -> Result<Bytes, Status> {
         if self.is_empty() {
-            return Ok(response);
+            return Ok(bytes);
         }
-        match Method::from_path(path).ok_or_else(|| no_rule(path))? {
-            Method::Range => {
-                self.map(response, |all, message: &mut RangeResponse| all.strip(&mut message.kvs))
+        let (method, mut result) = (Method::from_path(path).ok_or_else(|| no_rule(path))?, None);
+        rules(self, Payload::Encoded { method, bytes: &bytes, result: &mut result });
+        result.unwrap_or_else(|| if method.has_keys() { Err(no_rule(path)) } else { Ok(bytes) })
+    }
+
+    fn request_rules(&self, mut payload: Payload<'_>) {
+        payload.rule(&[Method::Range, Method::RangeStream], |range| self.range(range));
+        payload.rule(&[Method::Put], |put| self.put(put));
+        payload.rule(&[Method::DeleteRange], |delete| self.delete_range(delete));
+        payload.rule(&[Method::Txn], |txn| self.txn(txn));
+        payload.rule(&[Method::Lock], |lock: &mut LockRequest| self.add(&mut lock.name));
+        payload.rule(&[Method::Unlock], |unlock: &mut UnlockRequest| self.add(&mut unlock.key));
+        payload.rule(&[Method::Campaign], |campaign: &mut CampaignRequest| self.add(&mut campaign.name));
+        payload.rule(&[Method::Leader, Method::Observe], |leader: &mut LeaderRequest| {
+            self.add(&mut leader.name);
+        });
+        payload.rule(&[Method::Proclaim], |claim: &mut ProclaimRequest| self.leader(claim.leader.as_mut()));
+        payload.rule(&[Method::Resign], |resign: &mut ResignRequest| self.leader(resign.leader.as_mut()));
+        payload.rule(&[Method::Usage, Method::Space], |usage: &mut UsageRequest| {
+            self.put_before(&mut usage.prefix);
+            self.add(&mut usage.from);
+        });
+        payload.rule(&[Method::Top, Method::Load, Method::ClusterLoad], |top: &mut TopRequest| {
+            self.put_before(&mut top.prefix);
+        });
+        payload.rule(&[Method::SetQuota], |set: &mut SetQuotaRequest| {
+            set.quota.iter_mut().for_each(|quota| self.put_before(&mut quota.prefix));
+        });
+        payload.rule(&[Method::SetLimits], |set: &mut SetLimitsRequest| {
+            // A missing quota stands for all keys, which are those of the namespace.
+            self.put_before(&mut set.limits.get_or_insert_default().quota.get_or_insert_default().prefix);
+        });
+        payload.rule(&[Method::RemoveQuota], |remove: &mut RemoveQuotaRequest| {
+            self.put_before(&mut remove.prefix);
+        });
+        payload.pass(&[Method::LeaseTimeToLive, Method::ListQuotas, Method::ListLimits]);
+    }
+
+    fn response_rules(&self, mut payload: Payload<'_>) {
+        payload.rule(&[Method::Range], |range: &mut RangeResponse| self.strip(&mut range.kvs));
+        payload.rule(&[Method::RangeStream], |chunk: &mut RangeStreamResponse| {
+            self.strip(chunk.range_response.iter_mut().flat_map(|range| &mut range.kvs));
+        });
+        payload.rule(&[Method::Put], |put: &mut PutResponse| self.strip(&mut put.prev_kv));
+        payload.rule(&[Method::DeleteRange], |gone: &mut DeleteRangeResponse| self.strip(&mut gone.prev_kvs));
+        payload.rule(&[Method::Txn], |txn: &mut TxnResponse| self.responses(&mut txn.responses));
+        payload.rule(&[Method::LeaseTimeToLive], |lease: &mut LeaseTimeToLiveResponse| {
+            lease.keys.retain(|key| key.starts_with(&self.0));
+            lease.keys.iter_mut().for_each(|key| self.remove(key));
+        });
+        payload.rule(&[Method::Lock], |lock: &mut LockResponse| self.remove(&mut lock.key));
+        payload.rule(&[Method::Campaign], |campaign: &mut CampaignResponse| {
+            if let Some(leader) = &mut campaign.leader {
+                self.remove(&mut leader.name);
+                self.remove(&mut leader.key);
             }
-            Method::RangeStream => self.map(response, |all, message: &mut RangeStreamResponse| {
-                all.strip(message.range_response.iter_mut().flat_map(|range| &mut range.kvs));
-            }),
-            Method::Put => {
-                self.map(response, |all, message: &mut PutResponse| all.strip(&mut message.prev_kv))
-            }
-            Method::DeleteRange => {
-                self.map(response, |all, message: &mut DeleteRangeResponse| all.strip(&mut message.prev_kvs))
-            }
-            Method::Txn => {
-                self.map(response, |all, message: &mut TxnResponse| all.responses(&mut message.responses))
-            }
-            Method::LeaseTimeToLive => self.map(response, |all, message: &mut LeaseTimeToLiveResponse| {
-                message.keys.retain(|key| key.starts_with(&all.0));
-                message.keys.iter_mut().for_each(|key| all.remove(key));
-            }),
-            Method::Lock => {
-                self.map(response, |all, message: &mut LockResponse| all.remove(&mut message.key))
-            }
-            Method::Campaign => self.map(response, |all, message: &mut CampaignResponse| {
-                if let Some(leader) = &mut message.leader {
-                    all.remove(&mut leader.name);
-                    all.remove(&mut leader.key);
-                }
-            }),
-            Method::Leader | Method::Observe => {
-                self.map(response, |all, message: &mut LeaderResponse| all.strip(&mut message.kv))
-            }
-            Method::Usage => self.map(response, |all, message: &mut UsageResponse| {
-                message
-                    .total
-                    .iter_mut()
-                    .chain(&mut message.children)
-                    .for_each(|usage| all.remove(&mut usage.prefix));
-                all.remove(&mut message.next);
-            }),
-            Method::Top => self.map(response, |all, message: &mut TopResponse| {
-                message.entries.iter_mut().for_each(|heat| all.remove(&mut heat.prefix));
-            }),
-            Method::Space => self.map(response, |all, message: &mut SpaceResponse| {
-                let spaces = message.total.iter_mut().chain(&mut message.children);
-                spaces.for_each(|space| all.remove(&mut space.prefix));
-                all.remove(&mut message.next);
-            }),
-            // A LoadResponse has the first fields of this message.
-            Method::Load | Method::ClusterLoad => {
-                self.map(response, |all, message: &mut ClusterLoadResponse| {
-                    let heats = message.entries.iter_mut().flat_map(|entry| &mut entry.heat);
-                    heats.for_each(|heat| all.remove(&mut heat.prefix));
-                })
-            }
-            Method::ListLimits => self.map(response, |all, message: &mut ListLimitsResponse| {
-                message
-                    .limits
-                    .retain(|limits| limits.quota.iter().any(|quota| quota.prefix.starts_with(&all.0)));
-                let quotas = message.limits.iter_mut().flat_map(|limits| &mut limits.quota);
-                quotas.for_each(|quota| all.remove(&mut quota.prefix));
-            }),
-            Method::ListQuotas => self.map(response, |all, message: &mut ListQuotasResponse| {
-                message.quotas.retain(|quota| quota.prefix.starts_with(&all.0));
-                message.quotas.iter_mut().for_each(|quota| all.remove(&mut quota.prefix));
-            }),
-            Method::Unlock | Method::Proclaim | Method::Resign => Ok(response),
-            Method::SetQuota | Method::SetLimits | Method::RemoveQuota => Ok(response),
-            other if other.has_keys() => Err(no_rule(path)),
-            _ => Ok(response),
-        }
+        });
+        payload.rule(&[Method::Leader, Method::Observe], |leader: &mut LeaderResponse| {
+            self.strip(&mut leader.kv);
+        });
+        payload.rule(&[Method::Usage], |page: &mut UsageResponse| {
+            page.total.iter_mut().chain(&mut page.children).for_each(|usage| self.remove(&mut usage.prefix));
+            self.remove(&mut page.next);
+        });
+        payload.rule(&[Method::Top], |top: &mut TopResponse| {
+            top.entries.iter_mut().for_each(|heat| self.remove(&mut heat.prefix));
+        });
+        payload.rule(&[Method::Space], |page: &mut SpaceResponse| {
+            page.total.iter_mut().chain(&mut page.children).for_each(|space| self.remove(&mut space.prefix));
+            self.remove(&mut page.next);
+        });
+        payload.rule(&[Method::Load], |load: &mut LoadResponse| self.loads(&mut load.entries));
+        payload.rule(&[Method::ClusterLoad], |load: &mut ClusterLoadResponse| self.loads(&mut load.entries));
+        payload.rule(&[Method::ListLimits], |list: &mut ListLimitsResponse| {
+            list.limits.retain(|limits| limits.quota.iter().any(|quota| quota.prefix.starts_with(&self.0)));
+            let quotas = list.limits.iter_mut().flat_map(|limits| &mut limits.quota);
+            quotas.for_each(|quota| self.remove(&mut quota.prefix));
+        });
+        payload.rule(&[Method::ListQuotas], |list: &mut ListQuotasResponse| {
+            list.quotas.retain(|quota| quota.prefix.starts_with(&self.0));
+            list.quotas.iter_mut().for_each(|quota| self.remove(&mut quota.prefix));
+        });
+        payload.pass(&[Method::Unlock, Method::Proclaim, Method::Resign]);
+        payload.pass(&[Method::SetQuota, Method::SetLimits, Method::RemoveQuota]);
     }
 
     /// Translates the range of a watch.
-    pub(crate) fn watch(&self, request: &mut WatchCreateRequest) {
+    pub fn watch(&self, request: &mut WatchCreateRequest) {
+        // For members, the empty key of a watch is the first one.
+        if request.key.is_empty() {
+            request.key = Bytes::from_static(&[0]);
+        }
         self.interval(&mut request.key, &mut request.range_end);
     }
 
     /// Translates the events of a watch.
-    pub(crate) fn events(&self, response: &mut WatchResponse) {
-        for event in &mut response.events {
+    pub fn events(&self, response: &mut WatchResponse) {
+        for event in response.events.iter_mut().take_while(|_| !self.is_empty()) {
             self.strip(event.kv.iter_mut().chain(&mut event.prev_kv));
         }
-    }
-
-    fn map<M: Message + Default>(&self, bytes: Bytes, translate: fn(&Self, &mut M)) -> Result<Bytes, Status> {
-        let mut message: M = decode(bytes)?;
-        translate(self, &mut message);
-        Ok(message.encode_to_vec().into())
     }
 
     /// An empty key is refused by the member, and stays empty.
@@ -213,14 +233,11 @@ impl Namespace {
 
     /// The first key after all of the namespace; a zero byte if there is none.
     fn end(&self) -> Bytes {
-        let mut end = self.0.to_vec();
-        while let Some(last) = end.pop() {
-            if let Some(next) = last.checked_add(1) {
-                end.push(next);
-                return end.into();
-            }
-        }
-        Bytes::from_static(&[0])
+        prefix_range(self.0.clone()).1
+    }
+
+    fn loads(&self, loads: &mut [KeyLoad]) {
+        loads.iter_mut().flat_map(|load| &mut load.heat).for_each(|heat| self.remove(&mut heat.prefix));
     }
 
     fn strip<'a>(&self, kvs: impl IntoIterator<Item = &'a mut KeyValue>) {
@@ -278,12 +295,12 @@ impl Namespace {
 
 /// A method of a newer member could reach keys outside the namespace.
 fn no_rule(path: &str) -> Status {
-    Status::unimplemented(format!("unknown method {path} for a proxy with --namespace"))
+    Status::unimplemented(format!("unknown method {path} in a namespace"))
 }
 
 #[cfg(test)]
 mod tests {
-    use api::etcdrs::v1::{LoadResponse, Quota, Usage};
+    use api::etcdrs::v1::{Quota, Usage};
 
     use super::*;
 
@@ -338,7 +355,7 @@ mod tests {
 
     #[test]
     fn history_load_and_limits_are_those_of_the_namespace() {
-        use api::etcdrs::v1::{Heat, KeyLoad, Limits, Space};
+        use api::etcdrs::v1::{Heat, Limits, Space};
 
         let namespace = Namespace::new("a/");
         let path = |method: &str| format!("/etcdrs.v1.Store/{method}");
@@ -393,7 +410,7 @@ mod tests {
     #[test]
     fn every_method_has_a_rule_and_no_other_is_passed_on() {
         let namespace = Namespace::new("a/");
-        // The hub translates watches.
+        // Watches have their own functions.
         for method in Method::ALL.iter().filter(|method| **method != Method::Watch) {
             namespace.request(method.path(), Bytes::new()).unwrap();
             namespace.response(method.path(), Bytes::new()).unwrap();

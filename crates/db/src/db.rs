@@ -7,13 +7,13 @@ use std::time::Duration;
 use backend::MemBackend;
 use bytes::Bytes;
 use host::JoinedThread;
-use mvcc::{KeyValue, LeaseId, RangeOptions, RangeResult};
+use mvcc::{KeyValue, LeaseId, RangeOptions, RangeResult, Reader};
 use tokio::sync::{oneshot, watch};
 
 use crate::retention::HistoryLimits;
 use crate::storage::{ReadAccess, Storage};
 use crate::writer::{Job, JobQueue, Reply, Writer};
-use crate::{Error, Result, Status, Txn, WatchBuilder};
+use crate::{Error, RangeScan, Result, Status, Txn, WatchBuilder};
 
 /// A database. Clones are handles to the same one, and dropping the last one closes it.
 ///
@@ -272,7 +272,7 @@ impl Db {
         Ok(self.range(RangeOptions::new(key, "").revision(revision)).await?.kvs.pop())
     }
 
-    /// Reads a range of keys at one revision.
+    /// Reads a range of keys at one revision into memory. For a large range, use [`scan`](Self::scan).
     ///
     /// ```
     /// # use etcd_rs_db::{Db, Order, RangeOptions, Target};
@@ -285,13 +285,40 @@ impl Db {
     /// # Errors
     /// [`Error::Compacted`] or [`Error::FutureRevision`].
     pub async fn range(&self, options: RangeOptions) -> Result<Listing> {
+        self.read(move |reader| Listing::new(&reader.range(&options)?)).await
+    }
+
+    /// Streams a range at one revision, and keeps only a page of it in memory. Writes go on meanwhile.
+    ///
+    /// ```
+    /// # use etcd_rs_db::{Db, RangeOptions};
+    /// # async fn export(db: Db) -> etcd_rs_db::Result<()> {
+    /// let mut jobs = db.scan(RangeOptions::prefix("job/")).await?;
+    /// while let Some(job) = jobs.next().await.transpose()? {
+    ///     println!("{:?} = {:?}", job.key, job.value);
+    /// }
+    /// let changes = db.watch("job/").prefix().revision(jobs.revision() + 1).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`range`](Self::range), and [`Error::Invalid`] for options that sort, filter or only count. The stream ends with
+    /// [`Error::Compacted`] if its revision leaves the [history](DbBuilder::history), so keep enough for the writes during a scan.
+    pub async fn scan(&self, options: RangeOptions) -> Result<RangeScan> {
+        RangeScan::open(self.clone(), options).await
+    }
+
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Reader) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let access = Arc::clone(&self.0.access);
         let read = tokio::task::spawn_blocking(move || {
-            let reader = access.reader.read().unwrap_or_else(PoisonError::into_inner);
-            reader.as_ref().map(|reader| Listing::new(&reader.range(&options)?))
+            access.reader.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
         });
         match read.await.map_err(Error::storage)? {
-            Some(listing) => listing,
+            Some(found) => found,
             None => Err(self.0.jobs.end().await),
         }
     }

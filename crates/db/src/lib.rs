@@ -22,6 +22,7 @@ mod error;
 #[cfg(all(feature = "rocksdb", any(test, feature = "fuzzing")))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod range_scan;
 mod retention;
 #[cfg(feature = "rocksdb")]
 mod snapshot_file;
@@ -37,6 +38,7 @@ mod writer;
 pub use db::{Db, DbBuilder, Listing};
 pub use error::{Error, Result};
 pub use mvcc::{ChangeKind, KeyValue, LeaseId, Order, RangeOptions, Target};
+pub use range_scan::RangeScan;
 pub use status::Status;
 pub use txn::Txn;
 pub use watcher::{Event, RevisionEvents, RevisionStream, WatchBuilder, Watcher};

@@ -1,6 +1,7 @@
 //! Tests of the public API. Power failures and full disks are in the crate `e2e`.
 
 mod parked;
+mod scans;
 mod snapshots;
 
 use std::fs;

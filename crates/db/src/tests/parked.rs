@@ -20,6 +20,7 @@ fn calls<'a>(db: &'a Db, lease: LeaseId, dir: &Path) -> Vec<LocalBoxFuture<'a, (
         succeeds(db.renew(lease)),
         succeeds(db.get("key")),
         succeeds(db.range(RangeOptions::prefix(""))),
+        succeeds(db.scan(RangeOptions::prefix(""))),
         succeeds(db.watch("key").into_future()),
         succeeds(db.snapshot(dir.join("snapshot"))),
         succeeds(db.status()),

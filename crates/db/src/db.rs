@@ -10,6 +10,7 @@ use host::JoinedThread;
 use mvcc::{KeyValue, LeaseId, RangeOptions, RangeResult, Reader};
 use tokio::sync::{oneshot, watch};
 
+use crate::lease_keeper::{LeaseKeeper, Renewal};
 use crate::retention::HistoryLimits;
 use crate::storage::{ReadAccess, Storage};
 use crate::writer::{Job, JobQueue, Reply, Writer};
@@ -246,7 +247,35 @@ impl Db {
     /// [`Error::LeaseNotFound`].
     pub async fn renew(&self, lease: LeaseId) -> Result<()> {
         let (reply, response) = oneshot::channel();
-        self.0.jobs.send(Job::Renew(lease, reply));
+        self.0.jobs.send(Job::Renew(lease, Renewal::Call, Box::new(|renewed| drop(reply.send(renewed)))));
+        self.0.jobs.response(response).await?
+    }
+
+    /// Keeps a lease alive until the returned keeper is dropped, for example because its task has ended or panicked.
+    /// [`revoke`](Self::revoke) still ends the lease.
+    ///
+    /// ```
+    /// # async fn work(db: etcd_rs_db::Db) -> etcd_rs_db::Result<()> {
+    /// let lease = db.grant(std::time::Duration::from_secs(5)).await?;
+    /// let keeper = db.keep_alive(lease).await?;
+    /// db.transact(move |txn| txn.put_leased("job/1/owner", "me", lease)).await?;
+    /// // Do the job, however long it takes.
+    /// drop(keeper);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The keeper needs no polling, so a task that hangs keeps its lease. To detect that, call [`renew`](Self::renew) after
+    /// each step instead.
+    ///
+    /// # Errors
+    /// [`Error::LeaseNotFound`].
+    pub async fn keep_alive(&self, lease: LeaseId) -> Result<LeaseKeeper> {
+        let ((reply, response), jobs) = (oneshot::channel(), self.0.jobs.clone());
+        // The writer creates the keeper, so that it is dropped if this future is.
+        let reply =
+            move |renewed: Result<()>| drop(reply.send(renewed.map(|()| LeaseKeeper { jobs, lease })));
+        self.0.jobs.send(Job::Renew(lease, Renewal::NewKeeper, Box::new(reply)));
         self.0.jobs.response(response).await?
     }
 

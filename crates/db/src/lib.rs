@@ -11,6 +11,14 @@
 //! # }
 //! ```
 //!
+//! | to | use |
+//! |---|---|
+//! | store the data in a directory, and limit its history | [`Db::builder`], [`DbBuilder::history_bytes`] |
+//! | read | [`Db::get`], [`Db::range`]; [`Db::scan`] for a large range |
+//! | write several keys atomically | [`Db::transact`] |
+//! | follow changes | [`Db::watch`] |
+//! | let keys expire | [`Db::grant`], [`Txn::put_leased`], [`Db::keep_alive`] |
+//!
 //! One thread owns the keyspace of `etcd-rs-mvcc`, the leases of `etcd-rs-lease` and the hub of `etcd-rs-watch`. It runs
 //! all waiting transactions, and syncs their changes to a journal at once. Only then do readers, watchers and callers
 //! see them. Reads run on tokio's threads for blocking work, and do not wait for that thread.
@@ -22,6 +30,7 @@ mod error;
 #[cfg(all(feature = "rocksdb", any(test, feature = "fuzzing")))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod lease_keeper;
 mod range_scan;
 mod retention;
 #[cfg(feature = "rocksdb")]
@@ -37,6 +46,7 @@ mod writer;
 
 pub use db::{Db, DbBuilder, Listing};
 pub use error::{Error, Result};
+pub use lease_keeper::LeaseKeeper;
 pub use mvcc::{ChangeKind, KeyValue, LeaseId, Order, RangeOptions, Target};
 pub use range_scan::RangeScan;
 pub use status::Status;

@@ -7,8 +7,8 @@ mod snapshots;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt as _;
 use futures_util::future::{join_all, try_join_all};
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use crate::disk::Disk;
 use crate::disk::directory::{JOURNAL, STATE};
@@ -260,4 +260,32 @@ async fn a_journal_without_its_last_synced_commit_is_refused_and_left_unchanged(
     assert!(fs::read(&path).unwrap() == damaged);
     fs::write(&path, intact).unwrap();
     Db::open(&dir).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_kept_lease_outlives_a_longer_one_and_ends_after_its_keeper() {
+    let db = Db::in_memory().await.unwrap();
+    let mut events = db.watch("").prefix().await.unwrap();
+    let mut next_delete = async || loop {
+        let event = events.recv().await.unwrap();
+        if event.kind == ChangeKind::Delete {
+            return event.kv.key;
+        }
+    };
+    let keeper = loop {
+        // A pause of the process may outlast this lease.
+        if let Ok(keeper) = db.keep_alive(db.grant(Duration::from_secs(1)).await.unwrap()).await {
+            break keeper;
+        }
+    };
+    let kept = keeper.id();
+    let leased = db.transact(move |txn| {
+        let longer = txn.grant(Duration::from_secs(2))?;
+        txn.put_leased("kept", "", kept).and(txn.put_leased("longer", "", longer))
+    });
+    leased.await.unwrap();
+    assert_eq!(next_delete().await, "longer");
+    drop((db.keep_alive(kept).now_or_never(), keeper));
+    assert_eq!(next_delete().await, "kept");
+    assert!(matches!(db.keep_alive(kept).await, Err(Error::LeaseNotFound(_))));
 }

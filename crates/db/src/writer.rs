@@ -13,6 +13,7 @@ use lease::Lessor;
 use mvcc::{LeaseId, Store};
 use tokio::sync::{oneshot, watch};
 
+use crate::lease_keeper::{KeeperCounts, Renewal};
 use crate::retention::{HistoryLimits, Retention};
 use crate::storage::{COMPACTION_STEP, Purpose, ReadAccess, Storage};
 use crate::{Error, Result, Status, Txn};
@@ -30,7 +31,7 @@ type Transaction = Box<dyn FnOnce(&mut Txn<'_, '_>, &mut dyn Storage) -> Result<
 
 pub(crate) enum Job {
     Transact(Transaction),
-    Renew(LeaseId, oneshot::Sender<Result<()>>),
+    Renew(LeaseId, Renewal, Box<dyn FnOnce(Result<()>) + Send>),
     Watch(Box<dyn FnOnce(&mut Hub) + Send>),
     Status(oneshot::Sender<Status>),
     /// A watcher has room again.
@@ -78,6 +79,7 @@ impl JobQueue {
 pub(crate) struct Writer {
     store: Store,
     lessor: Lessor,
+    keepers: KeeperCounts,
     hub: Hub,
     opened: Instant,
     retention: Retention,
@@ -103,7 +105,17 @@ impl Writer {
         let identity = Identity { cluster_id: ClusterId::new(1), member_id: MemberId::new(1) };
         let hub = Hub::new(store.reader(), ::watch::Options::new(identity));
         access.open(store.reader(), storage.backend());
-        Ok(Self { store, lessor, hub, opened: Instant::now(), retention, storage, is_closing: false })
+        let keepers = KeeperCounts::default();
+        Ok(Self {
+            store,
+            lessor,
+            keepers,
+            hub,
+            opened: Instant::now(),
+            retention,
+            storage,
+            is_closing: false,
+        })
     }
 
     pub(crate) fn run(mut self, jobs: &mpsc::Receiver<(Instant, Job)>) -> Result<()> {
@@ -163,10 +175,13 @@ impl Writer {
                         });
                     replies.push(reply);
                 }
-                Job::Renew(lease, reply) => {
+                Job::Renew(lease, renewal, reply) => {
+                    // The renewal of a kept lease is never late.
+                    let called = if self.keepers.keeps(lease) { Duration::ZERO } else { called };
                     let renewed = self.lessor.renew_queued(lease, called, self.opened.elapsed());
                     let renewed = renewed.map(|_| renewals.push((lease, called))).map_err(Error::from);
-                    replies.push(Box::new(move || drop(reply.send(renewed))));
+                    self.keepers.count(lease, renewal, renewed.is_ok());
+                    replies.push(Box::new(move || reply(renewed)));
                 }
                 Job::Watch(work) => work(&mut self.hub),
                 Job::Status(reply) => inquiries.push(reply),
@@ -178,7 +193,7 @@ impl Writer {
                 break;
             }
         }
-        for lease in self.lessor.expired(done_until, BATCH_JOBS) {
+        for lease in self.lessor.expired_unless(done_until, BATCH_JOBS, |lease| self.keepers.keeps(lease)) {
             let expire = |txn: &mut Txn<'_, '_>| txn.revoke(lease).and_then(|()| txn.admit(storage));
             match Txn::run(&mut batch, &mut self.lessor, done_until, expire) {
                 // The lessor returns the lease again after a few seconds.
@@ -215,22 +230,52 @@ impl Writer {
 mod tests {
     use super::*;
 
+    const LEASE: LeaseId = LeaseId::new(1);
+
+    /// The time to live is 1000 s.
+    fn writer_with_lease() -> Writer {
+        let storage = std::sync::Arc::new(backend::MemBackend::new());
+        let limits = HistoryLimits { revisions: 0, bytes: None };
+        let writer = Writer::open(Box::new(storage), limits, &ReadAccess::default()).unwrap();
+        writer.lessor.grant(&mut backend::WriteTx::new(), LEASE, 1000, Duration::ZERO).unwrap();
+        writer
+    }
+
     /// Regression: a renewal that had waited for the writer succeeded, and the lease ended at once.
     #[test]
     fn a_renewal_in_time_counts_from_its_response() {
         for (called, lives) in [(999, true), (1001, false)] {
-            let (storage, limits) = (
-                std::sync::Arc::new(backend::MemBackend::new()),
-                HistoryLimits { revisions: 0, bytes: None },
-            );
-            let mut writer = Writer::open(Box::new(storage), limits, &ReadAccess::default()).unwrap();
-            let (lease, at) = (LeaseId::new(1), Duration::from_secs);
-            writer.lessor.grant(&mut backend::WriteTx::new(), lease, 1000, at(0)).unwrap();
+            let (mut writer, at) = (writer_with_lease(), Duration::from_secs);
             writer.opened -= at(5000);
-            let job = (writer.opened + at(called), Job::Renew(lease, oneshot::channel().0));
+            let job = (writer.opened + at(called), Job::Renew(LEASE, Renewal::Call, Box::new(drop)));
             writer.commit([job].into_iter()).unwrap();
-            assert_eq!(writer.lessor.contains(lease), lives);
+            assert_eq!(writer.lessor.contains(LEASE), lives);
             assert_eq!(writer.lessor.expired(at(5999), 1), []);
+        }
+    }
+
+    /// Tries all sequences of four steps. A step is a pause of the process, and then a renewal or none.
+    #[test]
+    fn a_lease_lives_while_it_is_kept_and_for_its_time_to_live_afterwards() {
+        let renewals = [None, Some(Renewal::Call), Some(Renewal::NewKeeper), Some(Renewal::DroppedKeeper)];
+        for sequence in 0..1_usize << 12 {
+            let (mut writer, mut keepers, mut left) = (writer_with_lease(), 0, Some(1000_u64));
+            for step in [0, 3, 6, 9].map(|shift| sequence >> shift) {
+                let (pause, renewal) = ([600, 5000][step & 1], renewals[(step >> 1) & 3]);
+                left = left.and_then(|left| if keepers > 0 { Some(left) } else { left.checked_sub(pause) });
+                left = left.map(|left| renewal.map_or(left, |_| 1000));
+                match renewal {
+                    Some(Renewal::NewKeeper) if left.is_some() => keepers += 1,
+                    Some(Renewal::DroppedKeeper) if keepers == 0 => break,
+                    Some(Renewal::DroppedKeeper) => keepers -= 1,
+                    _ => {}
+                }
+                writer.opened -= Duration::from_secs(pause);
+                let check = Box::new(move |renewed: Result<()>| assert_eq!(renewed.is_ok(), left.is_some()));
+                let job = renewal.map(|renewal| (Instant::now(), Job::Renew(LEASE, renewal, check)));
+                writer.commit(job.into_iter()).unwrap();
+                assert_eq!(writer.lessor.contains(LEASE), left.is_some(), "{sequence:o}");
+            }
         }
     }
 }

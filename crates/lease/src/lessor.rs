@@ -351,6 +351,18 @@ impl Lessor {
     /// returned lease.
     #[must_use]
     pub fn expired(&self, now: Duration, limit: usize) -> Vec<LeaseId> {
+        self.expired_unless(now, limit, |_| false)
+    }
+
+    /// Like [`expired`](Self::expired), but renews the due leases that the caller keeps alive.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expired_unless(
+        &self,
+        now: Duration,
+        limit: usize,
+        is_kept: impl Fn(LeaseId) -> bool,
+    ) -> Vec<LeaseId> {
         let inner = &mut *self.lock();
         let Some(now) = inner.running_time(now) else { return Vec::new() };
         let Inner { leases, expiries, .. } = inner;
@@ -364,6 +376,8 @@ impl Lessor {
             // order.
             let next = if lease.wake.is_some_and(|wake| wake < expiry) {
                 expiry
+            } else if is_kept(id) {
+                *lease.expiry.insert(now + lease.duration().max(Duration::from_nanos(1)))
             } else {
                 expired.push(id);
                 now.saturating_add(self.options.revoke_retry.max(Duration::from_nanos(1)))

@@ -18,6 +18,7 @@ fn calls<'a>(db: &'a Db, lease: LeaseId, dir: &Path) -> Vec<LocalBoxFuture<'a, (
         succeeds(db.delete("other")),
         succeeds(db.grant(HOUR)),
         succeeds(db.renew(lease)),
+        succeeds(db.keep_alive(lease)),
         succeeds(db.get("key")),
         succeeds(db.range(RangeOptions::prefix(""))),
         succeeds(db.scan(RangeOptions::prefix(""))),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::config::{Config, Member};
 
 /// The settings for [`Node::open_with`](crate::Node::open_with). Create them from a [`Config`].
+/// A replica has [`ReplicaBuilder::settings`](crate::ReplicaBuilder::settings).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Settings {

@@ -31,7 +31,7 @@ pub(super) const NO_LISTENER: &str = "a replica with other members needs `Replic
 #[derive(Debug)]
 #[must_use]
 pub struct ReplicaBuilder<M> {
-    config: Config,
+    settings: Settings,
     listener: Option<TcpListener>,
     tls: Option<tls::Settings>,
     change_timeout: Duration,
@@ -41,7 +41,7 @@ pub struct ReplicaBuilder<M> {
 impl<M: Machine> ReplicaBuilder<M> {
     pub(super) fn new(config: Config) -> Self {
         Self {
-            config,
+            settings: config.into(),
             listener: None,
             tls: None,
             change_timeout: Duration::from_secs(60),
@@ -53,7 +53,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// Later starts ignore the list, but a sole voter takes its own URL from it. So that member can move.
     pub fn bootstrap<U: Into<String>>(mut self, voters: impl IntoIterator<Item = (u64, U)>) -> Self {
         let voters = voters.into_iter().map(|(id, url)| (id, Member { peer_urls: vec![url.into()] }));
-        self.config.bootstrap = voters.collect();
+        self.settings.config.bootstrap = voters.collect();
         self
     }
 
@@ -71,6 +71,12 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// How long a change of the membership may take. Default: a minute.
     pub fn change_timeout(self, change_timeout: Duration) -> Self {
         Self { change_timeout, ..self }
+    }
+
+    /// Changes the [`Settings`] of the underlying [`Node`], as in `.settings(|settings| settings.received_bytes_max = 8 << 20)`.
+    pub fn settings(mut self, change: impl FnOnce(&mut Settings)) -> Self {
+        change(&mut self.settings);
+        self
     }
 
     /// Loads the saved machine, replays the log, and joins the cluster. `initial` is the state of a new cluster. If it
@@ -97,7 +103,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     ///
     /// As `open`. Also fails if the backup is damaged, or if the directory has other data. That data stays unchanged.
     pub async fn restore(self, backup: impl Into<PathBuf>) -> Result<Replica<M>> {
-        if !self.config.bootstrap.contains_key(&self.config.id) {
+        if !self.settings.config.bootstrap.contains_key(&self.settings.config.id) {
             let why =
                 "a restore creates a cluster, so `bootstrap` must list this member; added members use `open`";
             return Err(Error::Config(why.to_owned()));
@@ -130,7 +136,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     fn check(&self) -> Result<()> {
-        let config = &self.config;
+        let config = &self.settings.config;
         config.openraft()?;
         if M::VERSION == 0 {
             return Err(Error::Config("`Machine::VERSION` begins with 1".to_owned()));
@@ -149,7 +155,8 @@ impl<M: Machine> ReplicaBuilder<M> {
         listener: Option<std::net::TcpListener>,
         origin: ReplicaOrigin<M>,
     ) -> Result<Replica<M>> {
-        let Self { mut config, tls, change_timeout, .. } = self;
+        let Self { settings, tls, change_timeout, .. } = self;
+        let mut config = settings.config;
         let listener = listener.map(TcpListener::from_std).transpose().map_err(cannot_start)?;
         let (listens, has_tls, timeout) = (listener.is_some(), tls.is_some(), config.proposal_timeout);
         // The node gives up first, because it knows whether a leader has taken the command.
@@ -166,7 +173,7 @@ impl<M: Machine> ReplicaBuilder<M> {
             standing: machine.standing.subscribe(),
         });
         config.answer = Some(Arc::clone(&handler) as _);
-        let settings = Settings { application_pauses: true, ..config.clone().into() };
+        let settings = Settings { config: config.clone(), application_pauses: true, ..settings };
         let node = Arc::new(Node::open_with(settings, MachineApplication::new(Arc::clone(&machine))).await?);
         handler.node.get_or_init(|| Arc::downgrade(&node));
         let listening = match listen(&node, &config, listener, tls).await {

@@ -105,3 +105,15 @@ async fn a_voter_moves_before_or_after_its_url_is_updated() {
         assert_eq!(all[at].propose("add").await, Ok(Some(port - 3)));
     }
 }
+
+#[tokio::test]
+async fn a_setting_admits_a_member_that_is_unreachable_at_its_url() {
+    let sites = Sites::new();
+    let member = |id| sites.member(id).settings(|settings| settings.skip_url_verification = true);
+    let all =
+        futures_util::future::try_join_all((1..=3).map(|id| member(id).open(Counter::<1>(0)))).await.unwrap();
+    assert_eq!(all[2].propose("add").await, Ok(Some(1)));
+    all[2].shutdown().await.unwrap();
+    let moved = member(3).listen(sites.port(4).listener()).open(Counter(0)).await.unwrap();
+    assert_eq!(count(&moved).await, 1);
+}

@@ -10,9 +10,5 @@ struct Embedding;
 struct Db;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/replica.md")]
-struct Replica;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;

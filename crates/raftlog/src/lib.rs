@@ -1,9 +1,72 @@
-//! A replicated log for custom state machines, based on [openraft] and [RocksDB].
+//! Replicates your own state machine with Raft, based on [openraft] and [RocksDB].
 //!
-//! If your state fits into memory, implement [`Machine`] and open a [`Replica`]. It keeps the files, returns the results
-//! of commands and serves the other members.
+//! Implement [`Machine`] for your state, and open a [`Replica`] on each host. It keeps the log and the snapshots, serves the
+//! other members, and returns the result of each command. This program runs three members in one process:
 //!
-//! For a state on disk, implement an [`Application`], which applies entries to your state. Open a [`Node`] with it and
+//! ```
+//! use std::io::{self, Read, Write};
+//!
+//! use raftlog::{Config, Machine, Replica};
+//! use tokio::net::TcpListener;
+//!
+//! struct Counter(u64);
+//!
+//! impl Machine for Counter {
+//!     type Output = u64;
+//!
+//!     fn apply(&mut self, _command: &[u8]) -> u64 {
+//!         self.0 += 1;
+//!         self.0
+//!     }
+//!
+//!     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+//!         write!(to, "{}", self.0)
+//!     }
+//!
+//!     fn load(from: &mut dyn Read) -> io::Result<Self> {
+//!         io::read_to_string(from)?.parse().map(Self).map_err(io::Error::other)
+//!     }
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let (cluster_id, dir) = (7, tempfile::tempdir()?);
+//!     let (mut voters, mut listeners, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+//!     for id in 1..=3 {
+//!         let listener = TcpListener::bind("127.0.0.1:0").await?;
+//!         voters.push((id, format!("http://{}", listener.local_addr()?)));
+//!         listeners.push((id, listener));
+//!     }
+//!
+//!     // Each host does this with its own id, directory and listener.
+//!     for (id, listener) in listeners {
+//!         let config = Config::new(id, cluster_id, dir.path().join(id.to_string()));
+//! #       let config = Config { proposal_timeout: std::time::Duration::from_secs(120), ..config };
+//!         let builder = Replica::builder(config).bootstrap(voters.clone()).listen(listener);
+//!         replicas.push(builder.open(Counter(0)).await?);
+//!     }
+//!
+//!     // Any member takes commands and linearizable reads.
+//!     assert_eq!(replicas[0].propose("next").await?, 1);
+//!     assert_eq!(replicas[2].read(|counter| counter.0).await?, 1);
+//!     for replica in replicas {
+//!         replica.shutdown().await?;
+//!     }
+//!     Ok(())
+//! }
+//! ```
+//!
+//! | to | see |
+//! |---|---|
+//! | use typed commands | [`Machine`] |
+//! | authenticate the members with mTLS | [`ReplicaBuilder::tls`] |
+//! | add or remove a member | [`Replica::add_voter`], [`Replica::remove`] |
+//! | back up and restore | [`Replica::backup`], [`ReplicaBuilder::restore`] |
+//! | change the machine without downtime | [`rolling_upgrade`] |
+//!
+//! # A state on disk
+//!
+//! If your state does not fit into memory, implement an [`Application`] instead. Open a [`Node`] with it and
 //! [propose](Node::propose) entries. Once a majority has an entry on disk, [`Application::apply`] is called
 //! with it on every member, in the same order.
 //!
@@ -72,7 +135,7 @@
 //! - A crash may leave an incomplete last batch. It was not acknowledged, and is removed. Any other damage is
 //!   reported with its file and offset; nothing is repaired by guessing.
 //!
-//! # Several members
+//! # Several nodes
 //!
 //! Put the URLs of all members into [`Config::bootstrap`], and serve each member's [`PeerService`] at its
 //! URL. The log uses HTTP/2 over the connections that [`Dial`] creates; [`Tls`] encrypts
@@ -125,6 +188,7 @@ mod node;
 mod raft;
 mod reads;
 mod replica;
+pub mod rolling_upgrade;
 mod service;
 mod settings;
 mod state_machine;

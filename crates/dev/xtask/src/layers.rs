@@ -31,6 +31,7 @@ const RAFTLOG: &[&str] = &[
     "service",
     "node",
     "replica",
+    "rolling_upgrade",
 ];
 
 const SERVER: &[&str] = &[

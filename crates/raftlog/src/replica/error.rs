@@ -30,8 +30,9 @@ pub enum ReplicaError {
     Stopped,
     /// The command was not proposed, because a member may not know it. Repeat it after the upgrade.
     #[error(
-        "the command needs version {needed} of the machine (see `Machine::command_version`), but the members \
-         {outdated:x?} run an older one or do not respond"
+        "the command needs version {needed} of the machine, but the members {outdated:x?} run an older one or do \
+         not respond; to take old commands meanwhile, implement `Machine::command_version` as the documentation of \
+         `raftlog::rolling_upgrade` shows"
     )]
     #[non_exhaustive]
     NeedsVersion {

@@ -6,10 +6,61 @@ use std::io::{self, Read, Write};
 ///
 /// The methods with a state run on threads of the replica, so they may block. A panic stops the member.
 ///
+/// Commands are bytes, so choose an encoding. This machine uses JSON:
+///
+/// ```
+/// use std::collections::BTreeMap;
+/// use std::io::{self, Read, Write};
+///
+/// use raftlog::{Config, Machine, Replica};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// enum Command {
+///     Book { seat: u32, guest: String },
+///     Cancel { seat: u32 },
+/// }
+///
+/// struct Seats(BTreeMap<u32, String>);
+///
+/// impl Machine for Seats {
+///     type Output = Result<(), &'static str>;
+///
+///     fn apply(&mut self, command: &[u8]) -> Self::Output {
+///         match serde_json::from_slice(command).map_err(|_| "invalid command")? {
+///             Command::Book { seat, .. } if self.0.contains_key(&seat) => return Err("taken"),
+///             Command::Book { seat, guest } => self.0.insert(seat, guest),
+///             Command::Cancel { seat } => self.0.remove(&seat),
+///         };
+///         Ok(())
+///     }
+///
+///     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+///         Ok(serde_json::to_writer(to, &self.0)?)
+///     }
+///
+///     fn load(from: &mut dyn Read) -> io::Result<Self> {
+///         Ok(Self(serde_json::from_reader(from)?))
+///     }
+/// }
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let dir = tempfile::tempdir()?;
+/// let replica = Replica::builder(Config::single(1, 7, dir.path())).open(Seats(BTreeMap::new())).await?;
+/// let book = serde_json::to_vec(&Command::Book { seat: 12, guest: "Ada".to_owned() })?;
+/// assert_eq!(replica.propose(&book).await?, Ok(()));
+/// assert_eq!(replica.propose(&book).await?, Err("taken"));
+/// # Ok(replica.shutdown().await?)
+/// # }
+/// ```
+///
 /// # Upgrades
 ///
 /// Raise [`VERSION`](Self::VERSION) with each change of `apply` or `save`. The *cluster version* is part of the replicated
 /// state. It rises when all members run a newer version, and never falls. A member with older code stops before that entry.
+///
+/// **With only `VERSION` raised, upgraded members refuse all commands until then.** [`rolling_upgrade`](crate::rolling_upgrade)
+/// has a complete example that refuses none.
 ///
 /// | the new version | implement |
 /// |---|---|

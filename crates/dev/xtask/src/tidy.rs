@@ -200,7 +200,7 @@ pub(crate) fn run() -> Result<(), String> {
             lints_inherited(file, &mut violations);
         }
     }
-    readme_per_crate(&files, &mut violations);
+    files_of_packages(&files, &mut violations);
     layers::check(&files, &mut violations);
     links::check(&root, &files, &mut violations);
     type_names::check(&files, &mut violations);
@@ -376,11 +376,15 @@ fn lints_inherited(file: &File, violations: &mut Vec<String>) {
     }
 }
 
-fn readme_per_crate(files: &[File], violations: &mut Vec<String>) {
+fn files_of_packages(files: &[File], violations: &mut Vec<String>) {
     for manifest in files.iter().filter(|file| file.path.ends_with("/Cargo.toml")) {
         let readme = manifest.path.replace("Cargo.toml", "README.md");
         if !files.iter().any(|file| file.path == readme) {
             violations.push(format!("{readme}: missing; describe the crate in a few lines"));
+        }
+        let license = manifest.path.replace("Cargo.toml", "LICENSE");
+        if !manifest.text.contains("\npublish = false") && !files.iter().any(|file| file.path == license) {
+            violations.push(format!("{license}: missing; add a symbolic link to the project's licence"));
         }
     }
 }

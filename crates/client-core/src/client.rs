@@ -54,7 +54,8 @@ impl Client {
     }
 
     /// Returns a clone that puts a prefix before each key that it sends, and removes it from each key that it receives.
-    /// This covers ranges, transactions, watches, locks, elections, recipes and quotas. Namespaces nest.
+    /// This covers ranges, transactions, watches, locks, elections, recipes, usage and the keys of leases. Namespaces nest.
+    /// A key that equals the prefix is outside the namespace, and so is the quota of a shorter prefix.
     ///
     /// ```no_run
     /// # async fn example(client: etcd_rs_client::Client) -> etcd_rs_client::Result<()> {

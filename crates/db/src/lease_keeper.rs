@@ -7,9 +7,9 @@ use mvcc::LeaseId;
 use crate::writer::{Job, JobQueue};
 
 /// Keeps a lease from expiring, from [`Db::keep_alive`](crate::Db::keep_alive). Once the last keeper of a lease is dropped,
-/// its full time to live remains.
+/// its full time to live remains. A keeper does not keep the database open.
 #[derive(Debug)]
-#[must_use = "the lease expires after its keeper is dropped"]
+#[must_use = "the lease expires after its keeper is dropped; bind it to `_keeper`, not to `_`"]
 pub struct LeaseKeeper {
     pub(crate) jobs: JobQueue,
     pub(crate) lease: LeaseId,

@@ -11,6 +11,8 @@
 //! You need [`apply_as`](crate::Machine::apply_as) only if an old command gets another effect, or if members propose bytes that
 //! they have not decoded. You need [`load_as`](crate::Machine::load_as) only if `load` cannot read both formats.
 //!
+//! Drain the requests of each member before its [`shutdown`](crate::Replica::shutdown), because a stopping member takes none.
+//!
 //! # When a rollback stops being possible
 //!
 //! **You can roll back until the last member starts with version 2**, or the last old member is removed. The

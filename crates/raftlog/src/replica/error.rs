@@ -28,10 +28,10 @@ pub enum ReplicaError {
     /// The member has stopped. [`Replica::shutdown`](crate::Replica::shutdown) returns the reason.
     #[error("the member has stopped")]
     Stopped,
-    /// The command was not proposed, because a member may not know it. Repeat it after the upgrade.
+    /// The command was not proposed, because a member may not know it. Retry it after the upgrade.
     #[error(
         "the command needs version {needed} of the machine, but the members {outdated:x?} run an older one or do \
-         not respond; to take old commands meanwhile, implement `Machine::command_version` as the documentation of \
+         not respond; retry after the upgrade. If this is an old command, implement `Machine::command_version` as \
          `raftlog::rolling_upgrade` shows"
     )]
     #[non_exhaustive]

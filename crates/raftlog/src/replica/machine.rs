@@ -119,7 +119,9 @@ pub trait Machine: Sized + Send + Sync + 'static {
     }
 
     /// The oldest version that loads what [`save`](Self::save) writes now. Older code refuses the file: it cannot be rolled
-    /// back to, and an old member stops if it needs a snapshot from this one.
+    /// back to, and an old member stops if it needs a snapshot from this one. The default is `VERSION`.
+    ///
+    /// If you add this method late, propose a command before the rollback, because a member saves only a changed state.
     fn state_version(&self) -> u32 {
         Self::VERSION
     }
@@ -141,7 +143,8 @@ pub(super) fn check_version<M: Machine>(what: &str, needed: u32) -> io::Result<(
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "{what} needs version {needed} of the machine, but this program has version {}: upgrade the program",
+        "{what} needs version {needed} of the machine, but this program has version {}: upgrade the program. A rollback \
+         needs the old cluster version and `Machine::state_version`, or a backup; see `raftlog::rolling_upgrade`",
         M::VERSION
     )))
 }

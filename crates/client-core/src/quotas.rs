@@ -17,7 +17,7 @@ impl Client {
     ///
     /// # Errors
     /// Any of [`Error`](crate::Error). The code is `FailedPrecondition` while a member runs a version that does
-    /// not know quotas.
+    /// not know quotas. etcd responds to all calls about quotas with `Unimplemented`.
     pub async fn set_quota(&self, quota: Quota) -> Result<SetQuotaResponse> {
         unary!(self, Repeat::Unsafe, store.set_quota(SetQuotaRequest { quota: Some(quota) })).await
     }

@@ -63,7 +63,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     /// Encrypts the connections between members, whose URLs then begin with `https://`. With a `trusted_ca_file`, only
-    /// holders of a certificate can connect. This replaces [`Config::dial`].
+    /// holders of a certificate can connect. This replaces [`Config::dial`]. The type is [`TlsSettings`](crate::TlsSettings).
     pub fn tls(self, settings: tls::Settings) -> Self {
         Self { tls: Some(settings), ..self }
     }

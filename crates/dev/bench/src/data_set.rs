@@ -1,5 +1,6 @@
 //! The keys and values of a large store. A key is computed from its number, so the client's memory does not grow.
 
+use std::collections::HashSet;
 use std::iter;
 use std::ops::Range;
 
@@ -51,25 +52,35 @@ impl DataSet {
         Self { keys, value_bytes, has_random_names: false, lease: 0, values }
     }
 
+    /// The prefix of the namespace that has the key with this number.
+    pub(crate) fn namespace(&self, number: u64) -> String {
+        let kind = if number < self.keys - self.keys / 5 { "pods/shop" } else { "secrets/s" };
+        format!("{ALL}{kind}{:05}/", number / KEYS_PER_NAMESPACE)
+    }
+
     /// The key with this number.
     pub(crate) fn key(&self, number: u64) -> Bytes {
-        let kind = if number < self.keys - self.keys / 5 { "pods/shop" } else { "secrets/s" };
         // An odd factor gives each key of a namespace its own suffix.
-        let (namespace, suffix) = (number / KEYS_PER_NAMESPACE, (number * 0x9_e377) & 0xf_ffff);
+        let (namespace, suffix) = (self.namespace(number), (number * 0x9_e377) & 0xf_ffff);
         if self.has_random_names {
             let (high, low) = (scramble(number), scramble(!number));
-            return format!("{ALL}{kind}{namespace:05}/{high:016x}{low:016x}{suffix:05x}").into();
+            return format!("{namespace}{high:016x}{low:016x}{suffix:05x}").into();
         }
         let workload = scramble(number / KEYS_PER_WORKLOAD);
         let word = |at: usize| WORDS[usize::from(workload.to_le_bytes()[at]) % WORDS.len()];
         let (a, b, c, hash) = (word(0), word(1), word(2), workload >> 24);
-        format!("{ALL}{kind}{namespace:05}/{a}-{b}-{c}-{hash:010x}-{suffix:05x}").into()
+        format!("{namespace}{a}-{b}-{c}-{hash:010x}-{suffix:05x}").into()
     }
 
     /// A part of a sequence that visits all key numbers in a scattered order, and then repeats.
     pub(crate) fn scattered(&self, part: Range<u64>) -> impl Iterator<Item = u64> {
         const PRIME: u64 = 2_654_435_761;
         part.map(|position| position % self.keys * PRIME % self.keys)
+    }
+
+    /// A key number at random. Unlike [`scattered`](Self::scattered) updates, random ones leave live values in every file.
+    pub(crate) const fn random(&self, seed: u64) -> u64 {
+        scramble(seed) % self.keys
     }
 
     /// Puts the keys with these numbers, in transactions.
@@ -80,10 +91,13 @@ impl DataSet {
                     lease: self.lease,
                     ..messages::put(self.key(number), self.values.slice_ref(value))
                 };
-                pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+                (number, pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) })
             });
         let txns = iter::from_fn(|| {
-            let success: Vec<_> = puts.by_ref().take(TXN_PUTS.min(TXN_BYTES / self.value_bytes)).collect();
+            // A transaction may put a key only once.
+            let mut seen = HashSet::new();
+            let distinct = puts.by_ref().filter_map(|(number, put)| seen.insert(number).then_some(put));
+            let success: Vec<_> = distinct.take(TXN_PUTS.min(TXN_BYTES / self.value_bytes)).collect();
             (!success.is_empty()).then(|| Ok(framed(&pb::TxnRequest { success, ..Default::default() })))
         });
         stream::iter(txns).try_for_each_concurrent(IN_FLIGHT, |txn| client.insist(TXN, txn)).await

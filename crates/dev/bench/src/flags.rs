@@ -43,7 +43,8 @@ pub(crate) struct Flags {
     /// How long the load `kubernetes` runs at a steady rate, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
     steady_seconds: u64,
-    /// The updates per second in that time [default: half the highest rate of the slower server]
+    /// The updates per second in that time, and with --compactions [default: half the highest rate of the slower server;
+    /// with --compactions 500]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
     /// The updates per second in the load `rates`.

@@ -2,6 +2,7 @@
 
 mod join;
 mod process;
+mod steady;
 mod store;
 mod tools;
 
@@ -34,6 +35,15 @@ pub(crate) struct LargeFlags {
     /// Run only these steps after the fill.
     #[arg(long, value_enum, value_delimiter = ',')]
     steps: Vec<LargeStep>,
+    /// Instead of the steps, run a steady workload for this number of compactions, and then compact the whole history.
+    #[arg(long, value_name = "COUNT", conflicts_with = "steps")]
+    compactions: Option<u32>,
+    /// The time between those compactions.
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "compactions", value_parser = value_parser!(u64).range(1..))]
+    compaction_interval: u64,
+    /// The number of members under that workload.
+    #[arg(long, default_value_t = 1, requires = "compactions", value_parser = value_parser!(u8).range(1..=3))]
+    members: u8,
     /// The memory limit of each member.
     #[arg(long, value_name = "MIB")]
     member_memory: Option<u64>,
@@ -120,16 +130,23 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     let mut has_failed = false;
     for (column, product) in products.iter().enumerate() {
         let run = LargeRun { flags, product, column, set, groups: groups.as_ref(), results };
-        let mut store = LargeStore::new(&run)?;
-        for &step in LargeStep::value_variants().iter().filter(|step| flags.large.wants(**step)) {
-            let result = Box::pin(store.step(step)).await;
-            if let Err(error) = &result {
-                let failure = format!("{} FAILED in the step {step:?}: {error:#}", product.name);
+        let mut record = |part: &str, result: &Result<()>| {
+            if let Err(error) = result {
+                let failure = format!("{} FAILED in {part}: {error:#}", product.name);
                 eprintln!("{failure}");
                 results.borrow_mut().omissions.push(failure);
                 has_failed |= column == 0;
             }
-            fs::write(&path, table(&products, set, &results.borrow()))?;
+            fs::write(&path, table(&products, set, &results.borrow()))
+        };
+        if let Some(compactions) = flags.large.compactions {
+            record("the steady workload", &Box::pin(steady::measure(&run, compactions)).await)?;
+            continue;
+        }
+        let mut store = LargeStore::new(&run)?;
+        for &step in LargeStep::value_variants().iter().filter(|step| flags.large.wants(**step)) {
+            let result = Box::pin(store.step(step)).await;
+            record(&format!("the step {step:?}"), &result)?;
             if result.is_err() && step == LargeStep::Fill {
                 break;
             }

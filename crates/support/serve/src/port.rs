@@ -422,7 +422,7 @@ mod tests {
 
     use futures_util::future::Abortable;
     use http_body_util::Full;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadBuf};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter, DuplexStream, ReadBuf};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -463,6 +463,25 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert!(held.is_idle(), "its memory is released");
+    }
+
+    /// Regression: if the socket was full, the end of a response stayed in the buffer of TLS until the next response.
+    #[tokio::test(start_paused = true)]
+    async fn responses_of_all_sizes_leave_a_buffering_transport_with_a_full_socket() {
+        for bytes in (0..300_000).step_by(4099) {
+            let answer = move |_| async move { Response::new(Full::new(Bytes::from(vec![1; bytes]))) };
+            let (memory, _end) = ConnectionMemory::new(MemoryLimit::default());
+            let (_running, stopping) = watch::channel(false);
+            let serving = ServedConnection { port: Arc::new(Port::new(1)), answer, stopping, memory };
+            let (mut client, server) = tokio::io::duplex(4096);
+            tokio::spawn(serving.serve(Wire::Plain, BufWriter::with_capacity(64 << 10, server), None));
+            client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+            let mut read = Vec::new();
+            while !read.ends_with(&[b"\r\n\r\n".to_vec(), vec![1; bytes]].concat()) {
+                let more = tokio::time::timeout(TEST_TIMEOUT, client.read_buf(&mut read)).await;
+                assert!(matches!(more, Ok(Ok(1..))), "{} of {bytes} bytes have arrived", read.len());
+            }
+        }
     }
 
     /// A connection that counts its writes.

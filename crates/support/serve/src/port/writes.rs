@@ -21,6 +21,7 @@ const LARGE: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     is_held: AtomicBool,
+    /// Whether a write has had no complete flush yet. TLS keeps what a full socket does not take, until the next flush.
     has_data: AtomicBool,
 }
 
@@ -66,7 +67,6 @@ impl<I: AsyncWrite + Unpin> JoinedWrites<I> {
         // Idle connections hold no memory.
         self.data = BytesMut::new();
         self.unread = None;
-        self.hold.has_data.store(false, Ordering::Relaxed);
         Poll::Ready(Ok(()))
     }
 }
@@ -91,6 +91,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<I> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.hold.has_data.store(true, Ordering::Relaxed);
         let length: usize = bufs.iter().map(|buf| buf.len()).sum();
         if length >= LARGE || self.data.len() >= JOINED_MAX {
             ready!(self.poll_send(cx))?;
@@ -103,7 +104,6 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<I> {
             let part = buf.len().min(JOINED_MAX - self.data.len());
             self.data.extend_from_slice(&buf[..part]);
         }
-        self.hold.has_data.store(true, Ordering::Relaxed);
         Poll::Ready(Ok(self.data.len() - before))
     }
 
@@ -116,7 +116,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<I> {
             return Poll::Ready(Ok(()));
         }
         ready!(self.poll_send(cx))?;
-        Pin::new(&mut self.io).poll_flush(cx)
+        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
+        self.hold.has_data.store(false, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -25,6 +25,8 @@ mod listener;
 mod port;
 pub mod prometheus;
 mod request;
+#[doc(hidden)]
+pub mod self_wakes;
 
 pub use files::{file_limit, raise_file_limit};
 pub use guard::HEAD_TIMEOUT;

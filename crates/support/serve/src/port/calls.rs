@@ -9,7 +9,7 @@
 //! ```
 
 use std::cell::RefCell;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 
 use super::writes::Hold;
+use crate::self_wakes;
 
 /// If handling a call takes longer than this, the others continue in tasks of their own, so that they can use
 /// other cores.
@@ -55,7 +56,7 @@ impl Calls {
 
     /// Runs the connection and its calls until the connection ends.
     pub(super) async fn serve<C: Future>(&mut self, mut connection: Pin<&mut C>) -> C::Output {
-        std::future::poll_fn(|cx| {
+        let serving = std::future::poll_fn(|cx| {
             loop {
                 self.handle(cx);
                 self.writes.hold();
@@ -69,8 +70,8 @@ impl Calls {
                 }
                 self.open.extend(accepted);
             }
-        })
-        .await
+        });
+        self_wakes::absorb(pin!(serving)).await
     }
 
     /// Polls the calls that can continue.

@@ -51,6 +51,7 @@ use crate::types::{self, CommittedLeaderId, TypeConfig, Vote};
 
 mod answers;
 pub(crate) mod callers;
+mod channel_task;
 pub(crate) mod confirmations;
 mod connector;
 mod counted;

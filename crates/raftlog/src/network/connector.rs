@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use super::channel_task::{ChannelTask, LateFlush};
 use super::counted::Counted;
 use super::tunnels::Tunnels;
 use crate::dial::{Dial, Io};
@@ -117,19 +118,21 @@ impl Connector {
         if let Some(origin) = origin(&named) {
             endpoint = endpoint.origin(origin);
         }
-        let connector = Arc::clone(self);
+        let (connector, skipped) = (Arc::clone(self), Arc::default());
+        let task = ChannelTask::spawn(Arc::clone(&skipped));
         let connect = tower::service_fn(move |_: Uri| {
             let (connector, traffic) = (Arc::clone(&connector), Arc::clone(&traffic));
-            let (urls, named) = (urls.clone(), named.clone());
+            let (urls, named, skipped) = (urls.clone(), named.clone(), Arc::clone(&skipped));
             async move {
                 let io = match connector.tunnel(member, &urls, route).await? {
                     Some(io) => io,
                     None => connector.connect(member, &urls, &named).await?,
                 };
-                Ok::<_, NoConnection>(TokioIo::new(Counted { io, traffic }))
+                Ok::<_, NoConnection>(TokioIo::new(LateFlush::new(Counted { io, traffic }, skipped)))
             }
         });
         endpoint
+            .executor(task)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_keep_alive_interval(self.timeout)

@@ -61,6 +61,16 @@ impl Follower {
         Leadership { leader, term, is_leader: leads && leader == Some(self.id) }
     }
 
+    /// Whether this member follows a leader that it has heard recently. It then needs none of openraft's five ticks per
+    /// heartbeat, which would only find that no election is due.
+    ///
+    /// Ticks only start elections, so a missing one is safe. openraft starts none within an election timeout of the last
+    /// message. The periodic check below resumes the ticks after six tenths of that time, or at once after a pause.
+    fn hears_leader(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
+        let leader = metrics.current_leader.filter(|leader| *leader != self.id);
+        leader.and_then(|leader| self.contact.age(leader)).is_some_and(|age| age < self.election_timeout / 2)
+    }
+
     /// Runs until openraft stops. Also starts the sole-voter mode when this member is the leader and the only
     /// voter.
     pub(crate) async fn run(mut self) {
@@ -74,6 +84,7 @@ impl Follower {
                 let leads = metrics.state == ServerState::Leader;
                 // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
                 self.raft.runtime_config().pre_vote(self.pre_vote || !metrics.vote.committed);
+                self.raft.runtime_config().tick(!self.hears_leader(&metrics));
                 (self.judge(&metrics), Arc::clone(&metrics.membership_config), leads)
             };
             self.leadership.send_if_modified(|current| {

@@ -140,13 +140,16 @@ impl LeaderTerm {
 
 /// Proposes the revocation of expired leases and the due checkpoints, until the member stops.
 pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
-    let member = &expirer.member;
+    let (member, mut leadership) = (&expirer.member, expirer.node.leadership());
     loop {
-        let now = member.clock.now();
+        let (now, leads) = (member.clock.now(), leadership.borrow_and_update().is_leader);
         // Bind the proposals to the term: the next leader may have renewed a lease that expired by this
         // leader's clock.
         let Some(term) = expirer.step() else {
-            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            // The lessor of a follower stays paused until the leadership changes.
+            if leads || leadership.changed().await.is_err() {
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+            }
             continue;
         };
         let expired = member.lessor.expired(now, EXPIRE_MAX);

@@ -114,8 +114,10 @@ pub(crate) fn event(out: &mut Vec<u8>, is_delete: bool, kv: &[u8], prev_kv: Opti
     let kv_len = 1 + varint_len(kv.len() as u64) + kv.len();
     let prev_len = prev_kv.map_or(0, |prev| 1 + varint_len(prev.len() as u64) + prev.len());
     let type_len = if is_delete { 2 } else { 0 };
+    let length = type_len + kv_len + prev_len;
+    out.reserve(1 + varint_len(length as u64) + length);
     out.push(11 << 3 | LENGTH);
-    varint(out, (type_len + kv_len + prev_len) as u64);
+    varint(out, length as u64);
     uint_field(out, 1, u64::from(is_delete));
     bytes_field(out, 2, kv);
     if let Some(prev) = prev_kv {

@@ -89,7 +89,7 @@ async fn start(files: &Files) -> Result<Option<i64>, String> {
 async fn sweep(member: &Member, keys: i64) {
     let mut intact = read(&member.data_dir());
     for (_, wal) in intact.iter_mut().filter(|(name, _)| name.extension().is_some_and(|kind| kind == "log")) {
-        // Zeros fill the file to its allocated size, and would take the cut.
+        // The file ends with zeros, which would take the cut.
         wal.truncate(wal.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 16));
     }
     assert_eq!(start(&intact).await, Ok(Some(keys)));

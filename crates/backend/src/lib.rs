@@ -57,7 +57,7 @@ use bytes::Bytes;
 pub use error::{Error, Result};
 pub use mem::MemBackend;
 #[cfg(feature = "rocksdb")]
-pub use rocks::{DiskBackend, Options, open_files_max, set_flush_threads};
+pub use rocks::{DiskBackend, Options, open_files_max, size_thread_pools};
 pub use table::Table;
 pub use write_tx::{Operation, Value, WriteTx};
 

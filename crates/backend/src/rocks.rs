@@ -34,7 +34,7 @@ use crate::error::BACKGROUND_ERRORS;
 use crate::{Backend, Cursor, Error, Operation, ReadTx, Record, Result, Size, Table, WriteTx};
 
 use generation::{Generation, Step};
-pub use options::{Options, open_files_max, set_flush_threads};
+pub use options::{Options, open_files_max, size_thread_pools};
 use tombstones::Tombstones;
 
 /// A read of this many keys or more is treated as a list: its blocks are not cached, because they would evict

@@ -38,12 +38,24 @@ pub fn open_files_max() -> u32 {
         .expect("it is at most 8,192")
 }
 
-/// Sets the number of threads on which all RocksDB instances of this process flush. By default they share one. An
-/// instance of ours uses one at a time, so with a thread for each, none waits behind another's flush.
+/// Sizes the thread pools that all RocksDB instances of this process share, for a backend and a Raft log. By default
+/// they have only the threads of one instance, so the log would wait behind the backend's flushes and compactions.
 #[doc(hidden)]
-pub fn set_flush_threads(threads: u8) {
+pub fn size_thread_pools() {
     let mut shared = rocksdb::Env::new().expect("the default environment exists");
-    shared.set_high_priority_background_threads(threads.into());
+    shared.set_high_priority_background_threads(i32::from(background_threads(cores(), usize::MAX)) + 1);
+    shared.set_low_priority_background_threads(2);
+}
+
+/// The cores that this process may use, by its affinity and its cgroup's quota.
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// How many flushes run at once, and how many threads share one compaction. Each takes about a quarter of the CPU time of
+/// large puts. A small write buffer means that there is no memory for more threads.
+fn background_threads(cores: usize, write_buffer_bytes: usize) -> u8 {
+    u8::try_from((cores / 4).min(write_buffer_bytes / (8 * MIB)).clamp(1, 4)).expect("it is at most 4")
 }
 
 /// When and how RocksDB merges the files of a table.
@@ -85,10 +97,13 @@ impl Default for Options {
 
 impl Options {
     pub(super) fn database(&self, open_files: u32) -> rocksdb::Options {
-        // With fallocate, RocksDB takes up to 70 MB of the disk for a file before it knows the file's size. With strict
-        // syncs, a sync of the log waits for one piece of a flush instead of all.
-        let options = rocksdb::Options::default()
-            .get_options_from_string("allow_fallocate=false;strict_bytes_per_sync=true");
+        // With fallocate, RocksDB takes up to 70 MB of the disk for a file before it knows the file's size.
+        let files = "allow_fallocate=false;strict_bytes_per_sync=true";
+        // The workspace on the disk holds one compaction, so further threads share that one.
+        let threads = background_threads(cores(), self.write_buffer_bytes);
+        let options = rocksdb::Options::default().get_options_from_string(format!(
+            "{files};max_background_flushes={threads};max_background_compactions=1;max_subcompactions={threads}"
+        ));
         let mut options = options.expect("RocksDB knows these options");
         rocksdb::wait_for_descriptors(&mut options, durable::descriptors::TIMEOUT);
         options.create_if_missing(true);
@@ -104,7 +119,6 @@ impl Options {
         ));
         // One thread applies entries; at most a compaction writes at the same time.
         options.set_allow_concurrent_memtable_write(false);
-        options.set_max_background_jobs(2);
         options.set_bytes_per_sync(MIB as u64);
         options.set_ratelimiter(BACKGROUND_BYTES_PER_SECOND, REFILL_MICROS, 10);
         // The list of files grows with each flush. RocksDB rewrites it at this size, or at six times its content.
@@ -232,4 +246,15 @@ fn partitioned_blocks(cache: &Cache, bytes: usize) -> BlockBasedOptions {
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::All);
     blocks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn background_threads_grow_with_the_cores_unless_memory_is_small() {
+        assert_eq!([1, 7, 8, 16, 128].map(|cores| background_threads(cores, 32 * MIB)), [1, 1, 2, 4, 4]);
+        assert_eq!([0, 8, 16].map(|mib| background_threads(128, mib * MIB)), [1, 1, 2]);
+    }
 }

@@ -23,9 +23,8 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     notices.log();
-    // Behind a flush of the state, the log's buffers would fill, and RocksDB would stop all writes. The threads belong
-    // to the process, so an embedded server leaves them to its host.
-    backend::set_flush_threads(2);
+    // The threads belong to the process, so an embedded server leaves them to its host.
+    backend::size_thread_pools();
     Server::run_with(settings)
 }
 

@@ -98,7 +98,7 @@ impl Default for Options {
 impl Options {
     pub(super) fn database(&self, open_files: u32) -> rocksdb::Options {
         // With fallocate, RocksDB takes up to 70 MB of the disk for a file before it knows the file's size.
-        let files = "allow_fallocate=false;strict_bytes_per_sync=true";
+        let files = format!("allow_fallocate=false;{}", rocksdb::PACED_WRITES);
         // The workspace on the disk holds one compaction, so further threads share that one.
         let threads = background_threads(cores(), self.write_buffer_bytes);
         let options = rocksdb::Options::default().get_options_from_string(format!(
@@ -119,7 +119,6 @@ impl Options {
         ));
         // One thread applies entries; at most a compaction writes at the same time.
         options.set_allow_concurrent_memtable_write(false);
-        options.set_bytes_per_sync(MIB as u64);
         options.set_ratelimiter(BACKGROUND_BYTES_PER_SECOND, REFILL_MICROS, 10);
         // The list of files grows with each flush. RocksDB rewrites it at this size, or at six times its content.
         options.set_max_manifest_file_size(256 * KIB);

@@ -411,8 +411,7 @@ fn write_options() -> WriteOptions {
 }
 
 fn db_options() -> Options {
-    // A flush passes its file to the disk in pieces, so that a sync of the write-ahead log waits only for one.
-    let options = Options::default().get_options_from_string("bytes_per_sync=1M;strict_bytes_per_sync=true");
+    let options = Options::default().get_options_from_string(rocksdb::PACED_WRITES);
     let mut options = options.expect("RocksDB knows these options");
     rocksdb::wait_for_descriptors(&mut options, durable::descriptors::TIMEOUT);
     options.create_if_missing(true);

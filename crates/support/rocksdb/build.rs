@@ -48,6 +48,17 @@ const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm6
 /// RocksDB's source of all calls that sync a file or a directory.
 const SYNCS: &str = "rocksdb/env/io_posix.cc";
 
+/// The one change to RocksDB's sources: a file, its text, and the replacement.
+///
+/// With a limit of open files, RocksDB counts the tombstones of only 20 files after each compaction and at the start, and
+/// never those of the others. The backend needs these counts: without them, each compaction of the history rewrites most of a
+/// store of over 2.5 GB. So the limit applies only to the last level, which has most files and no tombstones.
+const COUNT_TOMBSTONES: (&str, &str, &str) = (
+    "rocksdb/db/version_set.cc",
+    "++init_count >= kMaxInitCount",
+    "level + 1 == storage_info_.num_levels_ && ++init_count >= kMaxInitCount",
+);
+
 /// Our own subclass of RocksDB's file system.
 const RETRYING_ENV: &str = "src/retrying_env.cc";
 
@@ -144,11 +155,20 @@ fn compile(sources: &Path) -> io::Result<()> {
 /// Writes one source file for each group of files, and returns their names.
 fn join(sources: &Path, prefix: &str, groups: Chunks<'_, String>) -> io::Result<Vec<String>> {
     let write = |(number, group): (usize, &[String])| {
-        let includes = group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display()));
+        let includes = group.iter().map(|file| include(sources, file)).collect::<io::Result<String>>()?;
         let together = format!("{prefix}{number}.cc");
-        fs::write(&together, includes.collect::<String>()).map(|()| together)
+        fs::write(&together, includes).map(|()| together)
     };
     groups.enumerate().map(write).collect()
+}
+
+/// The text that stands for a source file in its group.
+fn include(sources: &Path, file: &str) -> io::Result<String> {
+    let (path, (patched, from, to)) = (sources.join(file), COUNT_TOMBSTONES);
+    if file == patched {
+        return Ok(fs::read_to_string(path)?.replace(from, to));
+    }
+    Ok(format!("#include \"{}\"\n", path.display()))
 }
 
 /// The compiler with the settings that the build script of `librocksdb-sys` has, and with durable syncs on macOS.

@@ -164,6 +164,30 @@ mod tests {
         assert!(live.iter().all(|key| backend.persisted(Table::Rev, &key.to_be_bytes()).unwrap().is_some()));
     }
 
+    /// Regression: RocksDB counted those of 20 files. The other files looked like new records, and were merged each round.
+    #[test]
+    fn the_tombstones_of_many_files_are_counted_also_after_a_restart() {
+        let (dir, files, records) = (tempfile::tempdir().unwrap(), 30, 300);
+        let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
+        for first in (0..files).map(|file| file * records) {
+            put(&backend, first..first + records);
+            backend.flush().unwrap();
+        }
+        let table_bytes = files * records * VALUE_BYTES;
+        backend.db.compact_range_cf(backend.family(Table::Rev), None::<&[u8]>, None::<&[u8]>);
+        let (base_bytes, step_bytes) = (table_bytes / 2, records * VALUE_BYTES / 2);
+        backend.set_levels(Levels { base_bytes, step_bytes, flushed_files: 1, ..Levels::PLAIN }).unwrap();
+        let mut tx = backend.begin();
+        (0..files).for_each(|file| tx.delete(Table::Rev, &(file * records + 1).to_be_bytes()));
+        backend.commit(tx).and_then(|()| backend.flush()).unwrap();
+        backend.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+        let counted = |backend: DiskBackend| {
+            backend.files_of(Table::Rev).unwrap().iter().filter(|file| file.num_deletions > 0).count() as u64
+        };
+        assert_eq!(counted(backend), files);
+        assert_eq!(counted(DiskBackend::open_paused(dir.path(), Options::default()).unwrap()), files);
+    }
+
     #[test]
     fn small_tables_small_rounds_and_full_disks_get_no_flush() {
         let dir = tempfile::tempdir().unwrap();

@@ -91,19 +91,19 @@ pub(crate) async fn wait<T>(
         if let Some(done) = attempt().await? {
             return Ok(done);
         }
-        if let Some(limit) = lock_timeout.filter(|limit| started.elapsed() >= *limit) {
-            let limit = go::Duration::from(limit);
-            return Err(Failure::locked(format!(
-                "\"{}\" is still in use after {limit}; stop the server first, or raise --timeout",
-                path.display()
-            )));
-        }
         if !std::mem::replace(&mut told, true) {
             log::warn(
                 "utl",
                 "waiting for the server to close its data and release the lock",
                 &[("path", path.display().to_string().as_str().into())],
             );
+        }
+        if let Some(limit) = lock_timeout.filter(|limit| started.elapsed() >= *limit) {
+            let limit = go::Duration::from(limit);
+            return Err(Failure::locked(format!(
+                "\"{}\" is still in use after {limit}; stop the server first, or raise --timeout",
+                path.display()
+            )));
         }
         tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
     }

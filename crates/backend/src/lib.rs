@@ -76,6 +76,10 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// As [`get`](Self::get).
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>>;
 
+    /// Announces that these keys are read next, so that the engine can fetch them from the disk in parallel. It changes no
+    /// result. The default does nothing.
+    fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
+
     /// Iterates over the records in `from..to` in key order, as they are at the time of this call. Without
     /// `to` there is no upper bound.
     ///

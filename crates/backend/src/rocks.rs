@@ -9,6 +9,7 @@
 mod generation;
 mod load;
 mod options;
+mod prefetch;
 mod small_files;
 mod small_steps;
 mod tombstones;
@@ -282,6 +283,12 @@ impl Backend for DiskBackend {
         let mut options = ReadOptions::default();
         options.fill_cache(keys.len() < LISTED_KEYS);
         self.values(table, keys, &options)
+    }
+
+    fn prefetch(&self, table: Table, keys: &[&[u8]]) {
+        // The read that follows reports an error.
+        let read = |key: &[u8]| drop(self.db.get_pinned_cf(self.family(table), key));
+        prefetch::in_parallel(keys, self.options.cache_bytes, read);
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

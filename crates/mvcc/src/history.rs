@@ -55,6 +55,12 @@ impl Shared {
         self.cached(revisions, live_at, |missing| self.load(missing))
     }
 
+    pub(crate) fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {
+        let missing = revisions.filter(|revision| !self.values.contains(*revision));
+        let keys: Vec<_> = missing.map(Revision::to_bytes).collect();
+        self.backend.prefetch(Table::Rev, &Vec::from_iter(keys.iter().map(<[u8; 16]>::as_slice)));
+    }
+
     fn load(&self, revisions: &[Revision]) -> Result<Vec<Option<Bytes>>> {
         if let [revision] = revisions {
             let key = revision.to_bytes();

@@ -225,6 +225,12 @@ impl Reader {
         Ok(self.current.load().messages(&[revision], None)?.pop().flatten())
     }
 
+    /// Announces that the [records](Self::record) of these changes are read next. The backend may fetch them in parallel.
+    #[doc(hidden)]
+    pub fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {
+        self.current.load().prefetch(revisions);
+    }
+
     /// etcd's hash of the history up to a revision, 0 for the current one. Equal histories have equal hashes,
     /// in etcd and in this store.
     ///

@@ -155,6 +155,10 @@ impl ValueCache {
         found
     }
 
+    pub(crate) fn contains(&self, revision: Revision) -> bool {
+        self.shard(revision).messages.contains_key(&revision)
+    }
+
     /// Adds the message of a committed put.
     pub(crate) fn put(&self, revision: Revision, message: &Bytes, is_new_key: bool) {
         let Some(room) = (self.bytes_max() / SHARDS).checked_sub(cost(message)) else { return };

@@ -81,6 +81,9 @@ impl<'a> Batch<'a> {
         events.retain(|event| self.events[*event].revision >= next && variant.passes(self.is_delete(*event)));
         events.sort_unstable();
         if variant.wants_prev_kv() {
+            let unloaded =
+                events.iter().map(|event| &self.events[*event]).filter(|event| event.with_prev.is_none());
+            reader.prefetch(unloaded.filter_map(|event| event.change.previous));
             events.iter().try_for_each(|event| self.load_prev(*event, reader))?;
         }
         Ok(events)

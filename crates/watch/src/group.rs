@@ -107,6 +107,10 @@ impl Groups {
         self.ranges.stab(key, &mut found);
     }
 
+    pub(crate) fn get(&self, at: usize) -> &Group {
+        self.groups[at].as_ref().expect("the caller passes the index of an existing group")
+    }
+
     pub(crate) fn get_mut(&mut self, at: usize) -> &mut Group {
         self.groups[at].as_mut().expect("the caller passes the index of an existing group")
     }

@@ -1,6 +1,6 @@
 //! Delivers commits to synced watchers.
 
-use mvcc::{Changes, Commit, Error as StoreError, Reader};
+use mvcc::{Change, ChangeKind, Changes, Commit, Error as StoreError, Reader};
 
 use crate::batch::{Batch, Body};
 use crate::group::{Group, Member};
@@ -58,6 +58,7 @@ impl Hub {
                     let run = &history[..history.partition_point(|changes| changes.main <= last)];
                     self.revision = run.last().map_or(last, |changes| changes.main);
                     if !run.is_empty() {
+                        self.prefetch(run);
                         self.fan_out(run, true)?;
                     }
                 }
@@ -68,6 +69,25 @@ impl Hub {
         }
         self.answer_delayed_progress();
         Ok(())
+    }
+
+    /// Fetches in parallel the previous values that synced watchers need for these changes. Call it before you publish a
+    /// backlog of commits: otherwise each value that is not in memory waits for the disk in turn. It changes no event.
+    pub fn prefetch<'a>(&self, history: impl IntoIterator<Item = &'a Changes>) {
+        if !self.groups.is_empty() {
+            let changes = history.into_iter().flat_map(|changes| &changes.changes);
+            self.reader.prefetch(
+                changes.filter_map(|change| change.previous.filter(|_| self.needs_previous(change))),
+            );
+        }
+    }
+
+    fn needs_previous(&self, change: &Change) -> bool {
+        let needs =
+            |variant: Variant| variant.wants_prev_kv() && variant.passes(change.kind == ChangeKind::Delete);
+        let mut is_needed = false;
+        self.groups.matching(&change.key, |group| is_needed |= self.groups.get(group).wanted().any(needs));
+        is_needed
     }
 
     /// Delivers runs of revisions that have at most `bytes_max` together; a larger revision is a run by itself.
@@ -103,9 +123,7 @@ impl Hub {
             matches.sort_unstable();
         }
         let mut groups = matches.chunk_by(|a, b| a.0 == b.0);
-        if run.len() > 1
-            && !groups.all(|events| self.groups.get_mut(events[0].0).takes_joined(run, is_bounded))
-        {
+        if run.len() > 1 && !groups.all(|events| self.groups.get(events[0].0).takes_joined(run, is_bounded)) {
             run.chunks(1).try_for_each(|revision| self.fan_out(revision, is_bounded))?;
         } else if !matches.is_empty() {
             self.deliver(run, &matches)?;
@@ -252,5 +270,44 @@ impl<'a> Delivery<'a> {
             self.batch.push_fragments(outbox, prefix, (&events, variant), self.fragment_bytes);
         }
         has_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use api::etcdserverpb::WatchCreateRequest;
+    use api::etcdserverpb::watch_create_request::FilterType;
+    use api::{ClusterId, MemberId};
+    use backend::MemBackend;
+    use mvcc::Store;
+
+    use super::*;
+    use crate::{DecodingOutbox, Identity, Options};
+
+    #[test]
+    fn only_the_previous_values_that_a_watcher_gets_are_prefetched() {
+        let store = Store::open(Arc::new(MemBackend::new())).unwrap();
+        let identity = Identity { cluster_id: ClusterId::new(1), member_id: MemberId::new(2) };
+        let mut hub = Hub::new(store.reader(), Options::new(identity));
+        let stream = hub.open(Arc::new(DecodingOutbox::new(10)));
+        let watches = [
+            ("all", true, vec![]),
+            ("deletes", true, vec![FilterType::Noput.into()]),
+            ("plain", false, vec![]),
+        ];
+        for (key, prev_kv, filters) in watches {
+            hub.create(
+                stream,
+                &WatchCreateRequest { key: key.into(), prev_kv, filters, ..Default::default() },
+            );
+        }
+        let needed = |kind| {
+            ["all", "deletes", "plain", "unwatched"]
+                .map(|key| hub.needs_previous(&Change { key: key.into(), kind, ..Change::default() }))
+        };
+        assert_eq!(needed(ChangeKind::Put), [true, false, false, false]);
+        assert_eq!(needed(ChangeKind::Delete), [true, true, false, false]);
     }
 }

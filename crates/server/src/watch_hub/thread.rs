@@ -85,6 +85,12 @@ impl<'a> Thread<'a> {
         }
         self.hub.set_raft_term(self.source.raft_term.load(Ordering::Acquire));
         self.hub.set_leader_id(self.source.leader.id());
+        if !self.lags() {
+            self.hub.prefetch(messages.iter().flat_map(|message| match message {
+                Message::Commit(commit) => &commit.changes[..],
+                _ => &[],
+            }));
+        }
         let mut joined = Vec::new();
         for message in messages {
             match message {

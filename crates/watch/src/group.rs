@@ -120,11 +120,14 @@ impl Groups {
         self.groups.len() == self.free.len()
     }
 
-    /// The watchers of all members, ordered by group and index.
+    /// All members, ordered by group and index.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
+        self.groups.iter().flatten().flat_map(|group| &group.streams).flat_map(|(_, members)| members)
+    }
+
+    /// The watchers of all [members](Self::members).
     pub(crate) fn watchers(&self) -> Vec<usize> {
-        let members =
-            self.groups.iter().flatten().flat_map(|group| &group.streams).flat_map(|(_, members)| members);
-        members.map(|member| member.watcher).collect()
+        self.members().map(|member| member.watcher).collect()
     }
 
     fn find(&self, span: &Span) -> Option<usize> {

@@ -48,11 +48,14 @@ impl Hub {
     /// # Errors
     /// The history could not be read.
     pub fn publish_stored(&mut self, last: i64) -> Result<()> {
+        // No synced watcher gets the revisions before its start, and the others read the history themselves.
+        let unwanted = || self.groups.members().map(|member| member.from - 1);
+        if last > self.revision && unwanted().all(|revision| revision > self.revision) {
+            self.revision = unwanted().fold(last, i64::min);
+        }
         let (from, revisions, bytes) =
             (self.revision + 1, self.options.history_revisions, self.options.history_bytes);
-        if self.groups.is_empty() || from > last {
-            self.revision = self.revision.max(last);
-        } else {
+        if from <= last {
             match self.reader.stored_changes(from, revisions, bytes, bytes) {
                 Ok(Some(history)) => {
                     let run = &history[..history.partition_point(|changes| changes.main <= last)];

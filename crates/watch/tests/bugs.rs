@@ -295,3 +295,35 @@ fn the_events_of_a_transaction_are_delivered_together_live_and_from_history() {
     assert_eq!(names(2), ["3 put a2", "3 del a3", "3 put a1"]);
     assert_eq!(names(4), names(2));
 }
+
+/// After a bulk load without watchers, the first watcher got no event until the hub had read the whole load from the store.
+#[test]
+fn stored_revisions_before_the_first_watcher_are_not_read() {
+    const LAST: i64 = 12;
+    for start_revision in 2..=LAST + 2 {
+        let mut world = World::with(Options { history_revisions: 1, ..Options::new(IDENTITY) });
+        for _ in 2..=LAST {
+            world.commit(|txn| put(txn, "k", "v"));
+        }
+        let starts = [LAST + 3, start_revision];
+        let inboxes = starts.map(|start_revision| {
+            let inbox = Inbox::endless();
+            let stream = world.hub.open(inbox.clone());
+            world.hub.create(stream, &WatchCreateRequest { start_revision, ..request("k") });
+            inbox
+        });
+        let mut chunks = 0;
+        while world.hub.revision() < LAST {
+            world.hub.publish_stored(LAST).unwrap();
+            chunks += 1;
+        }
+        assert_eq!(chunks, (LAST + 1 - start_revision).max(1));
+        (0..3).for_each(|_| world.put("k", "v"));
+        for (inbox, start) in inboxes.iter().zip(starts) {
+            assert_eq!(
+                inbox.events(),
+                Vec::from_iter((start..=LAST + 3).map(|revision| format!("{revision} put k")))
+            );
+        }
+    }
+}

@@ -2,8 +2,8 @@
 
 use std::thread;
 
-/// Fewer keys are not worth the start of a thread.
-const KEYS_PER_THREAD: usize = 16;
+/// Fewer keys are not worth the start of a thread. A watcher that catches up reads about 32 Kubernetes objects at once.
+const KEYS_PER_THREAD: usize = 8;
 /// A sync of the log may wait behind this many reads.
 const THREADS_MAX: usize = 8;
 /// A thread may hold a large value twice. A small cache means that there is no memory for that.
@@ -42,7 +42,7 @@ mod tests {
             });
             readers.into_inner().unwrap().len()
         };
-        assert_eq!([0, 31, 32, 127, 128, 5000].map(|keys| threads(keys, 64)), [0, 0, 2, 7, 8, 8]);
+        assert_eq!([0, 15, 16, 63, 64, 5000].map(|keys| threads(keys, 64)), [0, 0, 2, 7, 8, 8]);
         assert_eq!([0, 7, 8, 32].map(|cache_mib| threads(5000, cache_mib)), [0, 0, 2, 8]);
     }
 

@@ -43,8 +43,8 @@ pub(crate) struct Flags {
     /// How long the load `kubernetes` runs at a steady rate, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
     steady_seconds: u64,
-    /// The updates per second in that time, and with --compactions [default: half the highest rate of the slower server;
-    /// with --compactions 500]
+    /// The updates per second in the steady part of `kubernetes`, and in `large` with --compactions [default: half the
+    /// highest rate of the slower server; for `large` 500]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
     /// The updates per second in the load `rates`.
@@ -211,5 +211,17 @@ impl Flags {
     /// Divides a number by ten with `--quick`.
     pub(crate) fn scaled(&self, number: usize) -> usize {
         if self.quick { number / 10 } else { number }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_of_the_large_store_does_not_start_the_default_run() {
+        let parses = |line: &str| Flags::try_parse_from(line.split(' ')).is_ok();
+        assert!(parses("bench") && parses("bench --only large --compactions 1"));
+        assert!(!parses("bench --compactions 1") && !parses("bench --gigabytes 1"));
     }
 }

@@ -25,6 +25,7 @@ const DEFAULT_KEYS: u64 = 300_000;
 /// The flags of this load.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "The load `large`")]
+#[group(requires = "only")]
 pub(crate) struct LargeFlags {
     /// Fill the store with this many GB in objects of 8 kB, instead of --keys small values.
     #[arg(long, conflicts_with = "keys")]
@@ -36,12 +37,12 @@ pub(crate) struct LargeFlags {
     #[arg(long, value_enum, value_delimiter = ',')]
     steps: Vec<LargeStep>,
     /// Instead of the steps, run a steady workload for this number of compactions, and then compact the whole history.
-    #[arg(long, value_name = "COUNT", conflicts_with = "steps")]
+    #[arg(long, value_name = "COUNT", conflicts_with = "steps", value_parser = value_parser!(u32).range(1..))]
     compactions: Option<u32>,
     /// The time between those compactions.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "compactions", value_parser = value_parser!(u64).range(1..))]
     compaction_interval: u64,
-    /// The number of members under that workload.
+    /// The number of members under that workload, at most three.
     #[arg(long, default_value_t = 1, requires = "compactions", value_parser = value_parser!(u8).range(1..=3))]
     members: u8,
     /// The memory limit of each member.

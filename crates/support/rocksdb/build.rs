@@ -48,16 +48,24 @@ const CHECKSUM: [&str; 2] = ["rocksdb/util/crc32c.cc", "rocksdb/util/crc32c_arm6
 /// RocksDB's source of all calls that sync a file or a directory.
 const SYNCS: &str = "rocksdb/env/io_posix.cc";
 
-/// The one change to RocksDB's sources: a file, its text, and the replacement.
-///
-/// With a limit of open files, RocksDB counts the tombstones of only 20 files after each compaction and at the start, and
-/// never those of the others. The backend needs these counts: without them, each compaction of the history rewrites most of a
-/// store of over 2.5 GB. So the limit applies only to the last level, which has most files and no tombstones.
-const COUNT_TOMBSTONES: (&str, &str, &str) = (
-    "rocksdb/db/version_set.cc",
-    "++init_count >= kMaxInitCount",
-    "level + 1 == storage_info_.num_levels_ && ++init_count >= kMaxInitCount",
-);
+/// The changes to RocksDB's sources: a file, its text, and the replacement. They affect only performance.
+const PATCHES: [(&str, &str, &str); 2] = [
+    // With a limit of open files, RocksDB counts the tombstones of only 20 files after each compaction and at the start, and
+    // never those of the others. The backend needs these counts: without them, each compaction of the history rewrites most of a
+    // store of over 2.5 GB. So the limit applies only to the last level, which has most files and no tombstones.
+    (
+        "rocksdb/db/version_set.cc",
+        "++init_count >= kMaxInitCount",
+        "level + 1 == storage_info_.num_levels_ && ++init_count >= kMaxInitCount",
+    ),
+    // `bytes_per_sync` skips the last MiB of a file, so a sync of the log waits behind that burst. Only whole pages are
+    // paced, so no later append changes one that is being written.
+    (
+        "rocksdb/file/writable_file_writer.cc",
+        "kBytesNotSyncRange =\n        1024 * 1024;",
+        "kBytesNotSyncRange = 0;",
+    ),
+];
 
 /// Our own subclass of RocksDB's file system.
 const RETRYING_ENV: &str = "src/retrying_env.cc";
@@ -164,11 +172,15 @@ fn join(sources: &Path, prefix: &str, groups: Chunks<'_, String>) -> io::Result<
 
 /// The text that stands for a source file in its group.
 fn include(sources: &Path, file: &str) -> io::Result<String> {
-    let (path, (patched, from, to)) = (sources.join(file), COUNT_TOMBSTONES);
-    if file == patched {
-        return Ok(fs::read_to_string(path)?.replace(from, to));
+    let path = sources.join(file);
+    let Some((_, from, to)) = PATCHES.iter().find(|(patched, ..)| file == *patched) else {
+        return Ok(format!("#include \"{}\"\n", path.display()));
+    };
+    let text = fs::read_to_string(path)?;
+    if !text.contains(from) {
+        println!("cargo::warning=the patch of {file} does not apply to this version of RocksDB");
     }
-    Ok(format!("#include \"{}\"\n", path.display()))
+    Ok(text.replace(from, to))
 }
 
 /// The compiler with the settings that the build script of `librocksdb-sys` has, and with durable syncs on macOS.

@@ -24,8 +24,8 @@ pub fn wait_for_descriptors(options: &mut Options, timeout: std::time::Duration)
 }
 
 /// Options with which flushes and compactions pass their files to the disk in pieces of 128 KiB, one after the other. A
-/// sync of a log then waits for one piece. Only the last MiB of a file is written at once, and so is a larger value, which
-/// keeps the throughput of large puts.
+/// sync of a log then waits for one piece. A larger value is written at once, which keeps the throughput of large puts.
+/// Without the patches of `build.rs`, so is the last MiB of each file.
 #[doc(hidden)]
 pub const PACED_WRITES: &str =
     "writable_file_max_buffer_size=128K;bytes_per_sync=64K;strict_bytes_per_sync=true";

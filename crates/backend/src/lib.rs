@@ -174,6 +174,15 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Call this between two commits of the [announced](Self::begin_deletes) deletes. It may block for seconds, while other
+    /// threads commit.
+    ///
+    /// # Errors
+    /// As [`commit`](Self::commit).
+    fn continue_deletes(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Reports that the [announced](Self::begin_deletes) deletes are committed.
     ///
     /// # Errors

@@ -386,6 +386,10 @@ impl Backend for DiskBackend {
         self.sink_records()
     }
 
+    fn continue_deletes(&self) -> Result<()> {
+        self.sink_mixed_records()
+    }
+
     fn end_deletes(&self) -> Result<()> {
         self.flush_tombstones()
     }

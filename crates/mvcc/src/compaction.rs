@@ -189,7 +189,9 @@ impl Progress {
 
     /// Deletes a chunk and returns whether there are more.
     fn delete(&mut self, shared: &Shared, limit: usize, scanned: usize) -> Result<bool> {
-        if !std::mem::replace(&mut self.is_announced, true) {
+        if std::mem::replace(&mut self.is_announced, true) {
+            shared.backend.continue_deletes()?;
+        } else {
             shared.backend.begin_deletes()?;
         }
         let mut tx = shared.backend.begin();

@@ -28,11 +28,15 @@ const DATABASE_PER_ROUND: u64 = 128;
 /// RocksDB needs a choice among this many files.
 const FILES: u64 = 24;
 const FILE_BYTES_MIN: u64 = 8 * MIB;
+/// During the deletes, each merge of flushed files rewrites all new records. They move down after this many bytes of commits.
+const MIXED_BYTES_MAX: u64 = 128 * MIB;
 
 #[derive(Debug, Default)]
 pub(super) struct Tombstones {
     /// The size of the commits since the last compaction began.
     round_bytes: AtomicU64,
+    /// The size of the commits since records last moved down.
+    mixed_bytes: AtomicU64,
     /// Whether the table has the levels of this module.
     are_waiting: AtomicBool,
 }
@@ -40,6 +44,7 @@ pub(super) struct Tombstones {
 impl Tombstones {
     pub(super) fn count_commit(&self, bytes: usize) {
         self.round_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.mixed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
@@ -61,16 +66,39 @@ impl DiskBackend {
             files.iter().filter(|file| file.num_deletions > 0).filter_map(|file| file.end_key.as_ref()).max();
         let from =
             files.iter().filter_map(|file| file.start_key.as_ref()).filter(|key| Some(*key) > mixed).min();
-        if from.is_some() {
-            let to = files.iter().filter_map(|file| file.end_key.as_ref()).max();
+        self.sink_from(from, &files)
+    }
+
+    /// Moves the records that have arrived during long deletes to the last level. Otherwise the merges would grow until
+    /// RocksDB stops all writes. Only the deletes wait for this.
+    pub(super) fn sink_mixed_records(&self) -> Result<()> {
+        if !self.separates_tombstones()
+            || self.tombstones.mixed_bytes.load(Ordering::Relaxed) < MIXED_BYTES_MAX
+        {
+            return Ok(());
+        }
+        let files = self.files_of(Table::Rev)?;
+        let last = files.iter().filter_map(|file| Some((file.level, file.end_key.as_deref()?))).max();
+        self.sink_from(last.map(|(_, key)| [key, &[0]].concat()).as_ref(), &files)
+    }
+
+    fn sink_from(&self, from: Option<&Vec<u8>>, files: &[LiveFile]) -> Result<()> {
+        let to = files.iter().filter_map(|file| file.end_key.as_ref()).max();
+        if from.is_some() && from <= to {
             self.db.compact_range_cf(self.family(Table::Rev), from, to);
         }
+        // Counting from here lets the deletes proceed, however long the move took.
+        self.tombstones.mixed_bytes.store(0, Ordering::Relaxed);
         self.check_background("compact")
+    }
+
+    fn separates_tombstones(&self) -> bool {
+        self.tombstones.are_waiting.load(Ordering::Relaxed) && !self.paused.load(Ordering::Relaxed)
     }
 
     /// Flushes the tombstones before more records join them, and lets each later file leave the top level alone.
     pub(super) fn flush_tombstones(&self) -> Result<()> {
-        if !self.tombstones.are_waiting.load(Ordering::Relaxed) || self.paused.load(Ordering::Relaxed) {
+        if !self.separates_tombstones() {
             return Ok(());
         }
         self.flush()?;
@@ -162,6 +190,56 @@ mod tests {
         let written = seen.values().sum::<u64>() / VALUE_BYTES - keys;
         assert!(written < 3 * rounds * round, "{written} records were written");
         assert!(live.iter().all(|key| backend.persisted(Table::Rev, &key.to_be_bytes()).unwrap().is_some()));
+    }
+
+    /// Returns the most bytes that were above the last level, and how many files from before the deletes were rewritten.
+    fn delete_amid_puts(rounds: u64, paused: bool) -> (u64, usize) {
+        let (dir, keys, round) = (tempfile::tempdir().unwrap(), 20_000, 500);
+        let backend = DiskBackend::open(dir.path(), Options::default()).unwrap();
+        for first in (0..keys).step_by(1000) {
+            put(&backend, first..first + 1000);
+            backend.flush().unwrap();
+        }
+        backend.begin_deletes().and_then(|()| backend.pause_compactions(paused)).unwrap();
+        let (mut old, mut most) = (backend.files_of(Table::Rev).unwrap(), 0);
+        for number in 0..rounds {
+            put(&backend, keys + number * round..keys + (number + 1) * round);
+            let mut tx = backend.begin();
+            (number..keys).step_by(1000).for_each(|key| tx.delete(Table::Rev, &key.to_be_bytes()));
+            backend.commit(tx).and_then(|()| backend.flush()).unwrap();
+            backend.continue_deletes().unwrap();
+            let upper =
+                backend.files_of(Table::Rev).unwrap().into_iter().filter(|file| file.level < old[0].level);
+            most = most.max(upper.map(|file| file.size as u64).sum());
+        }
+        for key in 0..keys + rounds * round {
+            let is_deleted = key < keys && key % 1000 < rounds;
+            assert_eq!(backend.get(Table::Rev, &key.to_be_bytes()).unwrap().is_none(), is_deleted, "{key}");
+        }
+        let files = backend.files_of(Table::Rev).unwrap();
+        old.retain(|old| files.iter().all(|file| file.name != old.name));
+        (most, old.len())
+    }
+
+    /// Regression: they stayed above the last level, and merging them stopped all writes for seconds.
+    #[test]
+    fn records_move_down_during_long_deletes_while_the_tombstones_wait() {
+        let (upper_bytes, rewritten) = delete_amid_puts(18, false);
+        assert!(
+            upper_bytes < 2 * MIXED_BYTES_MAX && rewritten <= 5,
+            "{upper_bytes} bytes, {rewritten} files"
+        );
+    }
+
+    #[test]
+    fn records_stay_during_short_deletes_and_on_a_full_disk() {
+        for (rounds, paused) in [(3, false), (18, true)] {
+            let (upper_bytes, rewritten) = delete_amid_puts(rounds, paused);
+            assert!(
+                upper_bytes > rounds * 500 * VALUE_BYTES && rewritten == 0,
+                "{upper_bytes} bytes, {rewritten} files"
+            );
+        }
     }
 
     /// Regression: RocksDB counted those of 20 files. The other files looked like new records, and were merged each round.

@@ -2,11 +2,13 @@
 //! share, so this takes a quarter of the time that the build script of `librocksdb-sys` needs.
 //!
 //! `librocksdb-sys` compiles nothing if `ROCKSDB_LIB_DIR` is set, as `.cargo/config.toml` does. In a workspace that
-//! does not set it, this compiles only the checksum function again: RocksDB chooses the instructions for it at
-//! compile time, and by default slow ones, which take ten times as long. Ours chooses them at run time.
+//! does not set it, this compiles only the replacements. Both builds link them instead of RocksDB's own files:
 //!
-//! On macOS this also compiles RocksDB's file operations again. There `fsync` leaves the data in the cache of the disk,
-//! and `librocksdb-sys` does not tell RocksDB to use `F_FULLFSYNC`.
+//! - The checksum function. RocksDB chooses its instructions at compile time, and by default slow ones, which take ten
+//!   times as long. Ours chooses them at run time.
+//! - The files of [`PATCHES`].
+//! - On macOS, the file operations. There `fsync` leaves the data in the cache of the disk, and `librocksdb-sys` does not
+//!   tell RocksDB to use `F_FULLFSYNC`.
 
 use std::path::{Path, PathBuf};
 use std::slice::Chunks;
@@ -85,13 +87,12 @@ fn main() -> io::Result<()> {
     }
     println!("cargo::rustc-cfg=has_sources");
     compiler(&sources).file(RETRYING_ENV).compile("etcd_rs_retrying_env");
-    compile_replacements(&sources);
+    compile_replacements(&sources)?;
     if library_dir.is_some() { compile(&sources) } else { Ok(()) }
 }
 
-/// Compiles the checksum function, and on macOS the syncs. Only the checksum uses instructions that some processors
-/// lack, and only after it has asked the processor.
-fn compile_replacements(sources: &Path) {
+/// Only the checksum uses instructions that some processors lack, and only after it has asked the processor.
+fn compile_replacements(sources: &Path) -> io::Result<()> {
     let mut library = compiler(sources);
     library.opt_level(3);
     match &*variable("CARGO_CFG_TARGET_ARCH") {
@@ -111,6 +112,35 @@ fn compile_replacements(sources: &Path) {
     library.files(is_macos().then(|| sources.join(SYNCS)));
     // The linker takes these functions before it searches the library of `librocksdb-sys` for them.
     library.link_lib_modifier("+whole-archive").compile("etcd_rs_crc32c");
+
+    enter_output_directory()?;
+    let mut patched = compiler(sources);
+    // Of several copies of an inline function the linker takes the first, so unoptimised ones would slow all of RocksDB.
+    if variable("OPT_LEVEL") == "0" {
+        patched.opt_level(1);
+    }
+    for (file, from, to) in PATCHES {
+        let text = fs::read_to_string(sources.join(file))?;
+        if text.matches(from).count() != 1 {
+            return Err(io::Error::other(format!("the patch of {file} does not fit this version of RocksDB")));
+        }
+        let name = file.replace('/', "-");
+        fs::write(&name, text.replace(from, to))?;
+        patched.file(name);
+    }
+    patched.link_lib_modifier("+whole-archive").compile("etcd_rs_patched");
+    Ok(())
+}
+
+/// No path that the compiler sees from here on depends on the checkout, so that ccache finds its results.
+fn enter_output_directory() -> io::Result<()> {
+    env::set_current_dir(variable("OUT_DIR"))?;
+    fs::create_dir_all("lz4")?;
+    for header in fs::read_dir(variable("DEP_LZ4_INCLUDE"))? {
+        let header = header?;
+        fs::copy(header.path(), Path::new("lz4").join(header.file_name()))?;
+    }
+    Ok(())
 }
 
 fn variable(name: &str) -> String {
@@ -125,20 +155,14 @@ fn has_library(dir: &Path) -> bool {
     ["librocksdb.so", "librocksdb.a", "librocksdb.dylib"].iter().any(|name| dir.join(name).exists())
 }
 
-/// Compiles the library to where the linker finds it.
+/// Compiles the rest of the library to where the linker finds it.
 fn compile(sources: &Path) -> io::Result<()> {
-    // No path that the compiler sees depends on the checkout, so that ccache finds its results.
-    env::set_current_dir(variable("OUT_DIR"))?;
-    fs::create_dir_all("lz4")?;
-    for header in fs::read_dir(variable("DEP_LZ4_INCLUDE"))? {
-        let header = header?;
-        fs::copy(header.path(), Path::new("lz4").join(header.file_name()))?;
-    }
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     // `librocksdb-sys` has its own file for the version.
     let files = list.lines().map(str::trim).filter(|file| !matches!(*file, "" | "util/build_version.cc"));
     let files = files.map(|file| format!("rocksdb/{file}")).filter(|file| !CHECKSUM.contains(&file.as_str()));
     let files = files.filter(|file| !(is_macos() && file == SYNCS));
+    let files = files.filter(|file| PATCHES.iter().all(|(patched, ..)| file != patched));
     let is_level_1 = variable("OPT_LEVEL") == "1";
     let at_a_time = if is_level_1 { AT_A_TIME_AT_LEVEL_1 } else { AT_A_TIME };
     let is_unused =
@@ -163,24 +187,12 @@ fn compile(sources: &Path) -> io::Result<()> {
 /// Writes one source file for each group of files, and returns their names.
 fn join(sources: &Path, prefix: &str, groups: Chunks<'_, String>) -> io::Result<Vec<String>> {
     let write = |(number, group): (usize, &[String])| {
-        let includes = group.iter().map(|file| include(sources, file)).collect::<io::Result<String>>()?;
+        let includes: String =
+            group.iter().map(|file| format!("#include \"{}\"\n", sources.join(file).display())).collect();
         let together = format!("{prefix}{number}.cc");
         fs::write(&together, includes).map(|()| together)
     };
     groups.enumerate().map(write).collect()
-}
-
-/// The text that stands for a source file in its group.
-fn include(sources: &Path, file: &str) -> io::Result<String> {
-    let path = sources.join(file);
-    let Some((_, from, to)) = PATCHES.iter().find(|(patched, ..)| file == *patched) else {
-        return Ok(format!("#include \"{}\"\n", path.display()));
-    };
-    let text = fs::read_to_string(path)?;
-    if !text.contains(from) {
-        println!("cargo::warning=the patch of {file} does not apply to this version of RocksDB");
-    }
-    Ok(text.replace(from, to))
 }
 
 /// The compiler with the settings that the build script of `librocksdb-sys` has, and with durable syncs on macOS.

@@ -84,6 +84,18 @@ impl Store {
         Self::open(location)
     }
 
+    /// The directory that a location names; `None` for a cloud. It touches neither.
+    ///
+    /// # Errors
+    /// [`create`](Self::create) would reject the location as invalid.
+    #[doc(hidden)]
+    pub fn directory_in(location: &str) -> Result<Option<&str>> {
+        Ok(match Place::parse_strictly(location)? {
+            Place::Directory(path) => Some(path),
+            Place::Cloud(_) => None,
+        })
+    }
+
     /// The absolute path of the directory; `None` for a cloud.
     #[must_use]
     pub fn directory(&self) -> Option<PathBuf> {

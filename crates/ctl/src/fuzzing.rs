@@ -1,6 +1,7 @@
 //! Fuzz targets for the parsers of user input. They panic if an invariant is violated.
 
 pub use crate::command::fuzzing::{flags, import, line};
+pub use crate::utl::init::fuzzing::init;
 use crate::{go, kubernetes};
 
 /// Parses and formats Go's strings, numbers and durations.
@@ -40,6 +41,7 @@ mod tests {
         smoke::run("ctl_line", line);
         smoke::run("ctl_flags", flags);
         smoke::run("ctl_import", import);
+        smoke::run("ctl_init", init);
         smoke::run("ctl_kubernetes", kubernetes);
     }
 }

@@ -8,6 +8,7 @@ mod data_dir;
 pub(crate) mod database;
 mod defrag;
 pub(crate) mod hashkv;
+pub(crate) mod init;
 pub(crate) mod log;
 pub(crate) mod migrate;
 pub(crate) mod migrate_from_etcd;
@@ -41,6 +42,7 @@ pub(crate) static ROOT: Command = Command::new(
         &defrag::COMMAND,
         &hashkv::COMMAND,
         &help::COMMAND,
+        &init::COMMAND,
         &migrate::COMMAND,
         &migrate_from_etcd::COMMAND,
         &snapshot::COMMAND,

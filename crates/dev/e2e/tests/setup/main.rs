@@ -7,6 +7,7 @@ mod bootstrap;
 mod contrib;
 mod docs;
 mod helm;
+mod init;
 mod mistakes;
 mod no_flags;
 mod old_processors;

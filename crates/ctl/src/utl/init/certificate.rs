@@ -1,0 +1,99 @@
+//! Reads the certificates and keys that `init` and `make-certs` write.
+
+use std::net::IpAddr;
+
+use rcgen::{KeyPair, PublicKeyData as _};
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::host_address::HostAddress;
+
+/// A member's certificate begins with these addresses.
+pub(super) const LOOPBACK: [&str; 3] = ["127.0.0.1", "::1", "localhost"];
+
+/// Whom a certificate identifies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct CertificateHolder {
+    /// At the client port, this is the user. It may be empty.
+    pub(super) common_name: String,
+    /// A member's addresses besides [`LOOPBACK`]. A client has none.
+    pub(super) addresses: Vec<HostAddress>,
+}
+
+/// The first certificate of a PEM file.
+#[derive(Debug)]
+pub(super) struct StoredCertificate {
+    pub(super) der: Vec<u8>,
+    pub(super) holder: CertificateHolder,
+    /// The encoded name of its CA.
+    pub(super) issuer: Vec<u8>,
+    public_key: Vec<u8>,
+}
+
+impl StoredCertificate {
+    pub(super) fn parse(file: &[u8]) -> Result<Self, String> {
+        let der = sections(file, "CERTIFICATE").into_iter().next().ok_or("the file has no certificate")?;
+        let certificate = decode(&der)?;
+        let common_name = certificate.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
+        let holder = CertificateHolder {
+            common_name: common_name.unwrap_or_default().to_owned(),
+            addresses: addresses(&certificate),
+        };
+        let issuer = certificate.issuer().as_raw().to_vec();
+        let public_key = certificate.public_key().subject_public_key.data.to_vec();
+        Ok(Self { der, holder, issuer, public_key })
+    }
+
+    pub(super) fn belongs_to(&self, key: &KeyPair) -> bool {
+        self.public_key == key.der_bytes()
+    }
+}
+
+pub(super) fn decode(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+    let decoded = X509Certificate::from_der(der).map(|(_, certificate)| certificate);
+    decoded.map_err(|error| format!("the certificate is damaged: {error}"))
+}
+
+fn addresses(certificate: &X509Certificate<'_>) -> Vec<HostAddress> {
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    let names = extension.iter().flat_map(|extension| &extension.value.general_names);
+    let texts = names.filter_map(|name| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let ip = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            ip.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|ip| ip.to_string())
+        }
+        _ => None,
+    });
+    let mut texts: Vec<String> = texts.collect();
+    // Only the first occurrence is implied: a member on this machine lists its address again.
+    for implied in LOOPBACK {
+        if let Some(index) = texts.iter().position(|text| text == implied) {
+            texts.remove(index);
+        }
+    }
+    texts.iter().filter_map(|text| HostAddress::parse(text).ok()).collect()
+}
+
+/// The contents of the PEM sections with this label.
+pub(super) fn sections(file: &[u8], label: &str) -> Vec<Vec<u8>> {
+    let sections = pem::parse_many(tls::key_text(file)).unwrap_or_default();
+    sections.into_iter().filter(|section| section.tag() == label).map(pem::Pem::into_contents).collect()
+}
+
+/// Reads a key in PKCS #8, or a P-256 key in the SEC1 format of `make-certs`.
+pub(super) fn parse_key(file: &[u8]) -> Result<KeyPair, String> {
+    let wrapped = sections(file, "EC PRIVATE KEY").into_iter().filter_map(|sec1| p256_as_pkcs8(&sec1));
+    let pkcs8 = sections(file, "PRIVATE KEY").into_iter().chain(wrapped).next();
+    let key = pkcs8.and_then(|pkcs8| KeyPair::try_from(pkcs8).ok());
+    key.ok_or_else(|| "the file has no unencrypted key in PKCS #8, and no P-256 key in SEC1".to_owned())
+}
+
+/// ring reads only PKCS #8, which is a version, an algorithm and the SEC1 key in a sequence.
+fn p256_as_pkcs8(sec1: &[u8]) -> Option<Vec<u8>> {
+    const VERSION_AND_ALGORITHM: &[u8] =
+        b"\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+    // A P-256 key is short enough for a length of one byte, and the sequence needs two.
+    let content = [VERSION_AND_ALGORITHM, &[0x04, u8::try_from(sec1.len()).ok()?], sec1].concat();
+    Some([&[0x30, 0x81, u8::try_from(content.len()).ok()?], &content[..]].concat())
+}

@@ -1,0 +1,108 @@
+//! What `init` prints: the commands that bring its changes to the hosts and clients.
+
+use std::path::Path;
+
+use super::request::{API_SERVER, InitRequest, ROOT};
+use super::update::DirectoryUpdate;
+
+/// kubeadm mounts this directory's parent into the pod of kube-apiserver.
+const API_SERVER_FILES: &str = "/etc/kubernetes/pki/etcd-rs";
+
+pub(super) fn text(request: &InitRequest, update: &DirectoryUpdate) -> String {
+    let mut paragraphs = vec![summary(request, update)];
+    let path = |name: &str| quoted(&update.changes.path(name));
+    if request.backup.is_some() && update.plan.bucket_settings().is_some() {
+        paragraphs.push(format!("Put the credentials for the bucket into {}.\n", path("root/bucket.env")));
+    }
+    paragraphs.extend(members(request, update));
+    paragraphs.extend(update.clients.iter().filter_map(|(name, user)| client(request, update, name, user)));
+    if update.plan.kubernetes && (request.kubernetes.is_some() || has_new_key(update, API_SERVER)) {
+        paragraphs.push(format!(
+            "Copy {} to {API_SERVER_FILES} on each control plane host, and start kube-apiserver with:\n  \
+             --etcd-servers={}\n  --etcd-cafile={API_SERVER_FILES}/ca.crt\n  \
+             --etcd-certfile={API_SERVER_FILES}/client.crt\n  --etcd-keyfile={API_SERVER_FILES}/client.key\n",
+            path(API_SERVER),
+            update.plan.endpoints()
+        ));
+    }
+    paragraphs.join("\n")
+}
+
+fn summary(request: &InitRequest, update: &DirectoryUpdate) -> String {
+    let directory = request.directory.display();
+    let members = update.plan.members.keys().cloned().collect::<Vec<_>>().join(", ");
+    if update.changes.is_empty() {
+        format!("{directory} is up to date. Its members are {members}.\n")
+    } else if update.old.is_some() {
+        format!("Updated {directory}. Its members are {members}.\n")
+    } else {
+        format!(
+            "Wrote {directory} for {members}. It has all keys: keep it private, and keep a copy elsewhere.\n"
+        )
+    }
+}
+
+fn has_new_key(update: &DirectoryUpdate, name: &str) -> bool {
+    update.changes.names_in(name).any(|file| file.ends_with(".key"))
+}
+
+fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
+    let DirectoryUpdate { changes, old, plan, .. } = update;
+    let source = format!(". {}", quoted(&changes.path("root/env")));
+    let concerns_all =
+        old.as_ref().is_none_or(|old| (&old.backup, old.kubernetes) != (&plan.backup, plan.kubernetes))
+            || (changes.is_empty() && request.members.is_empty() && request.clients.is_empty());
+    let (mut paragraphs, mut commands, mut others) = (Vec::new(), String::new(), Vec::new());
+    for (name, address) in &plan.members {
+        if let Some(before) =
+            old.as_ref().and_then(|old| old.members.get(name)).filter(|before| *before != address)
+        {
+            paragraphs.push(format!(
+                "If {name} has run at {before}, remove that member, so that the new host can join:\n  {source}\n  \
+                 etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n"
+            ));
+        }
+        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) {
+            // A shell would take the brackets of an IPv6 address for a pattern.
+            let (directory, target) = (changes.path(name), format!("{}:", address.bracketed()));
+            commands += &format!("  scp -r {} {}\n", quoted(&directory), quoted(target.as_ref()));
+            commands += &format!("  ssh -t {address} 'sudo {name}/install && rm -r {name}'\n");
+        } else if changes.names_in(name).next().is_some() {
+            others.push(name.as_str());
+        }
+    }
+    if !commands.is_empty() {
+        paragraphs.push(format!("Once a host has the etcd-rs package, install its directory:\n{commands}"));
+        paragraphs.push(format!("Check the cluster:\n  {source}\n  etcd-rs-ctl check cluster\n"));
+    }
+    if !others.is_empty() {
+        let others = others.join(", ");
+        paragraphs.push(format!(
+            "The list of members has changed for {others}. Install it there, too; it needs no restart.\n"
+        ));
+    }
+    paragraphs
+}
+
+fn client(request: &InitRequest, update: &DirectoryUpdate, name: &str, user: &str) -> Option<String> {
+    let [directory, grant] = [name, "root/grant"].map(|name| quoted(&update.changes.path(name)));
+    if [ROOT, API_SERVER].contains(&name) && !request.clients.contains_key(name) {
+        None
+    } else if request.clients.contains_key(name) && !["", ROOT].contains(&user) {
+        Some(format!(
+            "Copy {directory} to its client, and give the user a prefix:\n  {grant} {user} {user}/\n"
+        ))
+    } else {
+        let is_new = request.clients.contains_key(name) || has_new_key(update, name);
+        is_new.then(|| format!("Copy {directory} to its client.\n"))
+    }
+}
+
+/// A path as one word of a shell.
+pub(super) fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._:@-".contains(&byte)) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,159 @@
+//! What `init` knows about a cluster, and the settings that follow from it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::host_address::HostAddress;
+use super::request::ROOT;
+
+/// The input of all generated settings. A run compares its plan with the stored one to tell its own values from edits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClusterPlan {
+    pub(super) token: String,
+    /// Each member, with the address in its URLs.
+    pub(super) members: BTreeMap<String, HostAddress>,
+    pub(super) backup: Option<String>,
+    pub(super) kubernetes: bool,
+}
+
+impl ClusterPlan {
+    pub(super) fn endpoints(&self) -> String {
+        let urls = self.members.values().map(|address| format!("https://{}:2379", address.bracketed()));
+        urls.collect::<Vec<_>>().join(",")
+    }
+
+    /// The file `etcd-rs.env`; `None` if the plan lacks the member.
+    pub(super) fn member_settings(&self, name: &str) -> Option<String> {
+        let address = self.members.get(name)?;
+        let host = address.bracketed();
+        // A member cannot listen on a host name. The wildcard covers IPv6, too.
+        let listen = if address.ip().is_some() { &host } else { "0.0.0.0" };
+        let peer =
+            |(name, address): (_, &HostAddress)| format!("{name}=https://{}:2380", address.bracketed());
+        let cluster = self.members.iter().map(peer).collect::<Vec<_>>().join(",");
+        let (token, retention) = (&self.token, if self.kubernetes { "0" } else { "1h" });
+        let settings = format!(
+            "\
+# The settings of the member {name}, from `etcd-rs-utl init`. Edit them in the directory that init wrote, and run
+# `install` again. Each flag of `etcd-rs --help` is a variable: ETCD_ followed by its name in capitals.
+
+ETCD_NAME={name}
+ETCD_DATA_DIR=/var/lib/etcd-rs/cluster/{name}
+
+# A member without data bootstraps the cluster with the others, joins it, or replaces the member whose disk is lost.
+ETCD_AUTO_JOIN=true
+ETCD_INITIAL_CLUSTER={cluster}
+ETCD_INITIAL_CLUSTER_TOKEN={token}
+
+# Clients need a certificate from the client CA. Its common name is their user.
+ETCD_LISTEN_CLIENT_URLS=https://{listen}:2379
+ETCD_ADVERTISE_CLIENT_URLS=https://{host}:2379
+ETCD_CERT_FILE=/etc/etcd-rs/server.crt
+ETCD_KEY_FILE=/etc/etcd-rs/server.key
+ETCD_TRUSTED_CA_FILE=/etc/etcd-rs/ca.crt
+ETCD_CLIENT_CERT_AUTH=true
+
+# The peer port bypasses RBAC, so it has its own CA.
+ETCD_LISTEN_PEER_URLS=https://{listen}:2380
+ETCD_INITIAL_ADVERTISE_PEER_URLS=https://{host}:2380
+ETCD_PEER_CERT_FILE=/etc/etcd-rs/peer.crt
+ETCD_PEER_KEY_FILE=/etc/etcd-rs/peer.key
+ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd-rs/peer-ca.crt
+
+# The member creates the user root and enables authentication before it serves its first client.
+ETCD_AUTH_ROOT_PASSWORD_FILE=/etc/etcd-rs/root-password
+
+# /livez, /readyz and /metrics, without TLS or authentication. They show no keys.
+ETCD_LISTEN_METRICS_URLS=http://{listen}:2381
+
+# How long the history is kept. 0 leaves compaction to a client, such as kube-apiserver.
+ETCD_AUTO_COMPACTION_RETENTION={retention}
+
+# Allow 256 MiB plus 80 bytes per key, and give all members the same value.
+ETCD_MEMORY_LIMIT_BYTES=1GiB
+"
+        );
+        let backup = self.backup.as_ref().map(|location| {
+            format!(
+                "
+# If all members lose their data, they wait for ETCD_RESTORE_REQUEST instead of bootstrapping an empty cluster.
+ETCD_BACKUP_LOCATION='{location}'
+ETCD_BACKUP_KEY_FILE=/etc/etcd-rs/backup.key
+"
+            )
+        });
+        Some(settings + &backup.unwrap_or_default())
+    }
+
+    /// The file `etcd-rs-backup.env`; `None` if the plan has no backup.
+    pub(super) fn backup_settings(&self) -> Option<String> {
+        let (location, endpoints) = (self.backup.as_ref()?, self.endpoints());
+        Some(format!(
+            "\
+# The settings of the service etcd-rs-backup, from `etcd-rs-utl init`. One host runs it for the whole cluster.
+
+BACKUP_LOCATION='{location}'
+# `etcd-rs-ctl backup run --help` lists the flags.
+BACKUP_FLAGS=\"--retention=7d --listen-metrics=:2382\"
+
+# The certificate names the user root.
+ETCDCTL_ENDPOINTS={endpoints}
+ETCDCTL_CACERT=/etc/etcd-rs/ca.crt
+ETCDCTL_CERT=/etc/etcd-rs/backup-client.crt
+ETCDCTL_KEY=/etc/etcd-rs/backup-client.key
+"
+        ))
+    }
+
+    /// The file `env` of a client. `directory` is the absolute path of its directory, quoted for a shell.
+    pub(super) fn client_settings(&self, name: &str, directory: &str) -> String {
+        let endpoints = self.endpoints();
+        let mut settings = format!(
+            "\
+# Source this file to use etcd-rs-ctl or etcdctl as the client {name}.
+
+etcd_client_dir={directory}
+# bash and zsh also find the directory after it has moved.
+if [ -n \"${{BASH_VERSION-}}${{ZSH_VERSION-}}\" ]; then
+    etcd_client_dir=$(CDPATH='' cd -- \"$(dirname -- \"${{BASH_SOURCE:-$0}}\")\" >/dev/null && pwd)
+fi
+
+export ETCDCTL_ENDPOINTS='{endpoints}'
+export ETCDCTL_CACERT=\"$etcd_client_dir/ca.crt\"
+export ETCDCTL_CERT=\"$etcd_client_dir/client.crt\"
+export ETCDCTL_KEY=\"$etcd_client_dir/client.key\"
+"
+        );
+        if let Some(location) = self.backup.as_ref().filter(|_| name == ROOT) {
+            settings += &format!(
+                "
+# For `etcd-rs-ctl backup`.
+if [ -e \"$etcd_client_dir/bucket.env\" ]; then set -a; . \"$etcd_client_dir/bucket.env\"; set +a; fi
+export BACKUP='{location}'
+"
+            );
+        }
+        settings
+    }
+
+    /// The file `bucket.env` before the user has filled it in; `None` if the backup needs no credentials.
+    pub(super) fn bucket_settings(&self) -> Option<String> {
+        let variables = match self.backup.as_ref()?.split_once("://")?.0 {
+            "s3" => {
+                "#AWS_REGION=eu-central-1\n#AWS_ACCESS_KEY_ID=\n#AWS_SECRET_ACCESS_KEY=\n\
+                 # For another server than Amazon's.\n#AWS_ENDPOINT_URL=https://s3.example.com\n"
+            }
+            "gs" => {
+                "# Put the key file into the directory of each member.\n\
+                 #GOOGLE_SERVICE_ACCOUNT=/etc/etcd-rs/service-account.json\n"
+            }
+            "az" => "#AZURE_STORAGE_ACCOUNT_NAME=\n#AZURE_STORAGE_ACCOUNT_KEY=\n",
+            _ => return None,
+        };
+        Some(format!(
+            "# The credentials for the bucket, which each member's directory links to. Without them, each host uses\n\
+             # its cloud identity.\n\n{variables}"
+        ))
+    }
+}

@@ -1,0 +1,349 @@
+//! Works out the changes that bring a directory up to a request.
+//!
+//! ```text
+//! cluster.json   the plan of the last run
+//! authorities/   ca.crt, ca.key, peer-ca.crt, peer-ca.key
+//! MEMBER/        ca.crt, server.*, peer-ca.crt, peer.*, root-password, etcd-rs.env, install
+//!                with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
+//! CLIENT/        ca.crt, client.*, env
+//! root/          a client that also has root-password, grant, backup.key and bucket.env
+//! ```
+//!
+//! The certificates say who the members and clients are, so the directories of `make-certs` need no conversion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::ErrorKind;
+
+use rcgen::KeyPair;
+use ring::digest::{SHA256, digest};
+use ring::rand::{SystemRandom, generate};
+use time::OffsetDateTime;
+
+use super::authority::{CERTIFICATE_LIFETIME, CertificateAuthority};
+use super::certificate::{self, CertificateHolder, StoredCertificate};
+use super::env_file;
+use super::file_changes::{FileChanges, PRIVATE, PUBLIC, SCRIPT, failed};
+use super::host_address::HostAddress;
+use super::next_steps::quoted;
+use super::plan::ClusterPlan;
+use super::request::{API_SERVER, AUTHORITIES, InitRequest, PLAN_FILE, ROOT, is_name};
+use crate::failure::{Failure, Outcome};
+
+/// A CA, and the name of its files without the extension.
+type NamedAuthority = (&'static str, CertificateAuthority);
+
+/// The members and clients, by the names of their directories.
+#[derive(Debug, Default)]
+struct Holders {
+    members: BTreeMap<String, Vec<HostAddress>>,
+    /// The user of each client.
+    clients: BTreeMap<String, String>,
+}
+
+#[derive(Debug)]
+pub(super) struct DirectoryUpdate {
+    pub(super) changes: FileChanges,
+    pub(super) warnings: BTreeSet<String>,
+    /// The plan of the last run.
+    pub(super) old: Option<ClusterPlan>,
+    pub(super) plan: ClusterPlan,
+    /// The user of each client.
+    pub(super) clients: BTreeMap<String, String>,
+    renews: bool,
+}
+
+impl DirectoryUpdate {
+    /// Reads the directory, and writes nothing.
+    pub(super) fn prepare(request: &InitRequest) -> Outcome<Self> {
+        let mut changes = FileChanges::new(&request.directory);
+        let old = changes.read(PLAN_FILE)?.map(|file| serde_json::from_slice::<ClusterPlan>(&file));
+        let old = old.transpose().map_err(|error| changes.invalid(PLAN_FILE, error))?;
+        let kubernetes = request.kubernetes.or(old.as_ref().map(|old| old.kubernetes)).unwrap_or_default();
+        let mut holders = Holders::read(&changes)?;
+        let is_takeover = old.is_none() && !holders.members.is_empty();
+        holders.add(request, kubernetes)?;
+
+        let client_ca = open_authority(&mut changes, &holders, "ca", "etcd client authority")?;
+        let peer_ca = open_authority(&mut changes, &holders, "peer-ca", "etcd peer authority")?;
+        let new_token = || hex(&digest(&SHA256, &peer_ca.1.file).as_ref()[..8]);
+        let plan = ClusterPlan {
+            token: old.as_ref().map_or_else(new_token, |old| old.token.clone()),
+            members: holders.advertised_addresses()?,
+            backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
+            kubernetes,
+        };
+        let clients = holders.clients.clone();
+        let mut update =
+            Self { changes, warnings: BTreeSet::new(), old, plan, clients, renews: request.renew };
+        update.warn_about_members(request, is_takeover);
+
+        // After an interruption, the stored plan must be the one that the existing settings were generated from.
+        if update.old.is_none() {
+            update.store_plan()?;
+        }
+        for (name, addresses) in &holders.members {
+            update.member(name, addresses, &client_ca, &peer_ca)?;
+        }
+        for (name, user) in &holders.clients {
+            update.client(name, user, &client_ca)?;
+        }
+        update.changes.create(&format!("{ROOT}/grant"), include_str!("scripts/grant"), SCRIPT);
+        let password = generate::<[u8; 16]>(&SystemRandom::new()).map_err(Failure::error)?;
+        update.share_secret("root-password", hex(&password.expose()) + "\n")?;
+        update.backup(&client_ca)?;
+        if update.old.as_ref().is_some_and(|old| *old != update.plan) {
+            update.store_plan()?;
+        }
+        Ok(update)
+    }
+
+    fn warn_about_members(&mut self, request: &InitRequest, is_takeover: bool) {
+        let voters = self.plan.members.len();
+        let is_changed = self.old.as_ref().is_none_or(|old| old.members.len() != voters);
+        if voters.is_multiple_of(2) && (is_changed || !request.members.is_empty()) {
+            let fewer = voters - 1;
+            self.warnings
+                .insert(format!("{voters} voters survive no more failures than {fewer}; use an odd number"));
+        }
+        if is_takeover {
+            self.warnings.insert(
+                "the new settings describe a new cluster. If these members already run, copy only certificates to them. \
+                 A member that is to join them needs their ETCD_INITIAL_CLUSTER_TOKEN, and enables authentication \
+                 unless you remove ETCD_AUTH_ROOT_PASSWORD_FILE"
+                    .to_owned(),
+            );
+        }
+    }
+
+    fn store_plan(&mut self) -> Outcome {
+        let json = serde_json::to_string_pretty(&self.plan).map_err(Failure::error)?;
+        self.changes.replace(PLAN_FILE, json + "\n", PUBLIC);
+        Ok(())
+    }
+
+    fn member(
+        &mut self,
+        name: &str,
+        addresses: &[HostAddress],
+        client_ca: &NamedAuthority,
+        peer_ca: &NamedAuthority,
+    ) -> Outcome {
+        let holder =
+            |name: &str| CertificateHolder { common_name: name.to_owned(), addresses: addresses.to_vec() };
+        // At the client port, a common name would be a user.
+        self.certificate(name, "server", &holder(""), client_ca)?;
+        self.certificate(name, "peer", &holder(name), peer_ca)?;
+        self.settings(&format!("{name}/etcd-rs.env"), |plan| plan.member_settings(name))?;
+        self.changes.create(&format!("{name}/install"), include_str!("scripts/install"), SCRIPT);
+        Ok(())
+    }
+
+    fn client(&mut self, name: &str, user: &str, client_ca: &NamedAuthority) -> Outcome {
+        let holder = CertificateHolder { common_name: user.to_owned(), addresses: Vec::new() };
+        self.certificate(name, "client", &holder, client_ca)?;
+        let directory = self.changes.path(name);
+        let absolute = quoted(&std::path::absolute(&directory).map_err(failed(&directory))?);
+        self.settings(&format!("{name}/env"), |plan| Some(plan.client_settings(name, &absolute)))
+    }
+
+    fn backup(&mut self, client_ca: &NamedAuthority) -> Outcome {
+        if self.plan.backup.is_none() {
+            return Ok(());
+        }
+        self.share_secret("backup.key", backup::Keys::new_line())?;
+        let members: Vec<String> = self.plan.members.keys().cloned().collect();
+        if let Some(template) = self.plan.bucket_settings() {
+            self.changes.create(&format!("{ROOT}/bucket.env"), template, PRIVATE);
+            for name in &members {
+                self.changes.link(&format!("{name}/bucket.env"), format!("../{ROOT}/bucket.env"));
+            }
+        }
+        let settings = |name: &str| format!("{name}/etcd-rs-backup.env");
+        // The service stays on its host when a member with an earlier name is added.
+        let name = members.iter().find(|name| self.changes.exists(&settings(name))).unwrap_or(&members[0]);
+        let holder = CertificateHolder { common_name: ROOT.to_owned(), addresses: Vec::new() };
+        self.certificate(name, "backup-client", &holder, client_ca)?;
+        self.settings(&settings(name), ClusterPlan::backup_settings)
+    }
+
+    /// Gives the administrator and all members the same secret. `new` is used only if none of them has one.
+    fn share_secret(&mut self, file: &str, new: String) -> Outcome {
+        let holders = [ROOT].into_iter().chain(self.plan.members.keys().map(String::as_str));
+        let copies: Vec<String> = holders.map(|name| format!("{name}/{file}")).collect();
+        let existing = copies.iter().find_map(|copy| self.changes.read(copy).transpose()).transpose()?;
+        let secret = existing.unwrap_or_else(|| new.into_bytes());
+        for copy in &copies {
+            self.changes.create(copy, secret.clone(), PRIVATE);
+        }
+        Ok(())
+    }
+
+    /// Issues the certificate `DIRECTORY/STEM.crt` if it is missing, outdated or to be renewed.
+    fn certificate(
+        &mut self,
+        directory: &str,
+        stem: &str,
+        holder: &CertificateHolder,
+        (ca_stem, authority): &NamedAuthority,
+    ) -> Outcome {
+        let [name, key_name] = ["crt", "key"].map(|extension| format!("{directory}/{stem}.{extension}"));
+        let (bundle_name, ca_name) =
+            (format!("{directory}/{ca_stem}.crt"), format!("{AUTHORITIES}/{ca_stem}.crt"));
+        if self.changes.names_in(directory).all(|file| file != format!("{ca_stem}.crt")) {
+            self.changes.create(&bundle_name, authority.file.clone(), PUBLIC);
+        }
+        if let Some(stored) = read_certificate(&self.changes, &name)? {
+            // An interrupted renewal leaves a new key with the old certificate. A missing key is with its client.
+            let key = self.changes.read(&key_name)?.and_then(|file| certificate::parse_key(&file).ok());
+            if !self.renews && stored.holder == *holder && key.is_none_or(|key| stored.belongs_to(&key)) {
+                return Ok(());
+            }
+            if !authority.is_named_in(&stored) {
+                let path = self.changes.path(&name);
+                self.warnings.insert(format!("kept {}, because another CA has issued it", path.display()));
+                return Ok(());
+            }
+        }
+        if self.changes.read(&bundle_name)?.is_some_and(|bundle| !authority.is_in_bundle(&bundle)) {
+            let ca = self.changes.path(&ca_name);
+            let error = format!("it lacks {}, so the holder would reject new certificates", ca.display());
+            return Err(self.changes.invalid(&bundle_name, error));
+        }
+        let (key, issued) = authority.issue(holder).map_err(|error| self.changes.invalid(&ca_name, error))?;
+        if authority.expiry < OffsetDateTime::now_utc() + CERTIFICATE_LIFETIME {
+            self.warnings.insert(format!(
+                "the CA {} expires on {}. Its certificates stop working then, so rotate it before that date",
+                self.changes.path(&ca_name).display(),
+                authority.expiry.date()
+            ));
+        }
+        self.changes.replace(&key_name, key, PRIVATE);
+        self.changes.replace(&name, issued, PUBLIC);
+        Ok(())
+    }
+
+    /// Creates a file of variables, or applies the differences between the plans to it.
+    fn settings(&mut self, name: &str, generate: impl Fn(&ClusterPlan) -> Option<String>) -> Outcome {
+        let new = generate(&self.plan).unwrap_or_default();
+        let Some(file) = self.changes.read(name)? else {
+            self.changes.replace(name, new, PRIVATE);
+            return Ok(());
+        };
+        let old = self.old.as_ref().and_then(&generate).unwrap_or_default();
+        if old == new {
+            return Ok(());
+        }
+        let current = String::from_utf8(file).map_err(|error| self.changes.invalid(name, error))?;
+        let merged = env_file::merge(&current, &old, &new);
+        for line in merged.conflicts {
+            let path = self.changes.path(name);
+            self.warnings.insert(format!("kept your edit in {}, instead of {line}", path.display()));
+        }
+        if merged.text != current {
+            self.changes.replace(name, merged.text, PRIVATE);
+        }
+        Ok(())
+    }
+}
+
+impl Holders {
+    fn read(changes: &FileChanges) -> Outcome<Self> {
+        let (mut holders, directory) = (Self::default(), changes.path(""));
+        let entries = match fs::read_dir(&directory) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(holders),
+            entries => entries.map_err(failed(&directory))?,
+        };
+        for entry in entries {
+            let entry = entry.map_err(failed(&directory))?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !is_name(&name) || !entry.path().is_dir() {
+                continue;
+            }
+            if let Some(stored) = read_certificate(changes, &format!("{name}/peer.crt"))? {
+                holders.members.insert(name, stored.holder.addresses);
+            } else if let Some(stored) = read_certificate(changes, &format!("{name}/client.crt"))? {
+                holders.clients.insert(name, stored.holder.common_name);
+            }
+        }
+        Ok(holders)
+    }
+
+    fn add(&mut self, request: &InitRequest, kubernetes: bool) -> Outcome {
+        self.members.extend(request.members.clone());
+        // kube-apiserver compacts, which only the role root may do.
+        for name in [ROOT].into_iter().chain(kubernetes.then_some(API_SERVER)) {
+            self.clients.entry(name.to_owned()).or_insert_with(|| ROOT.to_owned());
+        }
+        for (name, user) in &request.clients {
+            let user = user.as_ref().or(self.clients.get(name)).unwrap_or(name).clone();
+            self.clients.insert(name.clone(), user);
+        }
+        if let Some(name) = self.members.keys().find(|name| self.clients.contains_key(*name)) {
+            return Err(Failure::bad_args(format!("{name} would name both a member and a client")));
+        }
+        if self.members.is_empty() {
+            let directory = request.directory.display();
+            return Err(Failure::bad_args(format!("{directory} has no members; name them as NAME=ADDRESS")));
+        }
+        Ok(())
+    }
+
+    fn advertised_addresses(&self) -> Outcome<BTreeMap<String, HostAddress>> {
+        let mut advertised = BTreeMap::new();
+        for (name, addresses) in &self.members {
+            let Some(address) = addresses.iter().find(|address| !address.is_wildcard()) else {
+                return Err(Failure::bad_args(format!(
+                    "{name} has no address for its URLs; write {name}=ADDRESS"
+                )));
+            };
+            if let Some((other, _)) = advertised.iter().find(|(_, other)| *other == address) {
+                return Err(Failure::bad_args(format!(
+                    "{other} and {name} both have the address {address}, but each member needs its own host"
+                )));
+            }
+            advertised.insert(name.clone(), address.clone());
+        }
+        Ok(advertised)
+    }
+}
+
+/// Reads the CA `authorities/STEM.*`, or creates it if nobody trusts one yet.
+fn open_authority(
+    changes: &mut FileChanges,
+    holders: &Holders,
+    stem: &'static str,
+    common_name: &str,
+) -> Outcome<NamedAuthority> {
+    let [name, key_name] = ["crt", "key"].map(|extension| format!("{AUTHORITIES}/{stem}.{extension}"));
+    let copies =
+        holders.members.keys().chain(holders.clients.keys()).map(|holder| format!("{holder}/{stem}.crt"));
+    let trusted = copies.chain([name.clone()]).find(|copy| changes.exists(copy));
+    if let (Some(trusted), Some(missing)) =
+        (trusted, [&key_name, &name].into_iter().find(|it| !changes.exists(it)))
+    {
+        let error =
+            format!("the file is missing, and a new CA would not match {}", changes.path(&trusted).display());
+        return Err(changes.invalid(missing, error));
+    }
+    let key = match changes.read(&key_name)? {
+        Some(file) => certificate::parse_key(&file).map_err(|error| changes.invalid(&key_name, error))?,
+        None => KeyPair::generate().map_err(Failure::error)?,
+    };
+    let file = match changes.read(&name)? {
+        Some(file) => file,
+        None => CertificateAuthority::self_sign(common_name, &key).map_err(Failure::error)?.into_bytes(),
+    };
+    changes.create(&key_name, key.serialize_pem(), PRIVATE);
+    changes.create(&name, file.clone(), PUBLIC);
+    Ok((stem, CertificateAuthority::new(file, key).map_err(|error| changes.invalid(&name, error))?))
+}
+
+fn read_certificate(changes: &FileChanges, name: &str) -> Outcome<Option<StoredCertificate>> {
+    let parsed = changes.read(name)?.map(|file| StoredCertificate::parse(&file));
+    parsed.transpose().map_err(|error| changes.invalid(name, error))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,327 @@
+//! Tests of the files that `etcd-rs-utl init` writes. The end-to-end tests run clusters with them.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use tempfile::TempDir;
+
+const THREE: &str = "prod a=10.0.0.1 b=FD00::2 c=db3.example.com,10.0.0.3";
+
+/// The working directory of an administrator.
+struct Workstation(TempDir);
+
+impl Workstation {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn with_cluster(flags: &str) -> Self {
+        let workstation = Self::new();
+        assert_eq!(workstation.init(&format!("{THREE} {flags}")).1, "");
+        workstation
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcd-rs-utl"));
+        command.current_dir(self.0.path()).env_clear().arg("init").args(line.split_whitespace());
+        command
+    }
+
+    /// Returns stdout and stderr of a run that must succeed.
+    fn init(&self, line: &str) -> (String, String) {
+        let Output { status, stdout, stderr } = self.command(line).output().unwrap();
+        let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        assert!(status.success(), "{line}: {stderr}");
+        (stdout, stderr)
+    }
+
+    fn expect_refusal(&self, line: &str, reason: &str) {
+        let before = self.files();
+        let output = self.command(line).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(reason), "{line}: {stderr}");
+        assert_eq!(self.files(), before, "{line}");
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("prod").join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn edit(&self, name: &str, from: &str, to: &str) {
+        assert!(self.read(name).contains(from), "{name} lacks {from}");
+        fs::write(self.path(name), self.read(name).replace(from, to)).unwrap();
+    }
+
+    fn setting(&self, member: &str, name: &str) -> String {
+        let settings = self.read(&format!("{member}/etcd-rs.env"));
+        settings.lines().find_map(|line| line.strip_prefix(&format!("ETCD_{name}="))).unwrap().to_owned()
+    }
+
+    /// The inode and the contents of everything in the working directory, by the names below `prod`.
+    fn files(&self) -> BTreeMap<String, (u64, String)> {
+        let (mut files, mut directories) = (BTreeMap::new(), vec![self.0.path().to_owned()]);
+        while let Some(directory) = directories.pop() {
+            for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+                let name = path.strip_prefix(self.path("")).unwrap_or(&path).display().to_string();
+                let inode = path.symlink_metadata().unwrap().ino();
+                files.insert(name, (inode, fs::read_to_string(&path).unwrap_or_default()));
+                directories.extend(path.is_dir().then_some(path));
+            }
+        }
+        files
+    }
+
+    /// The existing files that a run replaces.
+    fn replaced_by(&self, line: &str) -> String {
+        let before = self.files();
+        self.init(line);
+        let after = self.files();
+        before
+            .keys()
+            .filter(|name| after.get(*name).is_some_and(|file| *file != before[*name]))
+            .cloned()
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+}
+
+#[test]
+fn each_kind_of_address_gives_urls_and_commands() {
+    let workstation = Workstation::new();
+    let (steps, _) = workstation.init(THREE);
+    let cluster = "a=https://10.0.0.1:2380,b=https://[fd00::2]:2380,c=https://db3.example.com:2380";
+    for (member, listened, target) in [
+        ("a", "10.0.0.1", "10.0.0.1:"),
+        ("b", "[fd00::2]", "'[fd00::2]:'"),
+        ("c", "0.0.0.0", "db3.example.com:"),
+    ] {
+        assert_eq!(workstation.setting(member, "INITIAL_CLUSTER"), cluster);
+        assert_eq!(workstation.setting(member, "LISTEN_PEER_URLS"), format!("https://{listened}:2380"));
+        assert!(steps.contains(&format!("scp -r prod/{member} {target}\n")), "{steps}");
+    }
+    let token = |workstation: &Workstation, member| workstation.setting(member, "INITIAL_CLUSTER_TOKEN");
+    assert_eq!(token(&workstation, "a"), token(&workstation, "c"));
+    assert_ne!(token(&workstation, "a"), token(&Workstation::with_cluster(""), "a"));
+}
+
+#[test]
+fn keys_are_private_and_those_of_the_cas_have_no_copy() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod --client shop");
+    let files = workstation.files();
+    for name in files.keys().filter(|name| !name.ends_with(".crt") && *name != "cluster.json") {
+        assert_eq!(workstation.path(name).metadata().unwrap().mode() & 0o077, 0, "{name}");
+    }
+    let copies = |name: &str| files.values().filter(|(_, text)| text.contains(&files[name].1)).count();
+    assert_eq!(["authorities/ca.key", "authorities/peer-ca.key"].map(copies), [1, 1]);
+    assert_eq!(["root/backup.key", "root/root-password"].map(copies), [4, 4]);
+}
+
+#[test]
+fn a_second_run_changes_nothing() {
+    let flags = "--backup s3://bucket/prod --client shop,proxy= --kubernetes";
+    let workstation = Workstation::with_cluster(flags);
+    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
+    workstation.edit("root/bucket.env", "#AWS_REGION", "AWS_REGION");
+    workstation.edit("b/install", "set -eu", "set -eux");
+    fs::remove_file(workstation.path("shop/client.key")).unwrap();
+    let before = workstation.files();
+    for line in [&format!("{THREE} {flags}"), "prod", "prod/ --client proxy"] {
+        let (steps, warnings) = workstation.init(line);
+        assert!(steps.contains("is up to date") && warnings.is_empty(), "{steps}{warnings}");
+        assert_eq!(workstation.files(), before);
+    }
+}
+
+#[test]
+fn invalid_requests_write_nothing() {
+    let workstation = Workstation::new();
+    for (line, reason) in [
+        ("", "must be a directory"),
+        ("a=10.0.0.1 b=10.0.0.2", "must be a directory"),
+        ("prod --renew", "prod has no members"),
+        ("prod 10.0.0.1", "is not NAME=ADDRESS"),
+        ("prod a=10.0.0.1 a=10.0.0.2", "a is given twice"),
+        ("prod a=10.0.0.1 --client a", "a is given twice"),
+        ("prod a=db1 b=DB1.", "both have the address db1"),
+        ("prod a=10.0.0.1,b=10.0.0.2", "has several members"),
+        ("prod a=10.0.0.1 b=10.0.0.256", "b: \"10.0.0.256\" is neither"),
+        ("prod a=https://10.0.0.1:2380", "without a scheme, port"),
+        ("prod a=*.example.com", "no address for its URLs"),
+        ("prod ../a=10.0.0.1", "cannot name a member"),
+        ("prod ..=10.0.0.1", "cannot name a member"),
+        ("prod a=10.0.0.1 --client /tmp/b", "cannot name a member or a client"),
+        ("prod a=10.0.0.1 --client shop=shop/", "cannot name a user"),
+        ("prod authorities=10.0.0.1", "is reserved"),
+        ("prod root=10.0.0.1", "both a member and a client"),
+        ("prod a=10.0.0.1 --backup s3:/bucket", "is not a location"),
+        ("prod a=10.0.0.1 --backup backups", "is a relative path"),
+        ("prod a=10.0.0.1 --backup /it's", "has a quote"),
+    ] {
+        workstation.expect_refusal(line, reason);
+    }
+    workstation
+        .init("./x=y/prod a..b=db1,*.example.com,10.0.0.9 b=db2,10.0.0.9 c=localhost --backup file:///b");
+}
+
+#[test]
+fn only_an_even_number_of_voters_causes_a_warning() {
+    let workstation = Workstation::with_cluster("");
+    assert!(workstation.init("prod d=10.0.0.4").1.starts_with("Warning: 4 voters"));
+    assert_eq!(workstation.init("prod e=10.0.0.5").1, "");
+}
+
+#[test]
+fn an_added_member_gets_the_secrets_and_the_others_keep_their_edits() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
+    workstation.edit("b/etcd-rs.env", "a=https://10.0.0.1", "a=https://db1");
+    fs::remove_file(workstation.path("root/backup.key")).unwrap();
+    let (steps, warnings) = workstation.init("prod 0=10.0.0.4 1=10.0.0.5");
+    assert!(steps.contains("prod/0 10.0.0.4:") && !steps.contains("prod/a "), "{steps}");
+    assert!(warnings.starts_with("Warning: kept your edit in prod/b/etcd-rs.env"), "{warnings}");
+    assert!(workstation.setting("b", "INITIAL_CLUSTER").starts_with("a=https://db1"));
+    assert_eq!(workstation.setting("a", "MEMORY_LIMIT_BYTES"), "4GiB");
+    for name in ["INITIAL_CLUSTER", "INITIAL_CLUSTER_TOKEN", "BACKUP_LOCATION"] {
+        assert_eq!(workstation.setting("0", name), workstation.setting("a", name));
+    }
+    for file in ["backup.key", "root-password", "bucket.env", "ca.crt", "peer-ca.crt"] {
+        assert_eq!(workstation.read(&format!("0/{file}")), workstation.read(&format!("a/{file}")));
+    }
+    assert!(workstation.read("root/env").contains("https://10.0.0.5:2379"));
+    assert!(!workstation.path("0/etcd-rs-backup.env").exists(), "the backup stays on its host");
+}
+
+#[test]
+fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
+    let workstation = Workstation::with_cluster("--backup /backups");
+    let certificate = workstation.read("c/peer.crt");
+    assert!(workstation.init("prod c=10.0.0.9").0.contains("member remove"));
+    assert_ne!(workstation.read("c/peer.crt"), certificate);
+    assert_eq!(workstation.setting("c", "LISTEN_PEER_URLS"), "https://10.0.0.9:2380");
+
+    fs::rename(workstation.path("a"), workstation.path("../a")).unwrap();
+    assert!(workstation.init("prod").0.contains("prod/b "), "the backup needs a new host");
+    assert_eq!(
+        workstation.setting("b", "INITIAL_CLUSTER"),
+        "b=https://[fd00::2]:2380,c=https://10.0.0.9:2380"
+    );
+    assert!(workstation.path("b/etcd-rs-backup.env").exists());
+}
+
+#[test]
+fn a_backup_and_kubernetes_can_be_added_later() {
+    let workstation = Workstation::with_cluster("");
+    assert_eq!(workstation.setting("a", "AUTO_COMPACTION_RETENTION"), "1h");
+    let (steps, _) = workstation.init("prod --kubernetes --backup gs://bucket/prod");
+    let servers =
+        "--etcd-servers=https://10.0.0.1:2379,https://[fd00::2]:2379,https://db3.example.com:2379\n";
+    assert!(steps.contains(servers) && steps.contains("prod/c "), "{steps}");
+    assert_eq!(workstation.setting("a", "AUTO_COMPACTION_RETENTION"), "0");
+    let direct = Workstation::with_cluster("--kubernetes --backup gs://bucket/prod");
+    let without_token =
+        |it: &Workstation| it.read("a/etcd-rs.env").replace(&it.setting("a", "INITIAL_CLUSTER_TOKEN"), "");
+    assert_eq!(without_token(&workstation), without_token(&direct));
+}
+
+#[test]
+fn a_renewal_replaces_only_the_certificates_of_its_cas_and_their_keys() {
+    let workstation = Workstation::with_cluster("--client shop");
+    // This certificate has another issuer than the client CA.
+    for extension in ["crt", "key"] {
+        let [from, to] = ["peer", "server"].map(|stem| workstation.path(&format!("c/{stem}.{extension}")));
+        fs::copy(from, to).unwrap();
+    }
+    let stems = ["a/peer", "a/server", "b/peer", "b/server", "c/peer", "root/client", "shop/client"];
+    assert_eq!(
+        workstation.replaced_by("prod --renew"),
+        stems.map(|stem| format!("{stem}.crt {stem}.key")).join(" ")
+    );
+    assert_eq!(workstation.replaced_by(THREE), "", "the addresses are the same");
+    assert!(workstation.init("prod --renew").1.contains("kept prod/c/server.crt"));
+}
+
+#[test]
+fn a_trusted_ca_is_never_replaced() {
+    let (workstation, other) = (Workstation::with_cluster(""), Workstation::with_cluster(""));
+    for file in ["authorities/ca.key", "authorities/peer-ca.crt", "authorities"] {
+        fs::rename(workstation.path(file), workstation.path("../aside")).unwrap();
+        workstation.expect_refusal("prod --renew", "a new CA would not match");
+        fs::rename(workstation.path("../aside"), workstation.path(file)).unwrap();
+    }
+    let take = |file: &str| fs::copy(other.path(file), workstation.path(file)).unwrap();
+    take("authorities/ca.key");
+    workstation.expect_refusal("prod --renew", "does not match its key");
+    take("authorities/ca.crt");
+    workstation.expect_refusal("prod --renew", "prod/a/ca.crt: it lacks prod/authorities/ca.crt");
+
+    // In a rotation, all holders trust both CAs first.
+    let bundle = workstation.read("a/ca.crt") + &other.read("a/ca.crt").replace('\n', "\r\n");
+    for holder in ["a", "b", "c", "root"] {
+        fs::write(workstation.path(&format!("{holder}/ca.crt")), &bundle).unwrap();
+    }
+    assert!(workstation.replaced_by("prod --renew").contains("a/server.crt"));
+    assert_eq!(workstation.read("a/ca.crt"), bundle);
+}
+
+/// A directory in the place of a temporary file ends the run just before it writes that file.
+#[test]
+fn a_run_that_was_interrupted_at_any_file_can_be_repeated() {
+    let line = "prod a=10.0.0.1 b=10.0.0.2 --backup /backups";
+    let complete = Workstation::new();
+    complete.init(line);
+    let names: Vec<String> = complete.files().into_keys().collect();
+    for name in names.iter().filter(|name| complete.path(name).is_file()) {
+        let workstation = Workstation::new();
+        interrupt(&workstation, line, &workstation.path(name));
+        let mut written = workstation.files();
+        // A key may be replaced until it has a certificate.
+        let has_certificate = |name: &str| workstation.path(name).with_extension("crt").exists();
+        written
+            .retain(|name, _| !name.ends_with(".part") && (!name.ends_with(".key") || has_certificate(name)));
+        workstation.init(line);
+        let files = workstation.files();
+        assert!(files.keys().eq(&names), "{name}: {:?}", files.keys());
+        assert!(written.iter().all(|(name, file)| files[name] == *file), "{name}");
+        for file in ["ca.crt", "peer-ca.crt", "root-password", "backup.key"] {
+            assert_eq!(files[&format!("a/{file}")].1, files[&format!("b/{file}")].1, "{name}");
+        }
+        assert!(workstation.init("prod").0.contains("is up to date"), "{name}");
+    }
+
+    interrupt(&complete, "prod --renew", &complete.path("b/peer.crt"));
+    assert_eq!(complete.replaced_by("prod"), "b/peer.crt b/peer.key");
+    interrupt(&complete, "prod c=10.0.0.3", &complete.path("b/etcd-rs.env"));
+    assert_eq!(complete.init("prod c=10.0.0.3").1, "");
+    assert_eq!(complete.setting("b", "INITIAL_CLUSTER"), complete.setting("c", "INITIAL_CLUSTER"));
+}
+
+fn interrupt(workstation: &Workstation, line: &str, file: &Path) {
+    let obstacle = format!("{}.part", file.display());
+    fs::create_dir_all(&obstacle).unwrap();
+    assert!(!workstation.command(line).output().unwrap().status.success(), "{obstacle}");
+    fs::remove_dir(&obstacle).unwrap();
+    fs::write(&obstacle, "the first half").unwrap();
+}
+
+#[test]
+fn concurrent_first_runs_share_their_cas() {
+    let workstation = Workstation::new();
+    let start =
+        |number| workstation.command(&format!("prod m{number}=db{number}")).stdout(Stdio::null()).spawn();
+    for run in [1, 2, 3].map(start) {
+        assert!(run.unwrap().wait().unwrap().success());
+    }
+    for member in ["m1", "m2", "m3"] {
+        assert_eq!(workstation.read(&format!("{member}/ca.crt")), workstation.read("authorities/ca.crt"));
+        assert_eq!(workstation.setting(member, "INITIAL_CLUSTER").split(',').count(), 3);
+    }
+}

@@ -1,0 +1,27 @@
+# Stands for the hosts of production.md, in a shell with its own user, mount and network namespaces. Each host has its
+# own /etc, /var/lib and /var/cache, and the programs in hosts/ in place of systemd and sudo.
+
+create_host() { # ADDRESS
+    local host=hosts/$1
+    mkdir -p "$host"/{etc/etcd-rs,etc/ssl/certs,lib/etcd-rs,cache/etcd-rs-backup,home,units}
+    echo 'etcd-rs:x:0:0::/:/bin/false' >"$host/etc/passwd"
+    echo 'etcd-rs:x:0:' >"$host/etc/group"
+    cp /etc/hosts "$host/etc/"
+    cp /etc/ssl/certs/ca-certificates.crt "$host/etc/ssl/certs/"
+    cp "$ROOT"/contrib/*.env "$host/etc/etcd-rs/"
+}
+
+scp() { cp -rL "$2" "hosts/${3%:}/home/"; } # -r DIRECTORY ADDRESS:
+
+ssh() { # -t ADDRESS COMMAND
+    # shellcheck disable=SC2016 # The host's shell expands the variables.
+    env -i PATH="$ROOT/crates/dev/e2e/tests/setup/hosts:$PATH" ROOT="$ROOT" HOST="$PWD/hosts/$2" TEST_SHELL=$$ \
+        unshare --mount sh -ec 'mount --bind "$HOST/lib" /var/lib; mount --bind "$HOST/cache" /var/cache
+            mount --bind "$HOST/etc" /etc; cd "$HOST/home"; sh -c "$0"' "$3"
+}
+
+stop_hosts() {
+    local host
+    for host in hosts/*; do ssh -t "${host#hosts/}" 'systemctl stop etcd-rs-backup'; done
+    for host in hosts/*; do ssh -t "${host#hosts/}" 'systemctl stop etcd-rs'; done
+}

@@ -1,0 +1,35 @@
+//! The output of `etcd-rs-utl init` with other programs. The test of production.md runs a whole cluster.
+
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use etcd_rs_e2e as e2e;
+
+/// Runs a script of this folder in an empty directory, and in namespaces of its own.
+fn run_script(name: &str) {
+    let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+    let ours = e2e::programs().server.parent().unwrap().display();
+    let output = Command::new("timeout")
+        .args(["10m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
+        .arg(root.join("crates/dev/e2e/tests/setup").join(name))
+        .current_dir(directory.path())
+        .env_clear()
+        .env("PATH", format!("{ours}:{}", std::env::var("PATH").unwrap()))
+        .env("ROOT", root)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn install_replaces_only_the_member_of_the_package_and_keeps_edits() {
+    run_script("install.sh");
+}
+
+#[test]
+fn init_and_make_certs_work_on_the_directories_of_each_other() {
+    run_script("takeover.sh");
+}

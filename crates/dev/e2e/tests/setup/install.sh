@@ -1,0 +1,84 @@
+# Tests the script `install` of `etcd-rs-utl init` with a cluster of one member.
+set -eux
+ip link set lo up
+. "$ROOT/crates/dev/e2e/tests/setup/hosts.sh"
+trap stop_hosts EXIT
+export ETCDCTL_DIAL_TIMEOUT=1m ETCDCTL_COMMAND_TIMEOUT=1m
+
+etc=hosts/one/etc/etcd-rs
+deploy() { scp -r "$1" one: && ssh -t one "${1##*/}/install"; }
+process() { cat hosts/one/units/etcd-rs.pid; }
+refuses() { # DIRECTORY REASON
+    local before output
+    before=$(cat $etc/*; process)
+    if output=$(deploy "$1" 2>&1); then return 1; fi
+    [[ $output == *"$2"* && $(cat $etc/*; process) == "$before" ]]
+}
+
+create_host one
+ssh -t one 'systemctl start etcd-rs'
+etcd-rs-ctl put color red
+etcd-rs-utl init prod node1=127.0.0.2
+
+# A member that someone has set up by hand stays. The package's own member gives way, and keeps its data.
+echo ETCD_LOG_LEVEL=warn >>$etc/etcd-rs.env
+refuses prod/node1 'set up for another member'
+sed -i 's/^ETCD_LOG_LEVEL/#&/' $etc/etcd-rs.env
+deploy prod/node1
+[ "$(etcd-rs-utl snapshot status hosts/one/lib/etcd-rs/node1 | cut -d, -f3)" = ' 1' ]
+[ "$(stat --format=%a $etc/{etcd-rs.env,server.key,root-password} | xargs)" = '600 640 640' ]
+mv prod moved
+. moved/root/env
+[ -z "$(etcd-rs-ctl get color)" ]
+mv moved prod
+. prod/root/env
+first=$(process)
+
+# The directory of another cluster, or of another member, does not replace this member.
+etcd-rs-utl init staging node1=127.0.0.2
+refuses staging/node1 'ETCD_INITIAL_CLUSTER_TOKEN differs'
+etcd-rs-utl init prod node2=127.0.0.3
+refuses prod/node2 'ETCD_NAME differs'
+
+# A longer list of members needs no restart. Another setting waits for one.
+[ "$(deploy prod/node1)" = 'node1 is serving.' ]
+grep node2= $etc/etcd-rs.env
+echo ETCD_MAX_TXN_OPS=256 >>prod/node1/etcd-rs.env
+deploy prod/node1 | grep 'systemctl restart etcd-rs'
+
+# An edit on the host outlives a renewal, and is in the way of new settings until both sides have it.
+echo ETCD_METRICS=extensive >>$etc/etcd-rs.env
+etcd-rs-utl init prod --renew
+deploy prod/node1
+cmp prod/node1/server.crt $etc/server.crt
+grep extensive $etc/etcd-rs.env
+cp $etc/etcd-rs.env edited
+sed -i s/=256/=512/ prod/node1/etcd-rs.env
+refuses prod/node1 'was edited on this host'
+cp edited prod/node1/etcd-rs.env
+deploy prod/node1
+[ "$(process)" = "$first" ]
+
+# A member that cannot start is an error, and the corrected directory starts it.
+ssh -t one 'systemctl stop etcd-rs'
+echo ETCD_MAX_TXN_OPS=many >>prod/node1/etcd-rs.env
+if output=$(deploy prod/node1 2>&1); then
+    # On a busy machine, the member fails after the script has stopped waiting.
+    [[ $output == *'waiting for the cluster'* ]]
+else
+    [[ $output == *many*'node1 has failed'* ]]
+fi
+cp edited prod/node1/etcd-rs.env
+deploy prod/node1
+etcd-rs-ctl endpoint health
+
+# A copy that has lost the credentials is an error. A replaced backup key is kept.
+etcd-rs-utl init prod --backup s3://bucket/prod
+cp -r prod/node1 hosts/one/home/
+[[ $(ssh -t one node1/install 2>&1) == *'bucket.env is a link'* ]]
+rm -r hosts/one/home/node1 prod/*/bucket.env
+etcd-rs-utl init prod --backup /var/lib/backups
+deploy prod/node1
+etcd-rs-ctl backup new-key prod/node1/backup.key
+deploy prod/node1
+cmp prod/root/backup.key $etc/backup.key.~1~

@@ -171,7 +171,7 @@ fn run_page(name: &str) {
     if page.contains("$DIST") {
         shell.env("DIST", packages::packages());
     }
-    for (variable, tool) in [("HELM", "helm"), ("KUBEADM", "kubeadm")] {
+    for (variable, tool) in [("HELM", "helm"), ("KUBEADM", "kubeadm"), ("MINIO", "minio")] {
         if page.contains(&format!("${variable}")) {
             shell.env(variable, e2e::tool(tool));
         }
@@ -250,6 +250,7 @@ pages! {
     limits_commands_work: "docs/limits.md"
     migration_commands_work: "docs/migration.md"
     monitoring_commands_work: "docs/monitoring.md"
+    production_commands_work: "docs/production.md"
     proxies_commands_work: "docs/proxies.md"
     recipes_commands_work: "docs/recipes.md"
     recovery_commands_work: "docs/recovery.md"

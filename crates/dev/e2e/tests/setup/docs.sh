@@ -57,9 +57,12 @@ etcd-rs-ctl() {
         # The page ends this command with Ctrl-C, and a hidden step does so with this file.
         *' make-mirror '*) echo "$BASHPID" >mirror.pid && exec etcd-rs-ctl "$@" ;;
         *' standby '*) repeat_while_late "$@" ;;
+        # A busy machine causes findings that pass.
+        ' check cluster ') wait_until is_green; cat logs/check; grep -q '^No problems found' logs/check ;;
         *) command etcd-rs-ctl "$@" ;;
     esac
 }
+is_green() { command etcd-rs-ctl check cluster >logs/check 2>&1; }
 # On a busy machine a standby lags, or the source has not yet dropped the watcher of a former leader.
 repeat_while_late() {
     local late='not compared yet|behind the source|cannot be reached|timed out|other clients watch'
@@ -108,24 +111,59 @@ start_local_cluster() {
 }
 stop_local_cluster() { kill "$local_cluster" && { wait "$local_cluster" || true; }; }
 
-# Starts the cluster of clustering.md with the certificates in `certs`, and points the clients to it.
-start_mtls_cluster() {
+# All hosts connect from one address, which every certificate lists.
+connect_from_loopback() {
+    local address
+    for address in 10.0.0.{1..4} 10.0.2.2; do ip route replace local "$address" dev lo table local src 127.0.0.1; done
+}
+
+# Starts three members that read their certificates in `prod`, and points the clients to them.
+start_mtls_cluster() { # FLAG..., in which NAME stands for the member
     local n
-    # All hosts connect from one address, which every certificate lists.
-    for n in 1 2 3; do ip route replace local "10.0.0.$n" dev lo table local src 127.0.0.1; done
+    connect_from_loopback
     for n in 1 2 3; do
-        etcd-rs --name "node$n" --data-dir "/var/lib/etcd-rs/node$n" "$patient" \
+        etcd-rs --name "node$n" --data-dir "/var/lib/etcd-rs/node$n" "$patient" "${@/NAME/node$n}" \
             --{listen,initial-advertise}-peer-urls="https://10.0.0.$n:2380" \
             --{listen,advertise}-client-urls="https://10.0.0.$n:2379" \
-            --cert-file "certs/node$n/server.crt" --key-file "certs/node$n/server.key" \
-            --trusted-ca-file "certs/node$n/ca.crt" --client-cert-auth \
-            --peer-cert-file "certs/node$n/peer.crt" --peer-key-file "certs/node$n/peer.key" \
-            --peer-trusted-ca-file "certs/node$n/peer-ca.crt" \
+            --cert-file "prod/node$n/server.crt" --key-file "prod/node$n/server.key" \
+            --trusted-ca-file "prod/node$n/ca.crt" --client-cert-auth \
+            --peer-cert-file "prod/node$n/peer.crt" --peer-key-file "prod/node$n/peer.key" \
+            --peer-trusted-ca-file "prod/node$n/peer-ca.crt" \
             --initial-cluster node1=https://10.0.0.1:2380,node2=https://10.0.0.2:2380,node3=https://10.0.0.3:2380
     done
-    export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379
-    export ETCDCTL_CACERT=certs/root/ca.crt ETCDCTL_CERT=certs/root/client.crt ETCDCTL_KEY=certs/root/client.key
+    . prod/root/env
     all_ready
+}
+
+. "$ROOT/crates/dev/e2e/tests/setup/hosts.sh"
+
+start_hosts() { # ADDRESS...
+    local host
+    connect_from_loopback
+    printf '127.0.0.1 localhost\n10.0.0.3 db3.example.com\n' >hosts-file
+    mount --bind hosts-file /etc/hosts
+    for host in "$@"; do create_host "$host"; done
+}
+
+# Waits until the member of each host has become ready since its last start.
+wait_for_hosts() {
+    local unit
+    for unit in hosts/*/units/etcd-rs.log; do
+        wait_until grep -q 'ready to serve client requests' "$unit" || { tail hosts/*/units/*.log; return 1; }
+    done
+}
+
+# Leaves a host as it is after the installation of the package.
+lose_host() { # ADDRESS
+    ssh -t "$1" 'systemctl stop etcd-rs' && rm -r "hosts/$1" && create_host "$1"
+}
+
+# Serves s3://bucket on port 9000, with the placeholders of production.md as its credentials.
+start_bucket() { # PROGRAM
+    mkdir -p minio/bucket
+    HOME=$PWD MINIO_ROOT_USER=YOUR-KEY-ID MINIO_ROOT_PASSWORD=YOUR-SECRET MINIO_UPDATE=off MINIO_BROWSER=off \
+        setpriv --pdeathsig KILL "$1" server --quiet --address 127.0.0.1:9000 minio >logs/minio 2>&1 &
+    wait_until command curl --silent --fail 127.0.0.1:9000/minio/health/ready
 }
 
 # Sends requests to every member until `stop_workload`, which fails if any request did. Each request makes a new

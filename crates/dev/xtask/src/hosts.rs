@@ -10,6 +10,7 @@ mod commands;
 mod host;
 mod input;
 mod kubernetes;
+mod production;
 mod sandbox;
 mod units;
 
@@ -24,8 +25,8 @@ use sandbox::Sandbox;
 /// The variable `ONLY` selects one part. With `KEEP`, the hosts keep running after a failure.
 pub(crate) fn run(root: &Path, old: &Path, new: &Path) -> Result<(), String> {
     let [only, keep] = ["ONLY", "KEEP"].map(|name| env::var(name).unwrap_or_default());
-    if !["", "units", "chart"].contains(&&*only) {
-        return Err(format!("ONLY={only}: the parts are `units` and `chart`"));
+    if !["", "init", "units", "chart"].contains(&&*only) {
+        return Err(format!("ONLY={only}: the parts are `init`, `units` and `chart`"));
     }
     let releases = [("old", old), ("new", new)];
     let missing = [sandbox::missing(), input::missing(&releases)].concat();
@@ -33,7 +34,7 @@ pub(crate) fn run(root: &Path, old: &Path, new: &Path) -> Result<(), String> {
         return Err(format!("the test needs:\n- {}", missing.join("\n- ")));
     }
     let sandbox = Sandbox::create()?;
-    input::collect(root, &releases, &sandbox.directory().join("input"))?;
+    input::collect(root, &releases, is_selected("chart", &only), &sandbox.directory().join("input"))?;
     sandbox.run(&["input/xtask", "hosts-sandbox", &only, &keep])
 }
 
@@ -57,11 +58,11 @@ pub(crate) fn run_in_sandbox(only: &str, keep: bool) -> Result<(), String> {
 fn run_parts(only: &str) -> Result<(), String> {
     host::create_network()?;
     bucket::start()?;
-    if only != "chart" {
-        units::test()?;
-    }
-    if only != "units" {
-        chart::test()?;
-    }
-    Ok(())
+    let parts: [(_, fn() -> _); 3] =
+        [("init", production::test), ("units", units::test), ("chart", chart::test)];
+    parts.into_iter().filter(|(part, _)| is_selected(part, only)).try_for_each(|(_, test)| test())
+}
+
+fn is_selected(part: &str, only: &str) -> bool {
+    only.is_empty() || only == part
 }

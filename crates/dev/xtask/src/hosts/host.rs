@@ -70,6 +70,9 @@ impl Host {
     pub(super) fn remove(mut self) -> Result<(), String> {
         self.unshare.kill().and_then(|()| self.unshare.wait()).map_err(|error| error.to_string())?;
         Cgroup::named(&self.name)?.remove()?;
+        // A later host may take the name.
+        run(&format!("ip link delete {}", self.name))?;
+        run(&format!("ip netns delete {}", self.name))?;
         run(&format!("rm --recursive hosts/{}", self.name)).map(drop)
     }
 

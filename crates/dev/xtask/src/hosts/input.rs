@@ -12,7 +12,8 @@ use crate::dist::{list, sha256, text};
 
 const DEBIAN: &str = "--variant=apt --include=systemd-sysv,dbus,passwd,ca-certificates,openssl,mount,iproute2,\
                       nftables,iptables,containerd,containernetworking-plugins,busybox-static bookworm";
-const TOOLS: &str = "minio helm coredns kubeadm kubectl kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy";
+const KUBERNETES_TOOLS: &str =
+    "helm coredns kubeadm kubectl kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy";
 /// How the name of a file in `dist/` begins and ends.
 const PACKAGES: [(&str, &str); 2] = [("etcd-rs_", ".deb"), ("etcd-rs-", ".oci.tar")];
 
@@ -23,7 +24,12 @@ pub(super) fn missing(releases: &[(&str, &Path)]) -> Vec<String> {
     packages.filter_map(Result::err).chain(mmdebstrap).collect()
 }
 
-pub(super) fn collect(root: &Path, releases: &[(&str, &Path)], input: &Path) -> Result<(), String> {
+pub(super) fn collect(
+    root: &Path,
+    releases: &[(&str, &Path)],
+    with_kubernetes: bool,
+    input: &Path,
+) -> Result<(), String> {
     let copy = |from: &Path, to: &str| {
         let to = input.join(to);
         create_directory(to.parent().unwrap_or(input))?;
@@ -37,8 +43,8 @@ pub(super) fn collect(root: &Path, releases: &[(&str, &Path)], input: &Path) -> 
             copy(&package(checkout, name)?, &format!("{release}/etcd-rs{extension}"))?;
         }
     }
-    step("get Kubernetes, Helm and MinIO", || {
-        TOOLS.split(' ').try_for_each(|tool| {
+    step("get the tools", || {
+        KUBERNETES_TOOLS.split(' ').filter(|_| with_kubernetes).chain(["minio"]).try_for_each(|tool| {
             let path = text(Command::new(root.join("scripts/tool")).arg(tool))?;
             copy(Path::new(path.trim()), &format!("bin/{tool}"))
         })

@@ -196,7 +196,7 @@ fn remove_member([other, _, host]: &mut [Host; 3]) -> Result<(), String> {
     contains(&host.run("systemctl status --full etcd-rs").err().unwrap_or_default(), "permanently removed")
 }
 
-fn install(host: &Host, release: &str) -> Result<(), String> {
+pub(super) fn install(host: &Host, release: &str) -> Result<(), String> {
     host.run(&format!("apt-get install --yes /srv/{release}/etcd-rs.deb")).map(drop)
 }
 
@@ -234,11 +234,11 @@ fn member_id(asked: &Host, host: &Host) -> Result<String, String> {
     member.map(|(id, _)| id.to_owned()).ok_or(format!("{} is no member:\n{members}", host.name))
 }
 
-fn property(host: &Host, unit: &str, name: &str) -> Result<String, String> {
+pub(super) fn property(host: &Host, unit: &str, name: &str) -> Result<String, String> {
     host.run(&format!("systemctl show --value --property={name} {unit}"))
 }
 
-fn expect_property(host: &Host, name: &str, value: &str) -> Result<(), String> {
+pub(super) fn expect_property(host: &Host, name: &str, value: &str) -> Result<(), String> {
     equal(&format!("{name} on {}", host.name), &property(host, "etcd-rs", name)?, value)
 }
 

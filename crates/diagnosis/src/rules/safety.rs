@@ -46,8 +46,9 @@ pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
             _ => Some(unchecked("the member does not tell which credentials it demands")),
         }
     };
-    let for_clients = "Run `auth enable` or set --client-cert-auth, unless a mesh or firewall limits access.";
-    let for_peers = "The peer port exposes all data. Set --peer-client-cert-auth, unless a mesh or firewall limits access.";
+    let for_clients = "Run `auth enable`, or use only https:// URLs with --trusted-ca-file, unless a mesh or firewall limits access.";
+    let for_peers = "The peer port exposes all data. Use only https:// peer URLs with --peer-trusted-ca-file, unless a \
+                     mesh or firewall limits access.";
     let clients =
         check("clients", &listeners.client_urls, listeners.verifies_clients, cluster.has_auth, for_clients);
     let peers = check("peers", &listeners.peer_urls, listeners.verifies_peers, Some(false), for_peers);

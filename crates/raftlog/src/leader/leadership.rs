@@ -52,8 +52,7 @@ impl Follower {
         let leads = metrics.state == ServerState::Leader;
         let leader = metrics.current_leader.filter(|&leader| {
             if leads {
-                metrics.membership_config.membership().voter_ids().eq([self.id])
-                    || contact::takes_proposals(&self.raft, self.election_timeout)
+                self.is_sole_voter(metrics) || contact::takes_proposals(&self.raft, self.election_timeout)
             } else {
                 self.contact.age(leader).is_some_and(|age| age < self.election_timeout * 3 / 2)
             }
@@ -61,13 +60,19 @@ impl Follower {
         Leadership { leader, term, is_leader: leads && leader == Some(self.id) }
     }
 
+    fn is_sole_voter(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
+        metrics.membership_config.membership().voter_ids().eq([self.id])
+    }
+
     /// Whether this member follows a leader that it has heard recently. It then needs none of openraft's five ticks per
     /// heartbeat, which would only find that no election is due.
     ///
-    /// Ticks only start elections, so a missing one is safe. openraft starts none within an election timeout of the last
-    /// message. The periodic check below resumes the ticks after six tenths of that time, or at once after a pause.
+    /// A tick does three things, and no guarantee depends on them. A leader sends heartbeats, and a sole voter campaigns at
+    /// once, so both keep their ticks. Another voter campaigns an election timeout after the last message; the periodic check
+    /// below resumes its ticks after six tenths of that time, or at once after a pause.
     fn hears_leader(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
-        let leader = metrics.current_leader.filter(|leader| *leader != self.id);
+        let leader =
+            metrics.current_leader.filter(|leader| *leader != self.id && !self.is_sole_voter(metrics));
         leader.and_then(|leader| self.contact.age(leader)).is_some_and(|age| age < self.election_timeout / 2)
     }
 

@@ -3,11 +3,13 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 use crate::error::Error;
 
@@ -22,22 +24,46 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 pub trait Dial: fmt::Debug + Send + Sync + 'static {
     /// Connects to the URL of a member. No timeout is needed here: the caller has one.
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+
+    /// Like [`dial`](Self::dial), but fails with [`io::ErrorKind::TimedOut`] if the host does not accept within `timeout`.
+    ///
+    /// By default, all of `dial` must fit into that time. Override this to leave out a handshake, which a busy host may
+    /// delay: the caller waits at least five seconds for it.
+    fn dial_within(&self, url: String, timeout: Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timeout"));
+        let dialed = self.dial(url);
+        async move { tokio::time::timeout(timeout, dialed).await.unwrap_or_else(late) }.boxed()
+    }
+}
+
+async fn connect(address: &str, timeout: Option<Duration>) -> io::Result<TcpStream> {
+    match timeout {
+        Some(timeout) => tcp::connect_to_peer_within(address, timeout).await,
+        None => tcp::connect_to_peer(address).await,
+    }
 }
 
 /// Plain TCP connections, for URLs of the form `http://host:port`. While DNS fails, a host keeps its last addresses.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tcp;
 
+impl Tcp {
+    async fn open(url: String, timeout: Option<Duration>) -> io::Result<Box<dyn Io>> {
+        let address = url.strip_prefix("http://").ok_or_else(|| {
+            let text = format!("{url} is not an http:// URL, and only plain TCP is supported");
+            io::Error::new(io::ErrorKind::Unsupported, text)
+        })?;
+        Ok(Box::new(connect(address, timeout).await?))
+    }
+}
+
 impl Dial for Tcp {
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        async move {
-            let address = url.strip_prefix("http://").ok_or_else(|| {
-                let text = format!("{url} is not an http:// URL, and only plain TCP is supported");
-                io::Error::new(io::ErrorKind::Unsupported, text)
-            })?;
-            Ok(Box::new(tcp::connect_to_peer(address).await?) as Box<dyn Io>)
-        }
-        .boxed()
+        Self::open(url, None).boxed()
+    }
+
+    fn dial_within(&self, url: String, timeout: Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        Self::open(url, Some(timeout)).boxed()
     }
 }
 
@@ -55,19 +81,23 @@ impl Tls {
         let connector = tls::Connector::new(settings).map_err(|error| Error::Config(error.to_string()))?;
         Ok(Self(Arc::new(connector)))
     }
+
+    async fn open(self, url: String, timeout: Option<Duration>) -> io::Result<Box<dyn Io>> {
+        let unsupported =
+            || io::Error::new(io::ErrorKind::Unsupported, format!("{url} is not an https:// URL"));
+        let address = url.strip_prefix("https://").ok_or_else(unsupported)?;
+        let socket = connect(address, timeout).await?;
+        Ok(Box::new(self.0.connect(tcp::host(address), socket).await?))
+    }
 }
 
 impl Dial for Tls {
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        let connector = Arc::clone(&self.0);
-        async move {
-            let unsupported =
-                || io::Error::new(io::ErrorKind::Unsupported, format!("{url} is not an https:// URL"));
-            let address = url.strip_prefix("https://").ok_or_else(unsupported)?;
-            let socket = tcp::connect_to_peer(address).await?;
-            Ok(Box::new(connector.connect(tcp::host(address), socket).await?) as Box<dyn Io>)
-        }
-        .boxed()
+        self.clone().open(url, None).boxed()
+    }
+
+    fn dial_within(&self, url: String, timeout: Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        self.clone().open(url, Some(timeout)).boxed()
     }
 }
 

@@ -230,7 +230,7 @@ impl Callers {
         ping: impl Future<Output = Result<PingResponse, Status>>,
     ) -> Option<PingResponse> {
         let begun = Instant::now();
-        // The response may wait for a search at the known URLs and at newer ones.
+        // The response may wait for a search. If that takes longer, the next ping gets its result.
         let response =
             tokio::time::timeout(5 * self.links.connector.timeout, ping).await.ok().and_then(Result::ok);
         let mut processes = self.processes();

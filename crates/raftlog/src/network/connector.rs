@@ -3,6 +3,10 @@
 //! Members may turn on TLS before the membership has their `https` URLs. Host and port stay the same then, so the
 //! process there is no [copy](super::callers). Once a member is known to have done so, each `http` URL is tried with
 //! `https` first.
+//!
+//! The kernel of a busy host responds at once, and its process late. So a host has an election timeout to accept a connection,
+//! and its process five for a handshake or a keepalive ping. No election waits for either: followers notice a silent leader by
+//! its heartbeats, and a dead one by its closed port.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,15 +86,23 @@ pub(super) enum Route {
 #[derive(Debug)]
 pub(crate) struct Connector {
     dial: Arc<dyn Dial>,
-    /// The timeout for opening a connection, and the interval of keepalive pings.
+    /// How long a host may take to accept a connection, and the interval of keepalive pings.
     pub(super) timeout: Duration,
+    /// How long a process may take for a handshake, or to respond to a keepalive ping.
+    pub(super) busy_timeout: Duration,
     tries_tls: AtomicBool,
     pub(super) tunnels: Tunnels,
 }
 
 impl Connector {
-    pub(crate) fn new(dial: Arc<dyn Dial>, timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { dial, timeout, tries_tls: AtomicBool::new(false), tunnels: Tunnels::default() })
+    pub(crate) fn new(dial: Arc<dyn Dial>, timeout: Duration, busy_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            dial,
+            timeout,
+            busy_timeout,
+            tries_tls: AtomicBool::new(false),
+            tunnels: Tunnels::default(),
+        })
     }
 
     /// Returns a member's URLs in the membership, each with `https` if the member has `reported` it so.
@@ -136,7 +148,7 @@ impl Connector {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_keep_alive_interval(self.timeout)
-            .keep_alive_timeout(self.timeout)
+            .keep_alive_timeout(self.busy_timeout)
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(connect)
     }
@@ -151,7 +163,7 @@ impl Connector {
         if route == Route::Direct {
             return Ok(None);
         }
-        match attempt(self.timeout, || async { Ok(self.tunnels.take(member).await) }).await {
+        match attempt(self.timeout, self.timeout, || async { Ok(self.tunnels.take(member).await) }).await {
             Ok(tunnel) => Ok(tunnel.map(|io| Box::new(io) as Box<dyn Io>)),
             Err(reason) => Err(NoConnection { member, urls: urls.lock().urls.clone(), reason }),
         }
@@ -162,7 +174,7 @@ impl Connector {
         let mut reason = io::Error::new(io::ErrorKind::NotFound, "the member has no URLs");
         let mut tried = Vec::new();
         for (number, url) in urls.in_order() {
-            match attempt(self.timeout, || self.open(&url)).await {
+            match attempt(self.timeout, self.busy_timeout, || self.open(&url)).await {
                 Ok(io) => {
                     let mut rotation = urls.lock();
                     rotation.is_misnamed = origin(&url) != origin(named);
@@ -184,11 +196,13 @@ impl Connector {
     async fn open(&self, url: &str) -> io::Result<Box<dyn Io>> {
         if self.tries_tls.load(Ordering::Relaxed)
             && let Some(secure) = with_tls(url)
-            && let Ok(io) = self.dial.dial(secure).await
         {
-            return Ok(io);
+            let dialed = self.dial.dial_within(secure, self.timeout).await;
+            if !dialed.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::TimedOut) {
+                return dialed;
+            }
         }
-        self.dial.dial(url.to_owned()).await
+        self.dial.dial_within(url.to_owned(), self.timeout).await
     }
 }
 
@@ -201,18 +215,26 @@ fn origin(url: &str) -> Option<Uri> {
     url.parse().ok().filter(|uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")))
 }
 
-/// Opens a connection within a timeout. A channel polls this only while a call waits. So the attempt for a call that has
-/// given up goes on with the next call, maybe hours later, and is then made again.
+/// Opens a connection within `limit`; `open` may time out by itself after `timeout`. A channel polls this only while a call
+/// waits. So the attempt for a call that has given up goes on with the next call, maybe hours later, and is then made again.
 async fn attempt<T, F: Future<Output = io::Result<T>>>(
     timeout: Duration,
+    limit: Duration,
     open: impl Fn() -> F,
 ) -> io::Result<T> {
     let began = Instant::now();
-    let mut opened = tokio::time::timeout(timeout, open()).await;
-    if began.elapsed() > timeout + timeout / 10 {
-        opened = tokio::time::timeout(timeout, open()).await;
+    let mut opened = tokio::time::timeout(limit, open()).await;
+    let has_timed_out = matches!(&opened, Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut);
+    let due = if has_timed_out { timeout } else { limit };
+    if began.elapsed() > due + due / 10 {
+        opened = tokio::time::timeout(limit, open()).await;
     }
-    opened.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timeout")))
+    opened.unwrap_or_else(|_| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("connection or handshake timeout after {limit:?}"),
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -232,12 +254,12 @@ mod tests {
         let open = || async move {
             if attempts.fetch_add(1, Ordering::Relaxed) == 0 { future::pending().await } else { Ok(()) }
         };
-        let mut abandoned = Box::pin(attempt(TIMEOUT, open));
+        let mut abandoned = Box::pin(attempt(TIMEOUT, 5 * TIMEOUT, open));
         assert!((&mut abandoned).now_or_never().is_none());
         tokio::time::advance(10 * TIMEOUT).await;
         abandoned.await.unwrap();
 
         attempts.store(0, Ordering::Relaxed);
-        assert_eq!(attempt(TIMEOUT, open).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(attempt(TIMEOUT, 5 * TIMEOUT, open).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -24,6 +24,7 @@ use std::error::Error;
 use std::fmt;
 use std::io;
 use std::iter;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -215,7 +216,11 @@ impl Links {
             member: config.id,
             process: random.max(UNNUMBERED + 1),
             started: Instant::now(),
-            connector: Connector::new(Arc::clone(&config.dial), config.election_timeout),
+            connector: Connector::new(
+                Arc::clone(&config.dial),
+                config.election_timeout,
+                config.confirm_timeout(),
+            ),
             handler: config.handler(),
             roster: None,
             failure,
@@ -372,7 +377,7 @@ impl Links {
     /// process, so the call has a new one.
     pub(super) async fn identify(&self, member: u64, url: &str) -> Result<u64, String> {
         let response = self.unary_at(member, url, wire::IDENTIFY, PingMessage {});
-        let response = tokio::time::timeout(2 * self.connector.timeout, response);
+        let response = tokio::time::timeout(self.connector.busy_timeout, response);
         match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
             Ok(IdentifyResponse { process }) => Ok(process),
             Err(status)
@@ -422,7 +427,16 @@ impl Links {
     pub(super) async fn greet(&self, to: u64, greeting: Greeting) -> Result<PingResponse, Status> {
         let mut link = self.link(to, Purpose::Control)?;
         greeting.write(&mut link.headers);
-        let response = self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}).await;
+        let mut response = pin!(self.unary_on(link, to, Purpose::Control, wire::PING, PingMessage {}));
+        // The connection of a silent member stays open for longer.
+        let silence = self.connector.timeout * 3 / 2;
+        let response = match tokio::time::timeout(silence, &mut response).await {
+            Ok(response) => response,
+            Err(_) => {
+                self.note(to, silence, Some(&Status::unavailable(format!("no response within {silence:?}"))));
+                response.await
+            }
+        };
         let refusal = response.as_ref().err().map(Status::message).filter(|message| message.contains(COPY));
         let was_copy = self.known().get_mut(&to).map(|entry| {
             entry.greeted = response.is_ok().then(Instant::now);

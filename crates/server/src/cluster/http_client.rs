@@ -14,11 +14,15 @@ use crate::config::url::Url;
 
 /// The maximum size of a response. A list of members is far smaller.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The read timeout of etcd's peer connections.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a request and reads the whole response, whatever its status.
 ///
 /// The peer port of etcd speaks only HTTP/1, and a proxy for gRPC may speak only HTTP/2, so both are tried. Each of these
 /// requests may arrive twice.
+///
+/// The host must accept within `timeout`. A busy one then has at least [`BUSY_TIMEOUT`] for the handshake and the response.
 pub(crate) async fn fetch(
     dial: &dyn Dial,
     url: &Url,
@@ -30,12 +34,13 @@ pub(crate) async fn fetch(
     let request =
         Request::builder().method(method).uri(path).body(body).map_err(|error| error.to_string())?;
     let response = async {
-        let io = dial.dial(url.to_string()).await?;
+        let io = dial.dial_within(url.to_string(), timeout).await?;
         match serve::http1::exchange(io, url.authority(), request.clone(), ANSWER_BYTES_MAX).await {
             Err(error) => Box::pin(fetch_by_http2(dial, url, request)).await.map_err(|_| error),
             response => response,
         }
     };
+    let timeout = timeout.max(BUSY_TIMEOUT);
     match tokio::time::timeout(timeout, response).await {
         Ok(response) => response.map(Response::into_parts).map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {timeout:?}")),
@@ -62,6 +67,20 @@ mod tests {
     use hyper::service::service_fn;
 
     use super::*;
+
+    /// Regression: new members never found each other if a TLS handshake took a second.
+    #[tokio::test]
+    async fn a_host_that_has_accepted_has_more_time_for_its_handshake() {
+        const TIMEOUT: Duration = Duration::from_millis(250);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = Url::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
+        let dialers: [&dyn Dial; 2] =
+            [&crate::net::dial::Dialler::default(), &raftlog::Tls::new(tls::Settings::default()).unwrap()];
+        for dial in dialers {
+            let fetched = fetch(dial, &url, Method::GET, "/members", Bytes::new(), TIMEOUT);
+            tokio::time::timeout(3 * TIMEOUT, fetched).await.expect_err("it still waits");
+        }
+    }
 
     /// Regression: no cluster formed behind nginx's `grpc_pass`.
     #[tokio::test]

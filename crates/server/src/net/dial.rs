@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -58,12 +59,16 @@ impl Dialler {
         self.0.connector.get().map(Connector::validities).unwrap_or_default()
     }
 
-    async fn connect(self, url: String) -> io::Result<Box<dyn Io>> {
+    async fn connect(self, url: String, timeout: Option<Duration>) -> io::Result<Box<dyn Io>> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         let url = Url::parse(&url).map_err(invalid)?;
         match url.scheme() {
             Scheme::Http | Scheme::Https => {
-                self.secure(&url, tcp::connect_to_peer(url.authority()).await?).await
+                let stream = match timeout {
+                    Some(timeout) => tcp::connect_to_peer_within(url.authority(), timeout).await?,
+                    None => tcp::connect_to_peer(url.authority()).await?,
+                };
+                self.secure(&url, stream).await
             }
             Scheme::Unix | Scheme::Unixs => match url.address().map_err(invalid)? {
                 Address::Unix(path) => self.secure(&url, UnixStream::connect(path).await?).await,
@@ -86,6 +91,10 @@ impl Dialler {
 
 impl Dial for Dialler {
     fn dial(&self, url: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
-        self.clone().connect(url).boxed()
+        self.clone().connect(url, None).boxed()
+    }
+
+    fn dial_within(&self, url: String, timeout: Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+        self.clone().connect(url, Some(timeout)).boxed()
     }
 }

@@ -34,6 +34,20 @@ pub async fn connect_to_peer(address: &str) -> io::Result<TcpStream> {
     dial(address, Staleness::PEER).await
 }
 
+/// Like [`connect_to_peer`], and notices a dead host or link: its kernel must accept within `timeout`. On Linux, the
+/// connection also breaks if sent bytes stay unacknowledged for twice as long. A busy or paused process causes neither,
+/// unless it leaves its receive buffer full.
+///
+/// # Errors
+/// As [`connect`], or the timeout has passed.
+pub async fn connect_to_peer_within(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = tokio::time::timeout(timeout, connect_to_peer(address)).await;
+    let stream = stream.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "connection timeout"))??;
+    #[cfg(target_os = "linux")]
+    drop(SockRef::from(&stream).set_tcp_user_timeout(Some(timeout.saturating_mul(2))));
+    Ok(stream)
+}
+
 async fn dial(address: &str, staleness: Staleness) -> io::Result<TcpStream> {
     let stream = race(lookup(address, staleness).await?, TcpStream::connect).await?;
     // The connection also works if the system refuses the options.

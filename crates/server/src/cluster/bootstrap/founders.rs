@@ -19,16 +19,16 @@ use crate::config::url::Url;
 use crate::error::{Error, Result};
 use crate::state::Identity;
 
-/// The timeout for each URL of an initial member, which may not be running yet.
+/// The timeout for a connection to each URL of an initial member, which may not be running yet.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before members that did not respond are asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The response of an initial member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum FounderResponse {
-    /// No response; it may not be running yet.
-    Silence,
+    /// No response, with the last error; it may not be running yet.
+    Silence(String),
     /// It already knows this member.
     Known,
     /// It belongs to the same cluster, from which this member was removed.
@@ -73,6 +73,11 @@ pub(super) async fn agree(
         if round.is_power_of_two() {
             tell_of_other_clusters(&missing, &answers, own.cluster_id);
         }
+        let errors = missing.iter().zip(&answers).filter_map(|((name, _), answer)| match answer {
+            FounderResponse::Silence(error) => Some(format!("{name}: {error}")),
+            _ => None,
+        });
+        let error = Vec::from_iter(errors).join("; ");
         let mut answers = answers.iter();
         missing.retain(|_| answers.next() != Some(&FounderResponse::New));
         if missing.len() <= dispensable {
@@ -80,7 +85,11 @@ pub(super) async fn agree(
         }
         if round.is_power_of_two() {
             let names: Vec<&str> = missing.iter().map(|(name, _)| *name).collect();
-            tracing::info!(founders = names.join(","), "waiting for a majority of the initial members");
+            tracing::info!(
+                founders = names.join(","),
+                error,
+                "waiting for a majority of the initial members"
+            );
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -103,6 +112,7 @@ fn tell_of_other_clusters(founders: &[(&str, &[Url])], answers: &[FounderRespons
 
 /// Asks an initial member at its URLs, until one responds.
 async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> FounderResponse {
+    let mut last_error = String::new();
     for url in urls {
         match remote::ask(dial, url, TIMEOUT).await {
             Ok(cluster) => {
@@ -119,10 +129,8 @@ async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> FounderResponse {
                     FounderResponse::Removed
                 };
             }
-            Err(error) => {
-                tracing::debug!(address = url.as_str(), error, "no response from an initial member yet");
-            }
+            Err(error) => last_error = error,
         }
     }
-    FounderResponse::Silence
+    FounderResponse::Silence(last_error)
 }

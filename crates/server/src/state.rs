@@ -53,8 +53,9 @@ pub(crate) struct MemberState {
     /// The leases whose checkpoints are in flight. Lock order: this before the lessor's lock.
     pub(crate) checkpointing: watch::Sender<BTreeSet<LeaseId>>,
     pub(crate) authenticator: Authenticator,
-    /// Held while a request raises the NOSPACE alarm, so that concurrent rejected requests raise it only once.
-    pub(crate) raising_alarm: tokio::sync::Mutex<()>,
+    /// The cost of the largest request that the NOSPACE alarm has refused here, and that an empty store would take. The lock is
+    /// held while a request raises the alarm, so that concurrent rejected requests raise it only once.
+    pub(crate) refused_cost: tokio::sync::Mutex<u64>,
     pub(crate) disk: Disk,
     pub(crate) memory: Memory,
     /// Set when the flusher should not wait for a full write buffer.

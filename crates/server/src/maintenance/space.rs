@@ -100,7 +100,7 @@ impl Space {
                 () = self.member.signals.quota_exceeded.notified(), if self.member.signals.is_ready() => {
                     // There may be space again, for example after replaying old entries.
                     if self.member.quota.exceeded() {
-                        raise_no_space(&self.member).await;
+                        raise_no_space(&self.member, 0).await;
                     }
                 }
             }
@@ -162,7 +162,7 @@ impl Space {
             // An alarm that is raised between these two reads must not end before the peers were asked.
             raisers: member.alarms.over_quota(),
             has_alarm: member.alarms.is_raised(AlarmType::Nospace),
-            is_near_quota: !member.quota.has_ample_room(),
+            is_near_quota: !member.quota.has_ample_room() || !fits_refused_request(&member),
             ..Facts::default()
         };
         let checked = member.host.blocking(move || member.disk.check(&*member.backend.get(), facts)).await;
@@ -232,9 +232,29 @@ impl Space {
     }
 }
 
-/// Raises NOSPACE because of this member's quota, unless it is already raised or this member is a learner.
-pub(crate) async fn raise_no_space(member: &MemberState) {
-    let _raising = member.raising_alarm.lock().await;
+/// Whether the largest request that the current alarm has refused would fit into the quota now.
+fn fits_refused_request(member: &MemberState) -> bool {
+    // Otherwise a request is being refused.
+    member.refused_cost.try_lock().is_ok_and(|mut cost| {
+        forget_ended_alarm(member, &mut cost);
+        member.quota.has_room(*cost)
+    })
+}
+
+fn forget_ended_alarm(member: &MemberState, refused_cost: &mut u64) {
+    if !member.alarms.is_raised(AlarmType::Nospace) {
+        *refused_cost = 0;
+    }
+}
+
+/// Raises NOSPACE because of this member's quota, unless it is already raised or this member is a learner. It stays until
+/// a request of the refused `cost` fits, unless that request exceeds the whole quota.
+pub(crate) async fn raise_no_space(member: &MemberState, cost: u64) {
+    let mut refused_cost = member.refused_cost.lock().await;
+    forget_ended_alarm(member, &mut refused_cost);
+    if member.quota.limit().is_some_and(|limit| cost < limit) {
+        *refused_cost = cost.max(*refused_cost);
+    }
     if member.alarms.is_raised(AlarmType::Nospace) || member.members.is_learner() {
         return;
     }

@@ -151,7 +151,7 @@ pub(super) async fn admit(server: &GrpcServer, cost: u64) -> Result<(), Status> 
     if server.member.quota.has_room(cost) {
         return Ok(());
     }
-    Box::pin(raise_no_space(server)).await;
+    Box::pin(raise_no_space(server, cost)).await;
     Err(status::NO_SPACE)
 }
 
@@ -177,13 +177,16 @@ async fn propose(server: &GrpcServer, cost: u64, command: Command) -> ApplyResul
     let answer = server.member.proposals.propose(command).await;
     if answer.as_ref().is_err_and(|refusal| *refusal == status::NO_SPACE) {
         // This is rare. The box keeps the future of each call small.
-        Box::pin(raise_no_space(server)).await;
+        Box::pin(raise_no_space(server, cost)).await;
     }
     answer
 }
 
 /// Raises the NOSPACE alarm. As in etcd, this happens before the call fails, so a client that gets the error
 /// can see the alarm.
-async fn raise_no_space(server: &GrpcServer) {
-    drop(tokio::time::timeout(server.limits.request_timeout, space::raise_no_space(&server.member)).await);
+async fn raise_no_space(server: &GrpcServer, cost: u64) {
+    drop(
+        tokio::time::timeout(server.limits.request_timeout, space::raise_no_space(&server.member, cost))
+            .await,
+    );
 }

@@ -86,7 +86,7 @@ impl Parts {
             clock,
             checkpointing: watch::Sender::default(),
             authenticator: Authenticator::new(config, clock)?,
-            raising_alarm: tokio::sync::Mutex::new(()),
+            refused_cost: tokio::sync::Mutex::new(0),
             disk: Disk::new(host, config),
             memory: Memory::new(budget),
             wants_flush: false.into(),

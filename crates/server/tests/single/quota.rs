@@ -10,8 +10,6 @@ use etcd_rs_server::{Config, Server};
 use crate::common::{Client, Status, config};
 
 const QUOTA: u64 = 256 * 1024;
-/// Much less than a tenth of the quota. The alarm is disarmed only when a tenth is free, so a rejected put of
-/// this size does not leave enough room for that.
 const VALUE: usize = 8192;
 
 async fn start(dir: &Path, quota: u64, quota_auto_disarm: bool) -> (Server, Client) {
@@ -22,8 +20,12 @@ async fn start(dir: &Path, quota: u64, quota_auto_disarm: bool) -> (Server, Clie
 }
 
 async fn put(client: &Client, key: &str) -> Result<pb::PutResponse, Status> {
+    put_bytes(client, key, VALUE).await
+}
+
+async fn put_bytes(client: &Client, key: &str, bytes: usize) -> Result<pb::PutResponse, Status> {
     let request =
-        pb::PutRequest { key: key.to_owned().into(), value: vec![0; VALUE].into(), ..Default::default() };
+        pb::PutRequest { key: key.to_owned().into(), value: vec![0; bytes].into(), ..Default::default() };
     client.call("/etcdserverpb.KV/Put", &request).await
 }
 
@@ -103,6 +105,27 @@ async fn the_alarm_is_disarmed_automatically_when_space_is_free() {
         disarmed(&client).await;
     }
     put(&client, "k").await.expect("there is free space");
+    server.shutdown().await.unwrap();
+}
+
+/// Regression: the alarm ended after a second if a tenth of the quota was free, although the put was still refused.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_alarm_stays_until_the_refused_put_fits_unless_it_never_can() {
+    const HALF: usize = 128 * 1024;
+    let dir = tempfile::tempdir().unwrap();
+    let (server, client) = start(dir.path(), QUOTA, true).await;
+    let is_refused =
+        async |bytes| put_bytes(&client, "k", bytes).await.is_err_and(|end| end.is(status::NO_SPACE));
+    assert!(!is_refused(HALF).await && is_refused(HALF).await && is_refused(1).await);
+    // The member checks once a second.
+    assert!(tokio::time::timeout(Duration::from_millis(2500), disarmed(&client)).await.is_err());
+    recover(&client).await;
+    disarmed(&client).await;
+    assert!(!is_refused(HALF).await);
+    // The first put is forgotten, although it would not fit now.
+    assert!(is_refused(2 * HALF).await);
+    disarmed(&client).await;
+    assert!(!is_refused(1).await);
     server.shutdown().await.unwrap();
 }
 

@@ -92,7 +92,7 @@ pub(crate) struct Facts {
     pub(crate) has_alarm: bool,
     /// The members whose alarms may end without a client.
     pub(crate) raisers: Vec<u64>,
-    /// Whether less than a tenth of the quota is free.
+    /// Whether less than a tenth of the quota is free, or a refused request would still not fit.
     pub(crate) is_near_quota: bool,
 }
 

@@ -109,7 +109,7 @@ impl DiskBackend {
             return generation.check_new().map(|()| None);
         }
         let db = inspect::open_read_only(
-            &options.database(open_files_max()),
+            &options.database(&generation.dir(), open_files_max()),
             &generation.dir(),
             options.tables(false),
         );
@@ -460,7 +460,7 @@ fn refusal(Fault { path, reason, is_damage, .. }: Fault) -> Error {
 }
 
 fn database(dir: &Path, options: Options, paused: bool) -> Result<DB> {
-    let database = options.database(open_files_max());
+    let database = options.database(dir, open_files_max());
     DB::open_cf_descriptors(&database, dir, options.tables(paused)).map_err(|error| opening(error, dir))
 }
 

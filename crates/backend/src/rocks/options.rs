@@ -1,5 +1,7 @@
 //! The RocksDB options of each table, and the reasons for them.
 
+use std::path::Path;
+
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor,
     DBCompressionType, DataBlockIndexType, WriteBufferManager,
@@ -96,9 +98,9 @@ impl Default for Options {
 }
 
 impl Options {
-    pub(super) fn database(&self, open_files: u32) -> rocksdb::Options {
+    pub(super) fn database(&self, dir: &Path, open_files: u32) -> rocksdb::Options {
         // With fallocate, RocksDB takes up to 70 MB of the disk for a file before it knows the file's size.
-        let files = format!("allow_fallocate=false;{}", rocksdb::PACED_WRITES);
+        let files = format!("allow_fallocate=false;{}", rocksdb::paced_writes(dir));
         // The workspace on the disk holds one compaction, so further threads share that one.
         let threads = background_threads(cores(), self.write_buffer_bytes);
         let options = rocksdb::Options::default().get_options_from_string(format!(

@@ -36,7 +36,7 @@ fn adjust(table: Table, options: &mut rocksdb::Options) {
 
 fn database(dir: &Path, options: Options, paused: bool) -> Result<DB> {
     let database =
-        options.database(open_files_max()).get_options_from_string("avoid_flush_during_shutdown=true");
+        options.database(dir, open_files_max()).get_options_from_string("avoid_flush_during_shutdown=true");
     let mut database = database.expect("RocksDB knows this option");
     rocksdb::wait_for_descriptors(&mut database, DESCRIPTOR_TIMEOUT);
     database.set_log_level(LogLevel::Warn);

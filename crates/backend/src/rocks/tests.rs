@@ -404,8 +404,12 @@ fn table_files_beyond_the_limit_are_closed() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::default();
     let generation = Generation::current(dir.path()).unwrap();
-    let db =
-        DB::open_cf_descriptors(&options.database(LIMIT), generation.dir(), options.tables(false)).unwrap();
+    let db = DB::open_cf_descriptors(
+        &options.database(&generation.dir(), LIMIT),
+        generation.dir(),
+        options.tables(false),
+    )
+    .unwrap();
     let backend = DiskBackend::new(db, generation, options);
     // Otherwise a flush merges the small files.
     backend.paused.store(true, Ordering::Relaxed);

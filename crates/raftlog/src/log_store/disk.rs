@@ -123,7 +123,7 @@ fn inspect(dir: &Path) -> Result<Option<(DB, Imitations)>> {
         return if synced == 0 { Ok(None) } else { Err(damaged("its files are missing".to_owned())) };
     }
     let open = |wal_dir: &Path| {
-        let mut options = db_options();
+        let mut options = db_options(&path);
         options.set_wal_dir(wal_dir);
         inspect::open_read_only(&options, &path, families()).map_err(refusal)
     };
@@ -219,7 +219,7 @@ impl RocksDisk {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("syncing the names above", dir))?;
         // RocksDB syncs the name of this file with its own.
         let synced = Synced::open(&path).map_err(failed("opening", dir))?;
-        let db = DB::open_cf_descriptors(&db_options(), &path, families_within(buffered_bytes_max))
+        let db = DB::open_cf_descriptors(&db_options(&path), &path, families_within(buffered_bytes_max))
             .map_err(|error| convert("opening", &path, &error))?;
         // The recovery has moved all changes to table files.
         synced.record(db.latest_sequence_number()).map_err(failed("opening", dir))?;
@@ -410,8 +410,8 @@ fn write_options() -> WriteOptions {
     options
 }
 
-fn db_options() -> Options {
-    let options = Options::default().get_options_from_string(rocksdb::PACED_WRITES);
+fn db_options(path: &Path) -> Options {
+    let options = Options::default().get_options_from_string(rocksdb::paced_writes(path));
     let mut options = options.expect("RocksDB knows these options");
     rocksdb::wait_for_descriptors(&mut options, durable::descriptors::TIMEOUT);
     options.create_if_missing(true);

@@ -52,7 +52,7 @@ fn a_manifest_with_a_flipped_type_is_refused() {
 #[test]
 fn a_database_whose_creation_was_interrupted_is_completed() {
     let dir = tempfile::tempdir().unwrap();
-    drop(DB::open_cf(&Options::default().database(20), dir.path(), ["rev"]).unwrap());
+    drop(DB::open_cf(&Options::default().database(dir.path(), 20), dir.path(), ["rev"]).unwrap());
     assert!(DiskBackend::open_read_only(dir.path(), Options::default()).unwrap().is_none());
     put(&open(dir.path()), b"1", b"one");
 }

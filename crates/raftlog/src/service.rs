@@ -57,6 +57,13 @@ pub struct PeerService {
     inner: Arc<PeerHandler>,
 }
 
+#[cfg(test)]
+impl PeerService {
+    pub(crate) fn contact(&self) -> &Contact {
+        &self.inner.contact
+    }
+}
+
 pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,

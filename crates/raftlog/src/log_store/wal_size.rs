@@ -94,6 +94,21 @@ mod tests {
         }
     }
 
+    /// On a full disk, a further block would be taken from the reserve, or its write would fail.
+    #[test]
+    fn zeros_take_no_block_that_was_not_allocated() {
+        for allocated in (FILL_BYTES..6 * FILL_BYTES).step_by(5 * 4096) {
+            let (dir, size) = (tempfile::tempdir().unwrap(), WalSize::default());
+            let file = File::create(dir.path().join("000012.log")).unwrap();
+            rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, allocated).unwrap();
+            for at in (0..allocated - 1000).step_by(1000) {
+                file.write_all_at(&[1; 1000], at).unwrap();
+                size.written(dir.path(), 1000 - HEADER_BYTES);
+                assert!(file.metadata().unwrap().len() <= allocated, "{at} of {allocated}");
+            }
+        }
+    }
+
     #[test]
     fn large_batches_and_files_without_allocated_blocks_get_no_zeros() {
         for (batches, growing) in [write_batches(FILL_BYTES / 2, ALLOCATED), write_batches(8000, 1)] {

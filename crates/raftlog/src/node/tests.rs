@@ -9,12 +9,14 @@ use crate::types::Vote;
 use crate::{Awaited, Change, Node, ProposeError, Submission};
 
 mod abandoned_change;
+mod busy_hosts;
 mod deposed;
 mod guards;
 mod late_entries;
 pub(crate) mod members;
 mod rolled_back;
 mod slow_disks;
+mod ticks;
 
 /// If two members request votes in the same millisecond, the votes are split and none is elected. This costs
 /// at most one more election timeout. It is rare, because election timeouts are random.

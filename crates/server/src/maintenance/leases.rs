@@ -600,6 +600,26 @@ mod tests {
         node.shutdown().await.unwrap();
     }
 
+    #[tokio::test]
+    async fn the_expiry_of_a_follower_sets_no_timer() {
+        let (dir, (_go_on, told)) = (tempfile::tempdir().unwrap(), std::sync::mpsc::channel());
+        // Without initial members, it waits to be added to a cluster.
+        let node = Node::open(raftlog::Config::new(1, 2, dir.path()), Behind(told)).await.unwrap();
+        let member = testing::parts(1, &Arc::default()).member;
+        let mut expiry = std::pin::pin!(expire(LeaseExpirer::new(member, node.clone(), EXPIRY_INTERVAL)));
+        let mut polls = 0;
+        let counted = std::future::poll_fn(|context| {
+            polls += 1;
+            expiry.as_mut().poll(context)
+        });
+        tokio::time::timeout(6 * EXPIRY_INTERVAL, counted).await.unwrap_err();
+        assert!(
+            polls <= 3,
+            "only the start, the node's first leadership and the timeout wake it, not {polls} events"
+        );
+        node.shutdown().await.unwrap();
+    }
+
     /// While the CORRUPT alarm is raised, no lease is revoked. Renewing an expired lease then did not time
     /// out as long as other entries were applied.
     #[tokio::test(flavor = "multi_thread")]

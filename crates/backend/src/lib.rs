@@ -76,6 +76,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// As [`get`](Self::get).
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>>;
 
+    /// Like [`get`](Self::get), but never waits for the disk. `None` means that only `get` can tell, and is the default.
+    fn get_in_memory(&self, _table: Table, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
+
     /// Announces that these keys are read next, so that the engine can fetch them from the disk in parallel. It changes no
     /// result. The default does nothing.
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}

@@ -201,6 +201,10 @@ impl Backend for MemBackend {
         Ok(state.tables[table.at()].get(key).and_then(|versions| versions.newest.1.clone()))
     }
 
+    fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+        self.get(table, key).ok()?
+    }
+
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
         let state = self.read_state();
         let records = &state.tables[table.at()];

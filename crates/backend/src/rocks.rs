@@ -285,10 +285,16 @@ impl Backend for DiskBackend {
         self.values(table, keys, &options)
     }
 
+    fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        owned(self.db.get_pinned_cf_opt(self.family(table), key, &options)).ok()?
+    }
+
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
         // The read that follows reports an error.
         let read = |key: &[u8]| drop(self.db.get_pinned_cf(self.family(table), key));
-        prefetch::in_parallel(keys, self.options.cache_bytes, read);
+        prefetch::in_parallel(keys, read);
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

@@ -55,6 +55,12 @@ impl Shared {
         self.cached(revisions, live_at, |missing| self.load(missing))
     }
 
+    pub(crate) fn message_in_memory(&self, revision: Revision) -> Option<Bytes> {
+        let key = revision.to_bytes();
+        let stored = || message(&key, self.backend.get_in_memory(Table::Rev, &key)?).ok();
+        self.values.find(revision).or_else(stored)
+    }
+
     pub(crate) fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {
         let missing = revisions.filter(|revision| !self.values.contains(*revision));
         let keys: Vec<_> = missing.map(Revision::to_bytes).collect();

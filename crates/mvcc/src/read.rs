@@ -225,6 +225,13 @@ impl Reader {
         Ok(self.current.load().messages(&[revision], None)?.pop().flatten())
     }
 
+    /// Like [`record`](Self::record), but never waits for the disk. `None` means that only `record` can tell.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record_in_memory(&self, revision: Revision) -> Option<Bytes> {
+        self.current.load().message_in_memory(revision)
+    }
+
     /// Announces that the [records](Self::record) of these changes are read next. The backend may fetch them in parallel.
     #[doc(hidden)]
     pub fn prefetch(&self, revisions: impl Iterator<Item = Revision>) {

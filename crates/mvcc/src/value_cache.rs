@@ -155,6 +155,14 @@ impl ValueCache {
         found
     }
 
+    /// Like [`get`](Self::get), but counts no miss, because the caller may not read the backend.
+    pub(crate) fn find(&self, revision: Revision) -> Option<Bytes> {
+        let mut shard = self.shard(revision);
+        let found = shard.messages.get(&revision).map(CachedMessage::to_bytes)?;
+        shard.hits += 1;
+        Some(found)
+    }
+
     pub(crate) fn contains(&self, revision: Revision) -> bool {
         self.shard(revision).messages.contains_key(&revision)
     }

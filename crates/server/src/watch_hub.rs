@@ -11,15 +11,20 @@
 //! responses always has room, so paused clients stop no other client.
 //! Large events are not copied into the buffer: all outboxes share one copy.
 //!
-//! The inbox is also bounded. If the hub cannot keep up, commits are dropped and the hub reads them from the store, as it
-//! does a large delete. And no further requests are read from a stream while too many of its requests are queued.
+//! The inbox is also bounded. If the hub cannot keep up, commits are dropped and its watchers get them from the store, as
+//! they do a large delete. And no further requests are read from a stream while too many of its requests are queued.
 //!
-//! A compaction deletes its records only when the hub has [published](Watches::published) its revision, so it cancels no
-//! watcher that has kept up. The hub waits for no client, so no client can delay a compaction. No event depends on this
-//! wait: the store reports deleted history as compacted, and the watchers that need it are cancelled.
+//! The hub's thread never waits for the disk. History, and previous values that are not in memory, are [read](reads) on
+//! other threads.
+//!
+//! A compaction deletes its records only when the hub has [delivered](Watches::delivered) its revision, so it cancels no
+//! watcher that has kept up. That waits for no client and no previous value, only for a scan of records that the compaction
+//! scans, too. No event depends on this wait: the store reports deleted history as compacted, and the watchers that need
+//! it are cancelled.
 
 mod inbox;
 mod outbox;
+mod reads;
 mod shared_events;
 mod thread;
 mod unsent;
@@ -36,6 +41,7 @@ use watch::{Hub, Stats};
 use self::inbox::{HubHandle, IDLE_COMMITS, Message, WatchedRanges};
 pub(crate) use self::outbox::Stream;
 use self::outbox::StreamOutbox;
+pub(crate) use self::reads::Reads;
 use self::shared_events::SharedEvents;
 pub(crate) use self::shared_events::SharedLines;
 use self::thread::Thread;
@@ -104,8 +110,8 @@ impl Watches {
         self.hub_handle.send(Message::Stored(revision));
     }
 
-    /// Waits until the hub has published a committed revision, or has stopped.
-    pub(crate) async fn published(&self, revision: i64) {
+    /// Waits until the hub has sent a committed revision to the watchers that have kept up, or has stopped.
+    pub(crate) async fn delivered(&self, revision: i64) {
         let (sender, dropped) = oneshot::channel();
         self.hub_handle.send(Message::Await(revision, sender));
         dropped.await.ok();
@@ -160,15 +166,16 @@ impl Watches {
     pub(crate) async fn run(
         source: HubSource<'_>,
         hub: Hub,
+        mut reads: Reads,
         progress_interval: Duration,
     ) -> watch::Result<()> {
         let mut thread = Thread::new(source, hub, progress_interval);
-        let outcome = thread.serve().await;
-        for open in thread.streams.into_values() {
-            open.outbox.end();
-        }
+        let outcome = thread.serve(&mut reads).await;
+        thread.end();
         let late = source.watches.hub_handle.inbox().stop();
         late.into_iter().for_each(Message::refuse);
+        // A read keeps the backend open.
+        reads.join().await;
         outcome
     }
 }

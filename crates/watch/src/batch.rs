@@ -5,12 +5,21 @@
 //! buffer.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use mvcc::{Change, ChangeKind, Changes, Reader};
+use bytes::Bytes;
+use mvcc::{Change, ChangeKind, Changes, Reader, Revision};
 
 use crate::outbox::Outbox;
+use crate::read_queue::Need;
 use crate::watcher::{Span, Variant};
-use crate::{Result, wire};
+use crate::wire;
+
+/// The backend reads this many previous values at once, on several threads.
+const PARALLEL_VALUES: usize = 64;
+
+/// Previous values by their revisions; `None` if a compaction has deleted the record.
+pub(crate) type PreviousValues = BTreeMap<Revision, Option<Bytes>>;
 
 /// Encoded events, in order.
 #[derive(Debug)]
@@ -69,39 +78,45 @@ impl<'a> Batch<'a> {
         &self.events[event].change.key
     }
 
-    /// Returns the events of a watcher from revision `next` on, in order, and loads the previous values that it wants.
+    /// Returns the events of a watcher from revision `next` on, in order.
     pub(crate) fn select(
-        &mut self,
+        &self,
         by_key: &[usize],
         (span, variant): (&Span, Variant),
         next: i64,
-        reader: &Reader,
-    ) -> Result<Vec<usize>> {
+    ) -> Vec<usize> {
         let mut events = span.within(by_key, |event| self.key(event)).to_vec();
-        events.retain(|event| self.events[*event].revision >= next && variant.passes(self.is_delete(*event)));
+        events.retain(|event| self.revision(*event) >= next && variant.passes(self.is_delete(*event)));
         events.sort_unstable();
-        if variant.wants_prev_kv() {
-            let unloaded =
-                events.iter().map(|event| &self.events[*event]).filter(|event| event.with_prev.is_none());
-            reader.prefetch(unloaded.filter_map(|event| event.change.previous));
-            events.iter().try_for_each(|event| self.load_prev(*event, reader))?;
-        }
-        Ok(events)
+        events
     }
 
-    /// Keeps whole revisions until they have `bytes_max`. Returns the first revision that is removed.
+    /// Keeps the whole revisions that can be sent without the disk, until they have `bytes_max`, and loads their previous
+    /// values. Returns the first revision that is removed, and what it needs.
     pub(crate) fn truncate(
-        &self,
+        &mut self,
         events: &mut Vec<usize>,
         variant: Variant,
         bytes_max: usize,
-    ) -> Option<i64> {
-        let (mut bytes, revision) = (0, |event: usize| self.events[event].revision);
-        let last = events.windows(2).position(|pair| {
-            bytes += self.bytes(pair[0], variant).len();
-            bytes >= bytes_max && revision(pair[0]) != revision(pair[1])
-        })?;
-        events.drain(last + 1..).next().map(revision)
+        previous: (&Reader, &PreviousValues),
+    ) -> Option<(i64, Need)> {
+        let (mut bytes, mut start) = (0, 0);
+        for (at, &event) in events.iter().enumerate() {
+            let revision = self.revision(event);
+            let is_new = revision != self.revision(events[start]);
+            start = if is_new { at } else { start };
+            let need = if is_new && bytes >= bytes_max {
+                Need::HISTORY
+            } else if variant.wants_prev_kv() && !self.load_prev(event, previous) {
+                Need::VALUES
+            } else {
+                bytes += self.bytes(event, variant).len();
+                continue;
+            };
+            events.truncate(start);
+            return Some((revision, need));
+        }
+        None
     }
 
     /// The encoded event. Its previous value must be loaded.
@@ -113,20 +128,28 @@ impl<'a> Batch<'a> {
         self.events[event].is_delete
     }
 
-    /// Encodes the event with its previous value, unless that is already done.
-    ///
-    /// An event has no previous value if it created the key, or if the revision before the event's is
-    /// compacted (even if the record is still on disk).
-    pub(crate) fn load_prev(&mut self, event: usize, reader: &Reader) -> Result<()> {
-        let Event { change, revision, is_delete, plain, with_prev } = &mut self.events[event];
-        if with_prev.is_some() {
-            return Ok(());
+    pub(crate) fn revision(&self, event: usize) -> i64 {
+        self.events[event].revision
+    }
+
+    /// The revision of an event's previous value. An event has none if it created the key, or if the revision before the
+    /// event's is compacted (even if the record is still on disk).
+    fn previous(&self, event: usize, reader: &Reader) -> Option<Revision> {
+        let Event { change, revision, is_delete, .. } = self.events[event];
+        let created = !is_delete && change.create_revision == revision;
+        change.previous.filter(|_| !created && revision > reader.compact_revision())
+    }
+
+    /// Encodes the event with its previous value, unless that is already done. Returns false if the value is neither
+    /// among the given ones nor in memory.
+    pub(crate) fn load_prev(&mut self, event: usize, (reader, values): (&Reader, &PreviousValues)) -> bool {
+        if self.events[event].with_prev.is_some() {
+            return true;
         }
-        let created = !*is_delete && change.create_revision == *revision;
-        let prev = match change.previous {
-            Some(previous) if !created && *revision > reader.compact_revision() => reader.record(previous)?,
-            _ => None,
-        };
+        let find =
+            |previous| values.get(&previous).cloned().or_else(|| reader.record_in_memory(previous).map(Some));
+        let Some(prev) = self.previous(event, reader).map_or(Some(None), find) else { return false };
+        let Event { change, is_delete, plain, with_prev, .. } = &mut self.events[event];
         *with_prev = Some(match prev {
             None => *plain,
             Some(prev) => {
@@ -135,7 +158,39 @@ impl<'a> Batch<'a> {
                 Place { second: true, start, end: self.with_prev.len() }
             }
         });
-        Ok(())
+        true
+    }
+
+    /// Returns the previous values of ascending events, for whole revisions until `cold_max` were on the disk. It waits
+    /// for the disk while the values are wanted, and only for those that no compaction has made needless meanwhile.
+    pub(crate) fn read_previous(
+        &self,
+        events: impl IntoIterator<Item = usize>,
+        cold_max: usize,
+        reader: &Reader,
+        is_wanted: impl Fn() -> bool,
+    ) -> mvcc::Result<PreviousValues> {
+        let (mut values, mut cold) = (PreviousValues::new(), Vec::new());
+        for event in events {
+            if cold.len() >= cold_max
+                && cold.last().is_some_and(|last| self.revision(*last) < self.revision(event))
+            {
+                break;
+            }
+            let Some(previous) = self.previous(event, reader) else { continue };
+            match reader.record_in_memory(previous) {
+                Some(value) => drop(values.insert(previous, Some(value))),
+                None => cold.push(event),
+            }
+        }
+        for events in cold.chunks(PARALLEL_VALUES).take_while(|_| is_wanted()) {
+            let needed = || events.iter().filter_map(|event| self.previous(*event, reader));
+            reader.prefetch(needed());
+            for previous in needed() {
+                values.insert(previous, reader.record(previous)?);
+            }
+        }
+        Ok(values)
     }
 
     /// Returns the bytes of these events for a variant in as few slices as possible. Previous values must be

@@ -1,31 +1,60 @@
-//! Sends history to unsynced watchers: those that started in the past, are slow, or fell behind when a
-//! snapshot was installed.
+//! Sends history to unsynced watchers: those that started in the past, are slow, need a previous value from the disk, or
+//! fell behind when the hub missed commits.
 //!
 //! For an unsynced watcher the hub stores only the next revision that it needs and buffers no events, so the
 //! slowest client needs no memory. While its stream has no room, the watcher waits with the stream and costs
 //! no time.
 //!
-//! History is read in chunks. The sweep visits the watchers by their next revision and reads the chunk that
-//! the first one needs; the same chunk also serves all other watchers whose next revision is in it. Then the
-//! sweep continues after the chunk, so a watcher that lacks little history never waits for one that lacks all
-//! of it:
+//! History is read in chunks. A [`Read`] is for the watchers that need the same revision next, but its chunk also serves
+//! all others whose next revision is in it. A watcher gets its events up to the first previous value that is not in
+//! memory, and then queues for a read of such values. Only watchers that lack values of the same revision share that read.
 //!
-//! ```text
-//! next revisions:     3 3 3 7      5000                 published: 5100, chunks of 1000
-//! sweep, 1st chunk: 3..1002   read once for four watchers, which then need 1003
-//! sweep, 2nd chunk: 5000..5100   one watcher is synced
-//! sweep, 3rd chunk: 1003..2002   starts over
-//! ```
+//! **Safety.** A result may arrive at any time. History never changes, each watcher is in one queue or one read at most, and it
+//! gets only the published revisions from its next one on. The store reports a compaction that has deleted from a read.
+//!
+//! **Progress.** Each read takes its watchers past their next revision, cancels them, or moves them to a queue whose read
+//! does. No read waits for a client or for another read.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mvcc::{Changes, Error as StoreError};
 
-use crate::batch::Batch;
+use crate::Result;
+use crate::batch::{Batch, PreviousValues};
 use crate::hub::Hub;
 use crate::interval_tree::End;
+use crate::read::{Audience, FinishedRead, Found, Limits, Read, Ticket};
+use crate::read_queue::Need;
 use crate::stream::{Stream, StreamId};
 use crate::watcher::{Span, State};
 use crate::wire::Control;
-use crate::{Result, wire};
+
+/// The hub's side of a [`Read`].
+#[derive(Debug)]
+pub(crate) struct RunningRead {
+    pub(crate) watchers: BTreeSet<usize>,
+    /// Dropping it ends the read early.
+    _is_wanted: Arc<()>,
+}
+
+/// History that is being sent.
+struct Chunk<'a> {
+    batch: Batch<'a>,
+    by_key: Vec<usize>,
+    values: &'a PreviousValues,
+    /// The last revision that it covers.
+    last: i64,
+    /// About the size of the largest response.
+    bytes_max: usize,
+}
+
+impl<'a> Chunk<'a> {
+    fn new(history: &'a [Changes], values: &'a PreviousValues, last: i64, bytes_max: usize) -> Self {
+        let batch = Batch::new(history);
+        Self { by_key: batch.by_key(), batch, values, last, bytes_max }
+    }
+}
 
 impl Hub {
     /// Sends history to unsynced watchers, reading at most this many chunks of it. Returns whether more can
@@ -37,136 +66,255 @@ impl Hub {
     pub fn sync(&mut self, chunks: usize) -> Result<bool> {
         self.wake_streams_with_room();
         for _ in 0..chunks {
-            self.cancel_compacted(self.reader.compact_revision());
-            let Some((from, first)) = self.ready.range(self.sweep..).next().or(self.ready.first()).copied()
-            else {
+            if !self.read_once()? {
                 break;
-            };
-            let stream = self.watcher(first).stream;
-            let wanted = Stream::at(&mut self.streams, stream).outbox.history_bytes();
-            self.catch_up(from, wanted)?;
+            }
         }
-        if self.ready.is_empty() {
-            // After a reset, these requests may be waiting for revisions that are never published.
+        self.end_holds();
+        self.answer_stranded_progress();
+        Ok(self.queues.len() > 0)
+    }
+
+    /// Runs one read on this thread. Returns false if no watcher needs one.
+    pub(crate) fn read_once(&mut self) -> Result<bool> {
+        self.serve_without_reads();
+        let Some(read) = self.start_read(usize::MAX) else { return Ok(false) };
+        self.finish_read(read.run()).map(|()| true)
+    }
+
+    /// Like [`sync`](Self::sync), but returns the reads instead of running them. Run each on another thread, pass its
+    /// result to [`finish_read`](Self::finish_read), and then call this again. The hub can be used meanwhile.
+    ///
+    /// At most `running_max` reads of history run at once, and as many of previous values. Each holds about
+    /// [`history_bytes`](crate::Options::history_bytes). One more of each kind may read a
+    /// [large revision](Self::limit_responses).
+    pub fn start_reads(&mut self, running_max: usize) -> Vec<Read> {
+        self.wake_streams_with_room();
+        self.serve_without_reads();
+        self.answer_stranded_progress();
+        std::iter::from_fn(|| self.start_read(running_max.max(1))).collect()
+    }
+
+    /// After a reset, progress requests may be waiting for revisions that are never published.
+    fn answer_stranded_progress(&mut self) {
+        if self.queues.len() == 0 && self.reads.is_empty() {
             self.answer_delayed_progress();
         }
-        Ok(!self.ready.is_empty())
     }
 
-    /// Serves all watchers whose next revision is in the chunk of history that starts at `from`. The chunk has
-    /// at most about the `wanted` bytes.
-    fn catch_up(&mut self, from: i64, wanted: usize) -> Result<()> {
-        let (revisions, bytes) = (self.options.history_revisions, self.options.history_bytes);
-        let mut history = match self.reader.small_changes(from, revisions, bytes.min(wanted), bytes) {
-            Ok(Some(history)) => history,
-            Ok(None) if from > self.revision => Vec::new(),
-            Ok(None) => {
-                self.sweep = (from + 1, usize::MAX);
-                return self.serve_large(from);
+    fn serve_without_reads(&mut self) {
+        loop {
+            self.cancel_compacted();
+            self.serve_recent();
+            if !self.end_holds() {
+                return;
+            }
+        }
+    }
+
+    fn serve_recent(&mut self) {
+        let Some(first) = self.recent.first() else { return };
+        let watchers = self.queues[Need::HISTORY].take(first..=self.revision);
+        let Some((from, _)) = watchers.first() else { return };
+        let (mut recent, values) = (std::mem::take(&mut self.recent), PreviousValues::new());
+        // Unlike in a chunk from the store, the previous values have not been counted.
+        let chunk = Chunk::new(recent.since(*from), &values, self.revision, self.options.history_bytes);
+        self.serve(chunk, watchers);
+        self.recent = recent;
+    }
+
+    fn start_read(&mut self, running_max: usize) -> Option<Read> {
+        let mut needs = Need::ALL;
+        needs.rotate_left((self.next_read % 4) as usize);
+        let (need, (from, first)) = needs.into_iter().find_map(|need| {
+            let queue = &mut self.queues[need];
+            let is_free = queue.running < if need.is_large { 1 } else { running_max };
+            Some((need, is_free.then(|| queue.first())??))
+        })?;
+        let ticket = Ticket { id: self.next_read, need, from, published: self.revision };
+        self.next_read += 1;
+        self.queues[need].running += 1;
+        let watchers = BTreeSet::from_iter(self.queues[need].take(from..=from).into_iter().map(|(_, at)| at));
+        for at in &watchers {
+            self.watcher_mut(*at).state = State::Reading { next: from, read: ticket.id };
+        }
+        let stream = self.watcher(first).stream;
+        let wanted_bytes = Stream::at(&mut self.streams, stream).outbox.history_bytes();
+        let limits = Limits {
+            revisions: self.options.history_revisions,
+            chunk_bytes: self.options.history_bytes.min(wanted_bytes),
+            part_bytes: self.options.history_bytes,
+            fragment_bytes: self.options.fragment_bytes,
+            response_bytes: self.response_bytes_max,
+        };
+        let selective = watchers.iter().filter(|_| need != Need::HISTORY);
+        let audiences =
+            Audience::group(selective.map(|at| (*at, &self.watcher(*at).span, self.watcher(*at).variant)));
+        let is_wanted = Arc::new(());
+        let read = Read {
+            ticket,
+            reader: self.reader.clone(),
+            limits,
+            audiences,
+            is_wanted: Arc::downgrade(&is_wanted),
+        };
+        self.reads.insert(ticket.id, RunningRead { watchers, _is_wanted: is_wanted });
+        Some(read)
+    }
+
+    /// Removes a watcher from its read.
+    pub(crate) fn leave_read(&mut self, at: usize, id: u64) {
+        let watchers = &mut self.reads.get_mut(&id).expect("a read with watchers is running").watchers;
+        watchers.remove(&at);
+        if watchers.is_empty() {
+            self.reads.remove(&id);
+        }
+    }
+
+    /// Sends what a read of [`start_reads`](Self::start_reads) has found. Reads may finish in any order.
+    ///
+    /// # Errors
+    /// The history could not be read.
+    pub fn finish_read(&mut self, read: FinishedRead) -> Result<()> {
+        let Ticket { id, need, from, published } = read.ticket;
+        self.queues[need].running -= 1;
+        let Some(RunningRead { watchers, .. }) = self.reads.remove(&id) else { return Ok(()) };
+        match read.found {
+            Ok(Found::History(mut history, values)) => {
+                // Synced watchers get unpublished revisions from `publish`, so do not send those from here.
+                history.truncate(history.partition_point(|changes| changes.main <= self.revision));
+                let last = history.last().map_or(published, |changes| changes.main).max(from - 1);
+                self.cancel_compacted();
+                let mut watchers = Vec::from_iter(watchers.into_iter().map(|at| (from, at)));
+                watchers.extend(self.queues[Need::HISTORY].take(from..=last));
+                self.serve(Chunk::new(&history, &values, last, usize::MAX), watchers);
+            }
+            Ok(Found::TooLarge) => {
+                watchers
+                    .into_iter()
+                    .for_each(|at| self.make_ready(at, from, Need { is_large: true, ..need }));
+            }
+            Ok(Found::Large(audiences)) => {
+                for (audience, events) in audiences {
+                    let remaining = audience.watchers.into_iter().filter(|at| watchers.contains(at));
+                    remaining.for_each(|at| self.send_large(at, from, &events));
+                }
             }
             Err(StoreError::Compacted) => {
-                self.cancel_compacted(self.reader.compact_revision().max(from + 1));
-                return Ok(());
+                let compacted = self.reader.compact_revision().max(from + 1);
+                watchers.into_iter().for_each(|at| self.cancel_with_room(at, from, compacted));
             }
             Err(error) => return Err(error.into()),
-        };
-        // Synced watchers get unpublished revisions from `publish`, so do not send those from here.
-        history.truncate(history.partition_point(|changes| changes.main <= self.revision));
-        let last = history.last().map_or(self.revision, |changes| changes.main);
-        self.serve(&history, from, last)?;
-        self.sweep = (last + 1, usize::MAX);
+        }
         Ok(())
     }
 
-    fn serve(&mut self, history: &[Changes], from: i64, last: i64) -> Result<()> {
-        let mut batch = Batch::new(history);
-        let by_key = batch.by_key();
-        let mut header = Vec::with_capacity(57);
-        wire::header(&mut header, self.options.identity, self.revision, self.raft_term, self.leader_id);
-
-        let watchers: Vec<_> = self.ready.range((from, 0)..=(last, usize::MAX)).copied().collect();
+    /// Serves watchers, given with their next revisions, that are in no queue.
+    fn serve(&mut self, mut chunk: Chunk<'_>, watchers: Vec<(i64, usize)>) {
         for (next, at) in watchers {
-            self.ready.remove(&(next, at));
-            let stream = self.watcher(at).stream;
-            if !Stream::at(&mut self.streams, stream).outbox.has_room() {
-                self.wait_for_room(at, next);
-                continue;
-            }
-            let unsent = self.send_history(at, next, &mut batch, &by_key, &header)?;
-            self.continue_after(at, unsent.map_or(last, |unsent| unsent - 1));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn continue_after(&mut self, at: usize, last: i64) {
-        if last >= self.revision {
-            self.join_group(at, last + 1);
-        } else {
-            self.make_ready(at, last + 1);
-        }
-    }
-
-    /// Sends one watcher its events from a chunk of history in one response, or nothing if it has none. Returns the
-    /// first revision that did not fit.
-    fn send_history(
-        &mut self,
-        at: usize,
-        next: i64,
-        batch: &mut Batch<'_>,
-        by_key: &[usize],
-        header: &[u8],
-    ) -> Result<Option<i64>> {
-        let watcher = self.watcher(at);
-        let (variant, fragment, stream, id) =
-            (watcher.variant, watcher.fragment, watcher.stream, watcher.id_field);
-        let mut events = batch.select(by_key, (&watcher.span, variant), next, &self.reader)?;
-        if events.is_empty() {
-            return Ok(None);
-        }
-        let open = Stream::at(&mut self.streams, stream);
-        // The chunk may have been read for a stream with more room.
-        let unsent = batch.truncate(&mut events, variant, open.outbox.history_bytes().saturating_mul(2));
-        let prefix = [header, id.as_slice()];
-        let mut response = prefix.to_vec();
-        batch.pieces(events.iter().copied(), variant, &mut response);
-        let limit = self.options.fragment_bytes;
-        if fragment && events.len() > 1 && response.iter().map(|piece| piece.len()).sum::<usize>() >= limit {
-            batch.push_fragments(&*open.outbox, prefix, (&events, variant), limit);
-        } else {
-            open.outbox.push(&response);
-        }
-        open.touch(stream, &mut self.touched);
-        self.delivered += events.len() as u64;
-        self.watcher_mut(at).active = true;
-        Ok(unsent)
-    }
-
-    /// Cancels ready watchers that need a revision older than `compacted`.
-    pub(crate) fn cancel_compacted(&mut self, compacted: i64) {
-        while let Some((next, at)) = self.ready.first().copied()
-            && next < compacted
-        {
-            self.ready.remove(&(next, at));
-            let stream = self.watcher(at).stream;
-            if Stream::at(&mut self.streams, stream).outbox.has_room() {
-                self.cancel_as_compacted(at, compacted);
+            let (stream, has_kept_up) = (self.watcher(at).stream, self.watcher(at).has_kept_up);
+            // Like a synced watcher, one that has kept up needs room only for an event.
+            if has_kept_up || Stream::at(&mut self.streams, stream).outbox.has_room() {
+                self.send_history(at, next, &mut chunk);
             } else {
                 self.wait_for_room(at, next);
             }
         }
     }
 
+    /// Sends one watcher its events from a chunk of history in one response, as far as possible, and sets its next state.
+    fn send_history(&mut self, at: usize, next: i64, chunk: &mut Chunk<'_>) {
+        let (watcher, batch) = (self.watcher(at), &mut chunk.batch);
+        let (variant, stream) = (watcher.variant, watcher.stream);
+        let open = self.stream(StreamId(stream)).expect("a watcher's stream is open");
+        let mut events = batch.select(&chunk.by_key, (&watcher.span, variant), next);
+        let unheld = events.partition_point(|event| !open.holds(batch.revision(*event)));
+        let held = events.drain(unheld..).next().map(|event| batch.revision(event));
+        // The chunk may have been read for a stream with more room.
+        let bytes_max = chunk.bytes_max.min(open.outbox.history_bytes().saturating_mul(2));
+        let unsent = batch.truncate(&mut events, variant, bytes_max, (&self.reader, chunk.values));
+        if let Some(last) = events.last() {
+            let header = self.history_header(at, batch.revision(*last));
+            let prefix = [&header[..], watcher.id_field.as_slice()];
+            let mut response = prefix.to_vec();
+            batch.pieces(events.iter().copied(), variant, &mut response);
+            let limit = self.options.fragment_bytes;
+            let is_split = watcher.fragment
+                && events.len() > 1
+                && response.iter().map(|piece| piece.len()).sum::<usize>() >= limit;
+            if is_split && open.outbox.has_room() {
+                batch.push_fragments(&*open.outbox, prefix, (&events, variant), limit);
+            } else if is_split || !open.outbox.offer(&response) {
+                return self.wait_for_room(at, next);
+            }
+            self.count_sent(at, events.len());
+        }
+        match (unsent, held) {
+            (Some((unsent, need)), _) => self.make_ready(at, unsent, need),
+            (None, Some(held)) => self.hold_back(at, held),
+            (None, None) => self.continue_after(at, chunk.last),
+        }
+    }
+
+    /// The header for events up to `last`. A watcher that has kept up gets the header of a synced one.
+    pub(crate) fn history_header(&self, at: usize, last: i64) -> Vec<u8> {
+        self.header(if self.watcher(at).has_kept_up { last } else { self.revision })
+    }
+
+    pub(crate) fn count_sent(&mut self, at: usize, events: usize) {
+        let stream = self.watcher(at).stream;
+        Stream::at(&mut self.streams, stream).touch(stream, &mut self.touched);
+        self.delivered += events as u64;
+        self.watcher_mut(at).active = true;
+    }
+
+    pub(crate) fn continue_after(&mut self, at: usize, last: i64) {
+        if last >= self.revision {
+            self.join_group(at, last + 1);
+        } else {
+            self.make_ready(at, last + 1, Need::HISTORY);
+        }
+    }
+
+    /// Cancels the ready watchers that need a compacted revision. Those that have kept up get it while it is stored, and
+    /// leave the queues for previous values, because its events have none.
+    fn cancel_compacted(&mut self) {
+        let compacted = self.reader.compact_revision();
+        for need in Need::ALL {
+            for (next, at) in self.queues[need].within(0..=compacted) {
+                if next < compacted && !self.watcher(at).has_kept_up {
+                    self.queues[need].remove(next, at);
+                    self.cancel_with_room(at, next, compacted);
+                } else if need.is_cold {
+                    self.queues[need].remove(next, at);
+                    self.make_ready(at, next, Need { is_cold: false, ..need });
+                }
+            }
+        }
+    }
+
+    fn cancel_with_room(&mut self, at: usize, next: i64, compacted: i64) {
+        let stream = self.watcher(at).stream;
+        if Stream::at(&mut self.streams, stream).outbox.has_room() {
+            self.cancel_as_compacted(at, compacted);
+        } else {
+            self.wait_for_room(at, next);
+        }
+    }
+
     pub(crate) fn cancel_as_compacted(&mut self, at: usize, compact_revision: i64) {
-        let (stream, id) = (self.watcher(at).stream, self.watcher(at).id);
-        self.watcher_mut(at).state = State::Compacted;
+        let watcher = self.watcher_mut(at);
+        (watcher.state, watcher.has_kept_up) = (State::Compacted, false);
+        let (stream, id) = (watcher.stream, watcher.id);
         let canceled = Control { canceled: true, compact_revision, ..Control::default() };
         self.push_control(StreamId(stream), id, 0, canceled);
     }
 
     /// Suspends a watcher until its stream has room.
     pub(crate) fn wait_for_room(&mut self, at: usize, next: i64) {
-        self.watcher_mut(at).state = State::Waiting { next };
-        let stream = self.watcher(at).stream;
+        let watcher = self.watcher_mut(at);
+        (watcher.state, watcher.has_kept_up) = (State::Waiting { next }, false);
+        let stream = watcher.stream;
         Stream::at(&mut self.streams, stream).waiting.insert((next, at));
         self.waiting_streams.insert(stream);
     }
@@ -187,15 +335,8 @@ impl Hub {
         for stream in awake {
             self.waiting_streams.remove(&stream);
             for (next, at) in std::mem::take(&mut Stream::at(&mut self.streams, stream).waiting) {
-                self.make_ready(at, next);
+                self.make_ready(at, next, Need::HISTORY);
             }
-        }
-    }
-
-    /// After a reset, makes those watchers synced that need no revision published so far.
-    pub(crate) fn join_future_watchers(&mut self) {
-        for (next, at) in self.ready.split_off(&(self.revision + 1, 0)) {
-            self.join_group(at, next);
         }
     }
 }

@@ -125,11 +125,6 @@ impl Groups {
         self.groups.iter().flatten().flat_map(|group| &group.streams).flat_map(|(_, members)| members)
     }
 
-    /// The watchers of all [members](Self::members).
-    pub(crate) fn watchers(&self) -> Vec<usize> {
-        self.members().map(|member| member.watcher).collect()
-    }
-
     fn find(&self, span: &Span) -> Option<usize> {
         match span {
             Span::Key(key) => self.exact.get(key).copied(),

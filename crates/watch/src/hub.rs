@@ -1,14 +1,17 @@
 //! The hub: its streams, their watchers, and their requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
 use mvcc::Reader;
 
+use crate::catch_up::RunningRead;
 use crate::group::{Groups, Member};
 use crate::outbox::Outbox;
+use crate::read_queue::{Need, ReadQueues};
+use crate::recent::Recent;
 use crate::stream::{Stream, StreamId};
 use crate::watcher::{Span, State, Variant, Watcher};
 use crate::wire::{self, Control, Identity, WatchIdField};
@@ -67,6 +70,9 @@ pub struct Stats {
 /// [`Outbox`]. Call [`sync`](Self::sync) whenever a watcher may need history: after a creation, and when an
 /// outbox has room again. Call [`flush`](Self::flush) after any number of calls, so that each stream is woken
 /// once for all its responses.
+///
+/// `publish` and `sync` may wait for the disk, and all streams with them. To avoid that, use
+/// [`publish_from_memory`](Self::publish_from_memory), and run the [reads](Self::start_reads) on other threads.
 #[derive(Debug)]
 pub struct Hub {
     pub(crate) reader: Reader,
@@ -81,14 +87,18 @@ pub struct Hub {
     free_watchers: Vec<usize>,
     /// Watchers in state `Synced`.
     pub(crate) groups: Groups,
-    /// Watchers in state `Ready`, ordered by their next revision.
-    pub(crate) ready: BTreeSet<(i64, usize)>,
-    /// Where the sweep over the ready watchers continues.
-    pub(crate) sweep: (i64, usize),
+    /// Watchers in state `Ready`.
+    pub(crate) queues: ReadQueues,
+    /// The reads with watchers in state `Reading`, by their ids.
+    pub(crate) reads: BTreeMap<u64, RunningRead>,
+    pub(crate) next_read: u64,
+    pub(crate) recent: Recent,
     /// Streams with watchers in state `Waiting`.
     pub(crate) waiting_streams: BTreeSet<usize>,
     /// Streams with progress requests that wait until a revision is published.
     pub(crate) delayed_progress: BTreeSet<usize>,
+    /// Streams with a [hold](crate::progress::Hold).
+    pub(crate) held_streams: BTreeSet<usize>,
     /// Streams to flush.
     pub(crate) touched: Vec<usize>,
     /// A buffer that `publish` reuses: pairs of a group and a matching event.
@@ -114,10 +124,13 @@ impl Hub {
             watchers: Vec::new(),
             free_watchers: Vec::new(),
             groups: Groups::default(),
-            ready: BTreeSet::new(),
-            sweep: (0, 0),
+            queues: ReadQueues::default(),
+            reads: BTreeMap::new(),
+            next_read: 0,
+            recent: Recent::default(),
             waiting_streams: BTreeSet::new(),
             delayed_progress: BTreeSet::new(),
+            held_streams: BTreeSet::new(),
             touched: Vec::new(),
             matches: Vec::new(),
             delivered: 0,
@@ -131,16 +144,36 @@ impl Hub {
     pub fn reset(&mut self, reader: Reader) {
         self.advance_unsynced(reader.revision());
         self.reader = reader;
+        for watcher in self.watchers.iter_mut().flatten() {
+            watcher.has_kept_up = matches!(watcher.state, State::Synced { .. });
+        }
     }
 
     /// Counts the revisions up to `last` as published. The watchers that need them become ready.
     pub(crate) fn advance_unsynced(&mut self, last: i64) {
-        for watcher in self.groups.watchers() {
-            let member = self.leave_group(watcher);
-            self.make_ready(watcher, member.from.max(self.revision + 1));
+        if last <= self.revision {
+            return;
         }
-        self.revision = self.revision.max(last);
-        self.join_future_watchers();
+        let behind = self.groups.members().filter(|member| member.from <= last);
+        for watcher in Vec::from_iter(behind.map(|member| member.watcher)) {
+            let member = self.leave_group(watcher);
+            self.make_ready(watcher, member.from.max(self.revision + 1), Need::HISTORY);
+        }
+        self.revision = last;
+        self.recent.clear();
+    }
+
+    /// Whether all watchers that have kept up have been sent this revision. A [`Compaction`](mvcc::Compaction) that runs
+    /// only then cancels none of them.
+    ///
+    /// This waits for no client, because a watcher without room has not kept up. It waits for no previous values either,
+    /// because the events of compacted revisions have none.
+    #[must_use]
+    pub fn has_delivered(&self, revision: i64) -> bool {
+        let lacks = |watcher: &Watcher| {
+            watcher.has_kept_up && watcher.state.next().is_some_and(|next| next <= revision)
+        };
+        self.revision >= revision && !self.watchers.iter().flatten().any(lacks)
     }
 
     /// Opens a stream.
@@ -155,6 +188,7 @@ impl Hub {
             self.remove_watcher(watcher);
         }
         self.delayed_progress.remove(&stream.0);
+        self.held_streams.remove(&stream.0);
         self.touched.retain(|touched| *touched != stream.0);
         self.streams[stream.0] = None;
         self.free_streams.push(stream.0);
@@ -197,8 +231,10 @@ impl Hub {
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             active: false,
-            state: State::Ready { next },
+            has_kept_up: false,
+            state: State::Ready { next, need: Need::HISTORY },
         };
+        self.postpone_hold(stream.0, current);
         let at = place(&mut self.watchers, &mut self.free_watchers, watcher);
         Stream::at(&mut self.streams, stream.0).watchers.insert(id, at);
         let created = Control { created: true, ..Control::default() };
@@ -207,7 +243,7 @@ impl Hub {
         if next > self.revision && (next > current || next >= self.reader.compact_revision()) {
             self.join_group(at, next);
         } else {
-            self.make_ready(at, next);
+            self.make_ready(at, next, Need::HISTORY);
         }
     }
 
@@ -247,10 +283,13 @@ impl Hub {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let slow = self.streams.iter().flatten().map(|stream| stream.waiting.len()).sum();
+        let held: usize =
+            self.streams.iter().flatten().flat_map(|stream| &stream.hold).map(|hold| hold.held.len()).sum();
+        let reading: usize = self.reads.values().map(|read| read.watchers.len()).sum();
         Stats {
             streams: self.streams.len() - self.free_streams.len(),
             watchers: self.watchers.len() - self.free_watchers.len(),
-            unsynced: self.ready.len() + slow,
+            unsynced: self.queues.len() + reading + held + slow,
             slow,
             events_total: self.delivered,
             oversized_total: self.oversized,
@@ -282,6 +321,13 @@ impl Hub {
         self.watchers[at].as_mut().expect("removed watchers are not referenced")
     }
 
+    /// The encoded header of a response.
+    pub(crate) fn header(&self, revision: i64) -> Vec<u8> {
+        let mut header = Vec::with_capacity(wire::HEADER_BYTES_MAX);
+        wire::header(&mut header, self.options.identity, revision, self.raft_term, self.leader_id);
+        header
+    }
+
     pub(crate) fn push_control(
         &mut self,
         stream: StreamId,
@@ -289,8 +335,7 @@ impl Hub {
         revision: i64,
         about: Control<'_>,
     ) {
-        let mut response = Vec::with_capacity(64);
-        wire::header(&mut response, self.options.identity, revision, self.raft_term, self.leader_id);
+        let mut response = self.header(revision);
         response.extend_from_slice(WatchIdField::new(watch_id).as_slice());
         wire::control(&mut response, about);
         let open = Stream::at(&mut self.streams, stream.0);
@@ -324,7 +369,7 @@ impl Hub {
             active: watcher.active,
         };
         let (group, at) = self.groups.join(&watcher.span, watcher.stream, member);
-        watcher.state = State::Synced { group, at };
+        (watcher.state, watcher.has_kept_up) = (State::Synced { group, at }, true);
     }
 
     /// Removes a watcher from its group; the caller sets its new state.
@@ -342,9 +387,9 @@ impl Hub {
     }
 
     /// Makes a watcher ready to be sent history.
-    pub(crate) fn make_ready(&mut self, watcher: usize, next: i64) {
-        self.watcher_mut(watcher).state = State::Ready { next };
-        self.ready.insert((next, watcher));
+    pub(crate) fn make_ready(&mut self, watcher: usize, next: i64, need: Need) {
+        self.watcher_mut(watcher).state = State::Ready { next, need };
+        self.queues[need].insert(next, watcher);
     }
 
     /// Removes a watcher, whatever its state.
@@ -353,9 +398,9 @@ impl Hub {
             State::Synced { .. } => {
                 self.leave_group(at);
             }
-            State::Ready { next } => {
-                self.ready.remove(&(next, at));
-            }
+            State::Ready { next, need } => self.queues[need].remove(next, at),
+            State::Reading { read, .. } => self.leave_read(at, read),
+            State::Held { .. } => drop(self.hold_of(at).held.remove(&at)),
             State::Waiting { next } => self.stop_waiting(at, next),
             State::Compacted => {}
         }

@@ -1,29 +1,99 @@
 //! Sends a revision with too many changes to hold them all, such as the delete of a large prefix.
 //!
-//! The hub reads the revision once, in parts, and keeps only the encoded events that some watcher wants. A watcher gets
+//! A read takes the revision in parts, and keeps only the encoded events that some watcher wants. A watcher gets
 //! them in one response, as always. If they exceed the [limit](Hub::limit_responses), the watcher is cancelled as after
 //! a compaction, so that its client reads the keys again. Either way no watcher misses an event without knowing it.
 
-use std::collections::BTreeMap;
+use mvcc::Revision;
 
-use mvcc::{Error as StoreError, Revision};
-
-use crate::batch::Batch;
+use crate::batch::{Batch, PreviousValues};
 use crate::hub::Hub;
-use crate::stream::Stream;
-use crate::watcher::{Span, Variant};
-use crate::{Result, wire};
+use crate::read::{Found, Read};
+use crate::read_queue::Need;
+use crate::stream::StreamId;
+use crate::wire;
 
-/// The watchers that get the same events.
-struct Audience {
-    span: Span,
-    variant: Variant,
-    watchers: Vec<usize>,
+/// The events of one audience.
+#[derive(Debug, Default)]
+pub(crate) struct LargeEvents {
     /// The encoded events. Each piece fits into a fragment.
     pieces: Vec<Vec<u8>>,
     bytes: usize,
-    events: u64,
-    is_over_limit: bool,
+    count: usize,
+    lack: Option<Lack>,
+}
+
+/// Why the events of an audience are not collected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lack {
+    Memory,
+    /// A previous value is on the disk, for which the other audiences must not wait.
+    Values,
+}
+
+/// Reads the revision, and encodes the events of each audience.
+pub(crate) fn read(read: Read) -> mvcc::Result<Found> {
+    let mut all = Vec::from_iter(read.audiences.iter().map(|_| LargeEvents::default()));
+    let mut next = Some(Revision::new(read.ticket.from, 0));
+    while let Some(from) = next.filter(|_| read.is_wanted() && all.iter().any(|events| events.lack.is_none()))
+    {
+        let part;
+        (part, next) = read.reader.part_of_request(from, read.limits.part_bytes)?;
+        collect(&read, &mut Batch::new(&[part]), &mut all)?;
+    }
+    Ok(Found::Large(read.audiences.into_iter().zip(all).collect()))
+}
+
+/// Adds the events of one part. Beyond the limit, the audience with the most bytes loses its events.
+fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc::Result<()> {
+    let (by_key, mut values) = (batch.by_key(), PreviousValues::new());
+    if read.ticket.need.is_cold {
+        let audiences = read.audiences.iter().zip(&*all).filter(|(_, events)| events.lack.is_none());
+        values = read.previous_values(batch, &by_key, audiences.map(|(audience, _)| audience), usize::MAX)?;
+    }
+    let piece_bytes = read.limits.fragment_bytes.saturating_sub(wire::FRAGMENT_HEAD_BYTES_MAX);
+    let mut bytes: usize = all.iter().map(|events| events.bytes).sum();
+    for (at, audience) in read.audiences.iter().enumerate() {
+        if all[at].lack.is_some() {
+            continue;
+        }
+        for event in batch.select(&by_key, (&audience.span, audience.variant), 0) {
+            if audience.variant.wants_prev_kv() && !batch.load_prev(event, (&read.reader, &values)) {
+                bytes -= all[at].give_up(Lack::Values);
+                break;
+            }
+            let event = batch.bytes(event, audience.variant);
+            bytes += event.len();
+            all[at].push(event, piece_bytes);
+        }
+        while bytes > read.limits.response_bytes
+            && let Some(largest) = all.iter_mut().max_by_key(|events| events.bytes)
+        {
+            bytes -= largest.give_up(Lack::Memory);
+        }
+    }
+    Ok(())
+}
+
+impl LargeEvents {
+    fn push(&mut self, event: &[u8], piece_bytes: usize) {
+        match self.pieces.last_mut() {
+            Some(piece) if piece.len() + event.len() < piece_bytes => piece.extend_from_slice(event),
+            full => {
+                if let Some(piece) = full {
+                    piece.shrink_to_fit();
+                }
+                self.pieces.push(event.to_vec());
+            }
+        }
+        self.bytes += event.len();
+        self.count += 1;
+    }
+
+    /// Drops the events, and returns their size.
+    fn give_up(&mut self, lack: Lack) -> usize {
+        std::mem::replace(self, Self { lack: Some(lack), ..Self::default() }).bytes
+    }
 }
 
 impl Hub {
@@ -38,119 +108,32 @@ impl Hub {
         self.oversized
     }
 
-    /// Publishes the next revision. The synced watchers are ready only during this call, unless their stream is full.
-    pub(crate) fn publish_large(&mut self, revision: i64) -> Result<()> {
-        self.cancel_compacted(self.reader.compact_revision());
-        self.advance_unsynced(revision);
-        self.serve_large(revision)
-    }
-
-    /// Serves the ready watchers whose next revision is this one.
-    pub(crate) fn serve_large(&mut self, revision: i64) -> Result<()> {
-        let mut header = Vec::new();
-        wire::header(&mut header, self.options.identity, self.revision, self.raft_term, self.leader_id);
-        let mut audiences = self.audiences(revision);
-        let piece_bytes =
-            self.options.fragment_bytes.saturating_sub(header.len() + wire::FRAGMENT_HEAD_BYTES_MAX);
-        let mut next = Some(Revision::new(revision, 0));
-        while let Some(from) = next.filter(|_| audiences.iter().any(|audience| !audience.is_over_limit)) {
-            let part;
-            (part, next) = match self.reader.part_of_request(from, self.options.history_bytes) {
-                // The next turn cancels the watchers.
-                Err(StoreError::Compacted) => return Ok(()),
-                read => read?,
-            };
-            self.collect(&mut Batch::new(&[part]), &mut audiences, piece_bytes)?;
-        }
-        for audience in audiences {
-            audience.watchers.iter().for_each(|at| self.send_large(*at, revision, &audience, &header));
-        }
-        Ok(())
-    }
-
-    fn audiences(&self, revision: i64) -> Vec<Audience> {
-        let mut audiences = BTreeMap::new();
-        for (_, at) in self.ready.range((revision, 0)..=(revision, usize::MAX)) {
-            let (span, variant) = (self.watcher(*at).span.clone(), self.watcher(*at).variant);
-            let audience = audiences.entry((span.range(), variant.index())).or_insert(Audience {
-                span,
-                variant,
-                watchers: Vec::new(),
-                pieces: Vec::new(),
-                bytes: 0,
-                events: 0,
-                is_over_limit: false,
-            });
-            audience.watchers.push(*at);
-        }
-        audiences.into_values().collect()
-    }
-
-    /// Adds the events of one part. Beyond the limit, the audience with the most bytes loses its events.
-    fn collect(&self, batch: &mut Batch<'_>, audiences: &mut [Audience], piece_bytes: usize) -> Result<()> {
-        let by_key = batch.by_key();
-        let mut bytes: usize = audiences.iter().map(|audience| audience.bytes).sum();
-        for at in 0..audiences.len() {
-            let audience = &mut audiences[at];
-            if audience.is_over_limit {
-                continue;
-            }
-            for event in batch.select(&by_key, (&audience.span, audience.variant), 0, &self.reader)? {
-                let event = batch.bytes(event, audience.variant);
-                bytes += event.len();
-                audience.push(event, piece_bytes);
-            }
-            while bytes > self.response_bytes_max
-                && let Some(largest) = audiences.iter_mut().max_by_key(|audience| audience.bytes)
-            {
-                bytes -= largest.bytes;
-                (largest.pieces, largest.bytes, largest.is_over_limit) = (Vec::new(), 0, true);
-            }
-        }
-        Ok(())
-    }
-
-    fn send_large(&mut self, at: usize, revision: i64, audience: &Audience, header: &[u8]) {
-        self.ready.remove(&(revision, at));
+    /// Sends a watcher its events of a large revision, and sets its next state.
+    pub(crate) fn send_large(&mut self, at: usize, revision: i64, events: &LargeEvents) {
         let watcher = self.watcher(at);
-        let (stream, id, takes_fragments) = (watcher.stream, watcher.id_field, watcher.fragment);
-        let open = Stream::at(&mut self.streams, stream);
-        // A watcher without events needs no room, and must not cause a second scan.
-        if audience.events > 0 {
-            if !open.outbox.has_room() {
-                return self.wait_for_room(at, revision);
-            }
-            if audience.is_over_limit {
+        let open = self.stream(StreamId(watcher.stream)).expect("a watcher's stream is open");
+        match events.lack {
+            // A watcher without events needs no room, and must not cause a second scan.
+            None if events.count == 0 => self.continue_after(at, revision),
+            _ if open.holds(revision) => self.hold_back(at, revision),
+            _ if !open.outbox.has_room() => self.wait_for_room(at, revision),
+            Some(Lack::Values) => self.make_ready(at, revision, Need { is_large: true, is_cold: true }),
+            Some(Lack::Memory) => {
                 self.oversized += 1;
-                return self.cancel_as_compacted(at, revision + 1);
+                self.cancel_as_compacted(at, revision + 1);
             }
-            let mut responses = audience.pieces.chunks(if takes_fragments { 1 } else { usize::MAX });
-            while let Some(pieces) = responses.next() {
-                let mut response =
-                    vec![header, id.as_slice(), if responses.len() == 0 { &[] } else { wire::FRAGMENT }];
-                response.extend(pieces.iter().map(Vec::as_slice));
-                open.outbox.push(&response);
-            }
-            open.touch(stream, &mut self.touched);
-            self.delivered += audience.events;
-            self.watcher_mut(at).active = true;
-        }
-        self.continue_after(at, revision);
-    }
-}
-
-impl Audience {
-    fn push(&mut self, event: &[u8], piece_bytes: usize) {
-        match self.pieces.last_mut() {
-            Some(piece) if piece.len() + event.len() < piece_bytes => piece.extend_from_slice(event),
-            full => {
-                if let Some(piece) = full {
-                    piece.shrink_to_fit();
+            None => {
+                let header = self.history_header(at, revision);
+                let mut responses = events.pieces.chunks(if watcher.fragment { 1 } else { usize::MAX });
+                while let Some(pieces) = responses.next() {
+                    let fragment = if responses.len() == 0 { &[] } else { wire::FRAGMENT };
+                    let mut response = vec![&header[..], watcher.id_field.as_slice(), fragment];
+                    response.extend(pieces.iter().map(Vec::as_slice));
+                    open.outbox.push(&response);
                 }
-                self.pieces.push(event.to_vec());
+                self.count_sent(at, events.count);
+                self.continue_after(at, revision);
             }
         }
-        self.bytes += event.len();
-        self.events += 1;
     }
 }

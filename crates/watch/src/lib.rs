@@ -18,12 +18,13 @@
 //!   group; a hash map finds groups by key, an interval tree by range. The events of a revision are encoded
 //!   once, and a second time with previous values if a watcher requests them. A delivery passes three slices
 //!   to the stream's [`Outbox`]: the shared header, the watch id, and the shared events.
-//! - *Unsynced* watchers start in the past, have a slow client, or fell behind when a snapshot was installed.
-//!   The hub stores only the next revision that each needs. [`sync`](Hub::sync) reads
-//!   [`mvcc::Reader::changes`] and sends them history when their outbox has room, serving many watchers with
-//!   each chunk that it reads, until they are synced. So a slow client needs no memory and does not delay
-//!   others. If the revision that a watcher needs is compacted first, the watcher is cancelled with the
-//!   compacted revision.
+//! - *Unsynced* watchers start in the past, have a slow client, need a previous value from the disk, or fell behind
+//!   when the hub missed commits. The hub stores only the next revision that each needs. A [`Read`] fetches a chunk of
+//!   [history](mvcc::Reader::changes) for many of them, and they get it when their outbox has room, until they are
+//!   synced. So a slow client needs no memory and does not delay others. If the revision that a watcher needs is
+//!   compacted first, the watcher is cancelled with the compacted revision.
+//! - [`sync`](Hub::sync) runs those reads on the hub's thread. With [`start_reads`](Hub::start_reads) they run on other
+//!   threads, and a stream waits only for its own reads.
 //!
 //! # What the hub does not do
 //!
@@ -71,6 +72,9 @@ mod large_revision;
 mod outbox;
 mod progress;
 mod publish;
+mod read;
+mod read_queue;
+mod recent;
 mod stream;
 mod watcher;
 mod wire;
@@ -85,5 +89,6 @@ pub use mvcc;
 pub use outbox::Outbox;
 /// Decodes the responses that an [`Outbox`] receives.
 pub use prost::Message;
+pub use read::{FinishedRead, Read};
 pub use stream::StreamId;
 pub use wire::Identity;

@@ -1,17 +1,33 @@
 //! Delivers commits to synced watchers.
 
-use mvcc::{Change, ChangeKind, Changes, Commit, Error as StoreError, Reader};
+use mvcc::{Changes, Commit, Reader};
 
-use crate::batch::{Batch, Body};
+use crate::Result;
+use crate::batch::{Batch, Body, PreviousValues};
 use crate::group::{Group, Member};
 use crate::hub::Hub;
 use crate::outbox::Outbox;
+use crate::read_queue::Need;
 use crate::stream::Stream;
 use crate::watcher::Variant;
-use crate::{Result, wire};
 
 /// The maximum size of the keys and values of revisions that are joined into one response.
 const JOINED_BYTES_MAX: usize = 4096;
+
+/// Where a delivery finds previous values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Memory,
+    Disk,
+}
+
+/// Why a synced watcher does not get its events now.
+#[derive(Clone, Copy)]
+enum Obstacle {
+    NoRoom,
+    ColdValue,
+    Hold,
+}
 
 impl Hub {
     /// Delivers a commit to all synced watchers of its keys, with one response per watcher and revision.
@@ -24,7 +40,7 @@ impl Hub {
     /// # Panics
     /// The commit skips a revision, so watchers would miss events.
     pub fn publish(&mut self, commit: &Commit) -> Result<()> {
-        self.publish_in_runs(&commit.changes, 0)
+        self.publish_in_runs(&commit.changes, 0, Source::Disk)
     }
 
     /// Like [`publish`](Self::publish) for the changes of consecutive commits, but a response may contain several
@@ -36,65 +52,51 @@ impl Hub {
     /// # Panics
     /// A revision is missing, so watchers would miss events.
     pub fn publish_joined(&mut self, history: &[Changes]) -> Result<()> {
-        self.publish_in_runs(history, JOINED_BYTES_MAX)
+        self.publish_in_runs(history, JOINED_BYTES_MAX, Source::Disk)
     }
 
-    /// Publishes the next chunk of the revisions up to `last` from the store, for a caller that does not have their commits.
-    /// Call it until the [revision](Self::revision) is `last`.
+    /// Like [`publish`](Self::publish), or with `joins` like [`publish_joined`](Self::publish_joined), but never waits for
+    /// the disk. A watcher that needs a previous value from there gets its events after a [read](Self::start_reads).
     ///
-    /// Synced watchers stay synced, even if these revisions are compacted. If the [`Compaction`](mvcc::Compaction) has
-    /// begun to run, this [resets](Self::reset) the hub instead.
+    /// # Panics
+    /// A revision is missing, so watchers would miss events.
+    pub fn publish_from_memory(&mut self, history: &[Changes], joins: bool) {
+        self.publish_in_runs(history, if joins { JOINED_BYTES_MAX } else { 0 }, Source::Memory)
+            .expect("only a read of the disk fails");
+    }
+
+    /// Counts the revisions up to `last` as published, for a caller that does not have their commits. The synced watchers
+    /// get them from [reads](Self::start_reads) of the store, even if they are compacted, until their
+    /// [`Compaction`](mvcc::Compaction) begins to run.
+    pub fn publish_by_reads(&mut self, last: i64) {
+        self.advance_unsynced(last);
+        self.answer_delayed_progress();
+    }
+
+    /// Like [`publish_by_reads`](Self::publish_by_reads) for the next chunk of those revisions, but runs the reads. Call it
+    /// until the [revision](Self::revision) is `last`.
     ///
     /// # Errors
     /// The history could not be read.
     pub fn publish_stored(&mut self, last: i64) -> Result<()> {
-        // No synced watcher gets the revisions before its start, and the others read the history themselves.
-        let unwanted = || self.groups.members().map(|member| member.from - 1);
-        if last > self.revision && unwanted().all(|revision| revision > self.revision) {
-            self.revision = unwanted().fold(last, i64::min);
-        }
-        let (from, revisions, bytes) =
-            (self.revision + 1, self.options.history_revisions, self.options.history_bytes);
-        if from <= last {
-            match self.reader.stored_changes(from, revisions, bytes, bytes) {
-                Ok(Some(history)) => {
-                    let run = &history[..history.partition_point(|changes| changes.main <= last)];
-                    self.revision = run.last().map_or(last, |changes| changes.main);
-                    if !run.is_empty() {
-                        self.prefetch(run);
-                        self.fan_out(run, true)?;
-                    }
-                }
-                Ok(None) => self.publish_large(from)?,
-                Err(StoreError::Compacted) => self.reset(self.reader.clone()),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        self.answer_delayed_progress();
+        let first =
+            self.groups.members().map(|member| member.from).min().unwrap_or(last).max(self.revision + 1);
+        let revisions = i64::try_from(self.options.history_revisions.max(1)).unwrap_or(i64::MAX);
+        self.publish_by_reads(last.min(first.saturating_add(revisions - 1)));
+        while !self.has_delivered(self.revision) && self.read_once()? {}
+        self.end_holds();
         Ok(())
     }
 
-    /// Fetches in parallel the previous values that synced watchers need for these changes. Call it before you publish a
-    /// backlog of commits: otherwise each value that is not in memory waits for the disk in turn. It changes no event.
-    pub fn prefetch<'a>(&self, history: impl IntoIterator<Item = &'a Changes>) {
-        if !self.groups.is_empty() {
-            let changes = history.into_iter().flat_map(|changes| &changes.changes);
-            self.reader.prefetch(
-                changes.filter_map(|change| change.previous.filter(|_| self.needs_previous(change))),
-            );
-        }
-    }
-
-    fn needs_previous(&self, change: &Change) -> bool {
-        let needs =
-            |variant: Variant| variant.wants_prev_kv() && variant.passes(change.kind == ChangeKind::Delete);
-        let mut is_needed = false;
-        self.groups.matching(&change.key, |group| is_needed |= self.groups.get(group).wanted().any(needs));
-        is_needed
-    }
+    /// Does nothing.
+    #[deprecated(
+        since = "0.1.4",
+        note = "`publish_from_memory` and `start_reads` keep the disk from delaying other streams"
+    )]
+    pub fn prefetch<'a>(&self, _history: impl IntoIterator<Item = &'a Changes>) {}
 
     /// Delivers runs of revisions that have at most `bytes_max` together; a larger revision is a run by itself.
-    fn publish_in_runs(&mut self, history: &[Changes], bytes_max: usize) -> Result<()> {
+    fn publish_in_runs(&mut self, history: &[Changes], bytes_max: usize, source: Source) -> Result<()> {
         let mut rest = &history[history.partition_point(|changes| changes.main <= self.revision)..];
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -107,17 +109,21 @@ impl Hub {
             for changes in run {
                 assert_eq!(changes.main, self.revision + 1, "every revision is published, in order");
                 self.revision = changes.main;
+                if self.reads.is_empty() {
+                    self.recent.clear();
+                } else {
+                    self.recent.push(changes, self.options.history_bytes);
+                }
             }
             if !self.groups.is_empty() {
-                self.fan_out(run, false)?;
+                self.fan_out(run, source)?;
             }
         }
         self.answer_delayed_progress();
         Ok(())
     }
 
-    /// A run `is_bounded` if its size was limited together with the previous values.
-    fn fan_out(&mut self, run: &[Changes], is_bounded: bool) -> Result<()> {
+    fn fan_out(&mut self, run: &[Changes], source: Source) -> Result<()> {
         let mut matches = std::mem::take(&mut self.matches);
         for (at, change) in run.iter().flat_map(|changes| &changes.changes).enumerate() {
             self.groups.matching(&change.key, |group| matches.push((group, at)));
@@ -126,10 +132,10 @@ impl Hub {
             matches.sort_unstable();
         }
         let mut groups = matches.chunk_by(|a, b| a.0 == b.0);
-        if run.len() > 1 && !groups.all(|events| self.groups.get(events[0].0).takes_joined(run, is_bounded)) {
-            run.chunks(1).try_for_each(|revision| self.fan_out(revision, is_bounded))?;
+        if run.len() > 1 && !groups.all(|events| self.groups.get(events[0].0).takes_joined(run)) {
+            run.chunks(1).try_for_each(|revision| self.fan_out(revision, source))?;
         } else if !matches.is_empty() {
-            self.deliver(run, &matches)?;
+            self.deliver(run, &matches, source)?;
         }
         matches.clear();
         self.matches = matches;
@@ -137,45 +143,51 @@ impl Hub {
     }
 
     /// Delivers revisions with one response per watcher. `matches` has pairs of a group and an event, sorted.
-    fn deliver(&mut self, run: &[Changes], matches: &[(usize, usize)]) -> Result<()> {
+    fn deliver(&mut self, run: &[Changes], matches: &[(usize, usize)], source: Source) -> Result<()> {
         let (first, last) = (run[0].main, run[run.len() - 1].main);
-        let mut batch = Batch::new(run);
-        let mut header = Vec::with_capacity(57);
-        wire::header(&mut header, self.options.identity, last, self.raft_term, self.leader_id);
-        let mut behind = Vec::new();
+        let (mut batch, header, mut behind) = (Batch::new(run), self.header(last), Vec::new());
         for events in matches.chunk_by(|a, b| a.0 == b.0) {
             let group = self.groups.get_mut(events[0].0);
-            load_previous(&mut batch, group, events, &self.reader)?;
-            let limit = self.options.fragment_bytes;
-            let delivery = Delivery::new(&batch, group, events, &header, first, limit);
+            let is_cold = load_previous(&mut batch, group, events, &self.reader, source)?;
+            let mut bodies: [Option<Body<'_>>; Variant::COUNT] = Default::default();
+            for variant in group.wanted().filter(|variant| !is_cold[variant.index()]) {
+                bodies[variant.index()] = batch.body(events, variant);
+            }
+            let (batch, header, fragment_bytes) = (&batch, &header[..], self.options.fragment_bytes);
+            let delivery =
+                Delivery { batch, events, header, revision: first, fragment_bytes, bodies, is_cold };
             for (at, members) in &mut group.streams {
                 let stream = Stream::at(&mut self.streams, *at);
-                let delivered = delivery.push(&*stream.outbox, members, &mut behind);
+                let delivered = delivery.push(stream, members, &mut behind);
                 if delivered > 0 {
                     self.delivered += delivered;
                     stream.touch(*at, &mut self.touched);
                 }
             }
         }
-        for watcher in behind {
-            self.unsync(watcher, first);
+        for (watcher, obstacle) in behind {
+            self.unsync(watcher, first, obstacle);
         }
         Ok(())
     }
 
-    /// Makes a synced watcher unsynced: it gets history from `next` on once its stream has room.
-    fn unsync(&mut self, watcher: usize, next: i64) {
+    /// Makes a synced watcher unsynced: it gets history from `next` on once the obstacle is gone.
+    fn unsync(&mut self, watcher: usize, next: i64, obstacle: Obstacle) {
         self.leave_group(watcher);
-        self.wait_for_room(watcher, next);
+        match obstacle {
+            Obstacle::NoRoom => self.wait_for_room(watcher, next),
+            Obstacle::ColdValue => self.make_ready(watcher, next, Need::VALUES),
+            Obstacle::Hold => self.hold_back(watcher, next),
+        }
     }
 }
 
 impl Group {
     /// Whether these revisions may be one response. Previous values could make it too large for a client, and a
     /// watcher that starts within the run must get only a part of it.
-    fn takes_joined(&self, run: &[Changes], is_bounded: bool) -> bool {
+    fn takes_joined(&self, run: &[Changes]) -> bool {
         let within = run[0].main + 1..=run[run.len() - 1].main;
-        (is_bounded || !self.wanted().any(Variant::wants_prev_kv))
+        !self.wanted().any(Variant::wants_prev_kv)
             && !self
                 .streams
                 .iter()
@@ -190,21 +202,31 @@ impl Group {
     }
 }
 
-/// Loads the previous values that members of the group request.
+/// Loads the previous values that members of the group request. Returns for each variant whether one is missing.
 fn load_previous(
     batch: &mut Batch<'_>,
     group: &Group,
     events: &[(usize, usize)],
     reader: &Reader,
-) -> Result<()> {
+    source: Source,
+) -> Result<[bool; Variant::COUNT]> {
+    let mut is_cold = [false; Variant::COUNT];
     for variant in group.wanted().filter(|variant| variant.wants_prev_kv()) {
-        for (_, event) in events {
-            if variant.passes(batch.is_delete(*event)) {
-                batch.load_prev(*event, reader)?;
-            }
+        let events = || events.iter().map(|(_, event)| *event);
+        let load = |batch: &mut Batch<'_>, values: &PreviousValues| {
+            events().all(|event| {
+                !variant.passes(batch.is_delete(event)) || batch.load_prev(event, (reader, values))
+            })
+        };
+        let mut is_loaded = load(batch, &PreviousValues::new());
+        if !is_loaded && source == Source::Disk {
+            let passing = events().filter(|event| variant.passes(batch.is_delete(*event)));
+            let values = batch.read_previous(passing, usize::MAX, reader, || true)?;
+            is_loaded = load(batch, &values);
         }
+        is_cold[variant.index()] = !is_loaded;
     }
-    Ok(())
+    Ok(is_cold)
 }
 
 /// The delivery of one response to one group.
@@ -217,31 +239,24 @@ struct Delivery<'a> {
     fragment_bytes: usize,
     /// The encoded events for each variant.
     bodies: [Option<Body<'a>>; Variant::COUNT],
+    /// For each variant, whether it has events that lack a previous value.
+    is_cold: [bool; Variant::COUNT],
 }
 
-impl<'a> Delivery<'a> {
-    fn new(
-        batch: &'a Batch<'a>,
-        group: &Group,
-        events: &'a [(usize, usize)],
-        header: &'a [u8],
-        revision: i64,
-        fragment_bytes: usize,
-    ) -> Self {
-        let mut bodies: [Option<Body<'_>>; Variant::COUNT] = Default::default();
-        for variant in group.wanted() {
-            bodies[variant.index()] = batch.body(events, variant);
-        }
-        Self { batch, events, header, revision, fragment_bytes, bodies }
-    }
-
-    /// Delivers to the members of one stream and adds those without room to `behind`. Returns the number of
+impl Delivery<'_> {
+    /// Delivers to the members of one stream, and adds those that must wait to `behind`. Returns the number of
     /// events sent.
-    fn push(&self, outbox: &dyn Outbox, members: &mut [Member], behind: &mut Vec<usize>) -> u64 {
-        let mut delivered = 0;
-        for member in members {
-            let Some(body) = &self.bodies[member.variant.index()] else { continue };
-            if self.revision < member.from {
+    fn push(&self, stream: &Stream, members: &mut [Member], behind: &mut Vec<(usize, Obstacle)>) -> u64 {
+        let (outbox, is_held, mut delivered) = (&*stream.outbox, stream.holds(self.revision), 0);
+        for member in members.iter_mut().filter(|member| member.from <= self.revision) {
+            let Some(body) = &self.bodies[member.variant.index()] else {
+                behind.extend(
+                    self.is_cold[member.variant.index()].then_some((member.watcher, Obstacle::ColdValue)),
+                );
+                continue;
+            };
+            if is_held {
+                behind.push((member.watcher, Obstacle::Hold));
                 continue;
             }
             let prefix = [self.header, member.id_field.as_slice()];
@@ -254,7 +269,7 @@ impl<'a> Delivery<'a> {
                 member.active = true;
                 delivered += body.events as u64;
             } else {
-                behind.push(member.watcher);
+                behind.push((member.watcher, Obstacle::NoRoom));
             }
         }
         delivered
@@ -273,44 +288,5 @@ impl<'a> Delivery<'a> {
             self.batch.push_fragments(outbox, prefix, (&events, variant), self.fragment_bytes);
         }
         has_room
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use api::etcdserverpb::WatchCreateRequest;
-    use api::etcdserverpb::watch_create_request::FilterType;
-    use api::{ClusterId, MemberId};
-    use backend::MemBackend;
-    use mvcc::Store;
-
-    use super::*;
-    use crate::{DecodingOutbox, Identity, Options};
-
-    #[test]
-    fn only_the_previous_values_that_a_watcher_gets_are_prefetched() {
-        let store = Store::open(Arc::new(MemBackend::new())).unwrap();
-        let identity = Identity { cluster_id: ClusterId::new(1), member_id: MemberId::new(2) };
-        let mut hub = Hub::new(store.reader(), Options::new(identity));
-        let stream = hub.open(Arc::new(DecodingOutbox::new(10)));
-        let watches = [
-            ("all", true, vec![]),
-            ("deletes", true, vec![FilterType::Noput.into()]),
-            ("plain", false, vec![]),
-        ];
-        for (key, prev_kv, filters) in watches {
-            hub.create(
-                stream,
-                &WatchCreateRequest { key: key.into(), prev_kv, filters, ..Default::default() },
-            );
-        }
-        let needed = |kind| {
-            ["all", "deletes", "plain", "unwatched"]
-                .map(|key| hub.needs_previous(&Change { key: key.into(), kind, ..Change::default() }))
-        };
-        assert_eq!(needed(ChangeKind::Put), [true, false, false, false]);
-        assert_eq!(needed(ChangeKind::Delete), [true, true, false, false]);
     }
 }

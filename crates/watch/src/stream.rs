@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::outbox::Outbox;
+use crate::progress::Hold;
 
 /// Identifies an open stream of a hub. After the stream is closed, the id may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,6 +24,7 @@ pub(crate) struct Stream {
     pub(crate) waiting: BTreeSet<(i64, usize)>,
     /// Progress requests to answer when these revisions are published, in ascending order.
     pub(crate) delayed_progress: Vec<i64>,
+    pub(crate) hold: Option<Hold>,
 }
 
 impl Stream {
@@ -34,12 +36,18 @@ impl Stream {
             next_id: 0,
             waiting: BTreeSet::new(),
             delayed_progress: Vec::new(),
+            hold: None,
         }
     }
 
     /// The open stream at this index.
     pub(crate) fn at(streams: &mut [Option<Self>], at: usize) -> &mut Self {
         streams[at].as_mut().expect("a watcher's stream is open")
+    }
+
+    /// Whether events of this revision must wait for a progress response.
+    pub(crate) fn holds(&self, revision: i64) -> bool {
+        self.hold.as_ref().is_some_and(|hold| hold.revision < revision)
     }
 
     /// Marks the stream to be flushed.

@@ -5,6 +5,7 @@ use api::etcdserverpb::watch_create_request::FilterType;
 use bytes::Bytes;
 
 use crate::interval_tree::End;
+use crate::read_queue::Need;
 use crate::wire::WatchIdField;
 
 /// The keys of a watcher.
@@ -91,13 +92,30 @@ pub(crate) enum State {
     /// The watcher has been sent everything that was published. `group` and `at` locate it among the synced
     /// watchers.
     Synced { group: usize, at: usize },
-    /// The watcher needs history from this revision on, and its stream has room.
-    Ready { next: i64 },
+    /// The watcher needs history from this revision on, and is queued for a read.
+    Ready { next: i64, need: Need },
+    /// The watcher needs history from this revision on, and the read with this id has started.
+    Reading { next: i64, read: u64 },
+    /// The watcher has an event at this revision, which must not overtake a [progress response](crate::progress).
+    Held { next: i64 },
     /// The watcher needs history from this revision on, but its stream has no room.
     Waiting { next: i64 },
     /// The revision that the watcher needs is compacted, and the client has been told so. The watcher keeps
     /// its id and blocks progress responses of its stream until the client cancels it.
     Compacted,
+}
+
+impl State {
+    /// The first revision that an unsynced watcher lacks.
+    pub(crate) const fn next(self) -> Option<i64> {
+        match self {
+            Self::Ready { next, .. }
+            | Self::Reading { next, .. }
+            | Self::Held { next }
+            | Self::Waiting { next } => Some(next),
+            Self::Synced { .. } | Self::Compacted => None,
+        }
+    }
 }
 
 /// A watcher.
@@ -117,5 +135,8 @@ pub(crate) struct Watcher {
     /// Whether the watcher was sent history since the last progress tick; its group's
     /// [`Member`](crate::group::Member) records live events.
     pub(crate) active: bool,
+    /// Whether the watcher is synced, or has waited only for the hub's reads since it was. Its client cannot tell the
+    /// difference: progress requests are answered, and a compaction does not cancel it while the history is stored.
+    pub(crate) has_kept_up: bool,
     pub(crate) state: State,
 }

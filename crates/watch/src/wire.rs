@@ -17,8 +17,10 @@ const LENGTH: u8 = 2;
 
 /// The encoding of `fragment = true`.
 pub(crate) const FRAGMENT: &[u8] = &[7 << 3, 1];
-/// The size of that field and of the longest watch id.
-pub(crate) const FRAGMENT_HEAD_BYTES_MAX: usize = FRAGMENT.len() + 11;
+/// The size of the longest header.
+pub(crate) const HEADER_BYTES_MAX: usize = 57;
+/// The most that precedes the events of a fragment: the header, the watch id and that field.
+pub(crate) const FRAGMENT_HEAD_BYTES_MAX: usize = HEADER_BYTES_MAX + 11 + FRAGMENT.len();
 
 /// The cluster and member ids in the header of every response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

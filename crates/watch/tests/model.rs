@@ -1,4 +1,4 @@
-//! Runs random commits, watchers, full outboxes, compactions and snapshots, and compares with a list of all
+//! Runs random commits, watchers, full outboxes, late reads, compactions and snapshots, and compares with a list of all
 //! events. By etcd's guarantees a watch is ordered, unique, reliable, atomic, resumable and bookmarkable.
 
 #![allow(missing_docs, clippy::unwrap_used, reason = "a test")]
@@ -12,8 +12,8 @@ use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use common::{IDENTITY, Inbox, World};
-use etcd_rs_watch::{NO_WATCH_ID, Options, StreamId};
-use mvcc::Commit;
+use etcd_rs_watch::{FinishedRead, NO_WATCH_ID, Options, Read, StreamId};
+use mvcc::{Commit, Compaction};
 use proptest::prelude::*;
 use prost::Message as _;
 
@@ -33,6 +33,17 @@ enum Step {
     Publish,
     /// The same, with several revisions in a response.
     PublishJoined,
+    /// The same without the disk, joined or not.
+    PublishFromMemory(bool),
+    /// Drop all unpublished commits.
+    PublishByReads,
+    StartReads(usize),
+    /// Run one of the started reads.
+    RunRead(usize),
+    /// Pass one of the results to the hub.
+    FinishRead(usize),
+    /// Schedule a compaction, which runs once the hub has delivered its revision.
+    CompactLater(i64),
     Watch {
         stream: usize,
         key: u8,
@@ -70,29 +81,35 @@ fn op() -> impl Strategy<Value = Op> {
 
 fn step() -> impl Strategy<Value = Step> {
     let stream = 0..STREAMS;
-    let watch = (stream.clone(), 0..6_u8, 0..8_u8, -4..12_i64, 0..4_u8, any::<(bool, bool)>()).prop_map(
-        |(stream, key, end, back, filters, (prev_kv, fragment))| Step::Watch {
-            stream,
-            key,
-            end,
-            back,
-            filters,
-            prev_kv,
-            fragment,
-        },
-    );
+    let watch =
+        (stream.clone(), 0..6_u8, 0..8_u8, prop_oneof![Just(0), -4..12_i64], 0..4_u8, any::<(bool, bool)>())
+            .prop_map(|(stream, key, end, back, filters, (prev_kv, fragment))| Step::Watch {
+                stream,
+                key,
+                end,
+                back,
+                filters,
+                prev_kv,
+                fragment,
+            });
     let requests = proptest::collection::vec(proptest::collection::vec(op(), 1..4), 1..4);
     prop_oneof![
         6 => requests.prop_map(Step::Commit),
-        3 => Just(Step::Publish),
-        3 => Just(Step::PublishJoined),
+        1 => Just(Step::Publish),
+        1 => Just(Step::PublishJoined),
+        5 => any::<bool>().prop_map(Step::PublishFromMemory),
+        1 => Just(Step::PublishByReads),
+        6 => (1..3_usize).prop_map(Step::StartReads),
+        5 => (0..4_usize).prop_map(Step::RunRead),
+        5 => (0..4_usize).prop_map(Step::FinishRead),
+        1 => (0..3_i64).prop_map(Step::CompactLater),
         5 => watch,
         2 => (stream.clone(), 0..5_usize).prop_map(|(stream, nth)| Step::Cancel { stream, nth }),
         3 => stream.clone().prop_map(Step::Progress),
         2 => stream.clone().prop_map(Step::Tick),
         3 => (stream.clone(), 1..6_usize).prop_map(|(stream, count)| Step::Read { stream, count }),
         3 => (stream.clone(), 0..8_usize).prop_map(|(stream, room)| Step::Room { stream, room }),
-        4 => (1..4_usize).prop_map(Step::Sync),
+        2 => (1..4_usize).prop_map(Step::Sync),
         1 => (0..8_i64).prop_map(Step::Compact),
         1 => Just(Step::Reset),
         1 => (0..3_usize).prop_map(Step::Install),
@@ -127,6 +144,9 @@ struct Play {
     world: World,
     clients: Vec<Client>,
     held: Vec<Commit>,
+    reads: Vec<Read>,
+    finished: Vec<FinishedRead>,
+    compaction: Option<Compaction>,
     /// All events so far, with previous values.
     all: Vec<Event>,
     live: BTreeMap<Bytes, KeyValue>,
@@ -140,10 +160,10 @@ fn key(number: u8) -> Bytes {
 }
 
 impl Play {
-    fn new() -> Self {
+    fn new(history_bytes: usize, cold_every: usize) -> Self {
         let options =
-            Options { fragment_bytes: 90, history_revisions: 3, history_bytes: 60, ..Options::new(IDENTITY) };
-        let mut world = World::with(options);
+            Options { fragment_bytes: 90, history_revisions: 3, history_bytes, ..Options::new(IDENTITY) };
+        let mut world = World::cold(options, cold_every);
         let clients = (0..STREAMS)
             .map(|_| {
                 let inbox = Inbox::endless();
@@ -155,6 +175,9 @@ impl Play {
             world,
             clients,
             held: Vec::new(),
+            reads: Vec::new(),
+            finished: Vec::new(),
+            compaction: None,
             all: Vec::new(),
             live: BTreeMap::new(),
             compacted: -1,
@@ -163,12 +186,43 @@ impl Play {
     }
 
     fn step(&mut self, step: Step) {
+        if let Some(compaction) = self.compaction.take_if(|one| self.world.hub.has_delivered(one.revision()))
+        {
+            while compaction.run_chunk(100).unwrap() {}
+        }
         match step {
             Step::Commit(requests) => self.commit(&requests),
             Step::Publish => self.publish(),
             Step::PublishJoined => {
                 let history: Vec<_> = self.held.drain(..).flat_map(|commit| commit.changes).collect();
                 self.world.hub.publish_joined(&history).unwrap();
+            }
+            Step::PublishFromMemory(joins) => {
+                let history: Vec<_> = self.held.drain(..).flat_map(|commit| commit.changes).collect();
+                self.world.in_memory(|hub| hub.publish_from_memory(&history, joins));
+            }
+            Step::PublishByReads => {
+                let last = self.held.drain(..).next_back().map_or(0, |commit| commit.revision);
+                self.world.in_memory(|hub| hub.publish_by_reads(last));
+            }
+            Step::StartReads(running_max) => {
+                self.reads.extend(self.world.in_memory(|hub| hub.start_reads(running_max)))
+            }
+            Step::RunRead(nth) if !self.reads.is_empty() => {
+                self.finished.push(self.reads.remove(nth % self.reads.len()).run());
+            }
+            Step::FinishRead(nth) if !self.finished.is_empty() => {
+                let finished = self.finished.remove(nth % self.finished.len());
+                self.world.in_memory(|hub| hub.finish_read(finished)).unwrap();
+            }
+            Step::RunRead(_) | Step::FinishRead(_) => {}
+            Step::CompactLater(back) => {
+                let (revision, mut txn) =
+                    (self.world.store.reader().revision() - back, self.world.store.write());
+                if revision > self.compacted && revision > 0 {
+                    (self.compaction, self.compacted) = (Some(txn.compact(revision).unwrap()), revision);
+                    txn.commit().unwrap();
+                }
             }
             Step::Watch { stream, key: at, end, back, filters, prev_kv, fragment } => {
                 let current = self.world.store.reader().revision();
@@ -370,6 +424,10 @@ impl Play {
 
     fn check_bookmark(&self, seen: &mut Seen, at: i64) {
         assert!(at >= seen.bookmark && seen.open.is_empty() && at >= seen.request.start_revision);
+        assert!(
+            seen.events.last().is_none_or(|event| revision(event) <= at),
+            "a client would resume too early"
+        );
         seen.bookmark = at;
         let owed = self.owed(seen).iter().filter(|event| revision(event) <= at).count();
         assert_eq!(seen.events.len(), owed, "at progress {at} all events up to it have been sent: {seen:?}");
@@ -410,6 +468,9 @@ impl Play {
     /// the received responses.
     fn finish(mut self) -> Vec<(usize, WatchResponse)> {
         self.publish();
+        for finished in self.finished.drain(..).chain(self.reads.drain(..).map(Read::run)) {
+            self.world.hub.finish_read(finished).unwrap();
+        }
         while {
             for stream in 0..STREAMS {
                 self.clients[stream].inbox.set_room(100);
@@ -451,10 +512,12 @@ proptest! {
 
     #[test]
     fn every_watcher_is_sent_exactly_its_events_deterministically(
-        steps in proptest::collection::vec(step(), 1..70),
+        steps in proptest::collection::vec(step(), 1..90),
+        history_bytes in prop_oneof![Just(60), Just(2000)],
+        cold_every in 0..4_usize,
     ) {
         let play = || {
-            let mut play = Play::new();
+            let mut play = Play::new(history_bytes, cold_every);
             steps.iter().for_each(|step| play.step(step.clone()));
             play.finish()
         };

@@ -2,16 +2,14 @@
 
 use std::thread;
 
-/// Fewer keys are not worth the start of a thread. A watcher that catches up reads about 32 Kubernetes objects at once.
-const KEYS_PER_THREAD: usize = 8;
+/// Fewer keys are not worth the start of a thread.
+const KEYS_PER_THREAD: usize = 4;
 /// A sync of the log may wait behind this many reads.
 const THREADS_MAX: usize = 8;
-/// A thread may hold a large value twice. A small cache means that there is no memory for that.
-const CACHE_BYTES_PER_THREAD: usize = 4 << 20;
 
 /// Calls `read` for each key, or for none if only one thread would. Skips the keys of a thread that does not start.
-pub(super) fn in_parallel(keys: &[&[u8]], cache_bytes: usize, read: impl Fn(&[u8]) + Sync) {
-    let threads = (keys.len() / KEYS_PER_THREAD).min(cache_bytes / CACHE_BYTES_PER_THREAD).min(THREADS_MAX);
+pub(super) fn in_parallel(keys: &[&[u8]], read: impl Fn(&[u8]) + Sync) {
+    let threads = (keys.len() / KEYS_PER_THREAD).min(THREADS_MAX);
     if threads < 2 {
         return;
     }
@@ -28,22 +26,19 @@ mod tests {
     use std::collections::HashSet;
     use std::sync::Mutex;
 
-    use rocksdb::{ReadOptions, ReadTier};
-
     use super::*;
     use crate::{Backend as _, DiskBackend, Options, Table};
 
     #[test]
-    fn threads_grow_with_the_keys_unless_memory_is_small() {
-        let threads = |keys: usize, cache_mib: usize| {
+    fn threads_grow_with_the_keys() {
+        let threads = |keys: usize| {
             let readers = Mutex::new(HashSet::new());
-            in_parallel(&vec![&b"k"[..]; keys], cache_mib << 20, |_| {
+            in_parallel(&vec![&b"k"[..]; keys], |_| {
                 readers.lock().unwrap().insert(thread::current().id());
             });
             readers.into_inner().unwrap().len()
         };
-        assert_eq!([0, 15, 16, 63, 64, 5000].map(|keys| threads(keys, 64)), [0, 0, 2, 7, 8, 8]);
-        assert_eq!([0, 7, 8, 32].map(|cache_mib| threads(5000, cache_mib)), [0, 0, 2, 8]);
+        assert_eq!([0, 7, 8, 28, 32, 5000].map(threads), [0, 0, 2, 7, 8, 8]);
     }
 
     #[test]
@@ -59,11 +54,7 @@ mod tests {
 
         backend.prefetch(Table::Rev, &keys[..101]);
 
-        let mut options = ReadOptions::default();
-        options.set_read_tier(ReadTier::BlockCache);
-        let cached = keys.iter().copied().filter(|key| {
-            matches!(backend.db.get_cf_opt(backend.family(Table::Rev), key, &options), Ok(Some(_)))
-        });
+        let cached = keys.iter().copied().filter(|key| backend.get_in_memory(Table::Rev, key).is_some());
         assert_eq!(Vec::from_iter(cached), keys[..101]);
     }
 }

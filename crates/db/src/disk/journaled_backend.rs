@@ -198,6 +198,10 @@ impl Backend for JournaledBackend {
         Ok(self.overlay().get(table, key, self.state.get(table, key)?))
     }
 
+    fn get_in_memory(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+        self.overlay().get(table, key, self.state.get_in_memory(table, key))
+    }
+
     fn multi_get(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
         let (overlay, below) = (self.overlay(), self.state.multi_get(table, keys)?);
         Ok(keys.iter().zip(below).map(|(key, below)| overlay.get(table, key, below)).collect())

@@ -143,6 +143,12 @@ impl MemoryBudget {
         self.total / 16
     }
 
+    /// How many reads of history run at once for watchers, and how many of previous values. Each takes about a mebibyte
+    /// of [`Division::clients`].
+    pub(crate) fn watch_reads(&self) -> usize {
+        (self.total / (64 * MIB)).clamp(2, 8)
+    }
+
     /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.
     fn room(&self, limit: usize) -> usize {
         let left = self.fixed().iter().fold(limit, |left, (_, bytes)| left.saturating_sub(*bytes));

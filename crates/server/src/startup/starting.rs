@@ -6,6 +6,7 @@ use std::time::Duration;
 use ::serve::{Listen as _, Wire};
 use api::etcdserverpb::Member;
 use raftlog::Node;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::root_password::RootPassword;
@@ -38,7 +39,7 @@ use crate::spans::Tracer;
 use crate::standby::{SourceDialer, Standby};
 use crate::state::MemberState;
 use crate::state::compactor::Worker;
-use crate::watch_hub::{SharedLines, Watches};
+use crate::watch_hub::{Reads, SharedLines, Watches};
 
 /// An old index is dropped if no client has read a page from it for once or twice this time.
 const PAGE_INTERVAL: Duration = Duration::from_secs(30);
@@ -139,8 +140,9 @@ impl Joined {
     fn start_threads(&self, server: &mut RunningMember, hub: ::watch::Hub, compactor: Worker) -> Result<()> {
         let (host, member) = (self.member.host, Arc::clone(&self.member));
         let interval = self.config.watch_progress_notify_interval;
+        let reads = Reads::new(host, Handle::current(), member.memory.last().budget.watch_reads());
         server.start_thread(host, "watch-hub", async move {
-            Watches::run(member.watch_source(), hub, interval).await
+            Watches::run(member.watch_source(), hub, reads, interval).await
         })?;
         let (member, (flusher, running)) = (Arc::clone(&self.member), oneshot::channel());
         server.threads.flusher = Some(flusher);

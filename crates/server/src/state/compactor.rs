@@ -31,7 +31,7 @@ pub(crate) struct Compactions {
 /// Durations and results of compactions.
 #[derive(Debug)]
 pub(crate) struct CompactionTimes {
-    /// The duration of whole compactions, including pauses.
+    /// The duration of whole compactions, including pauses and the wait for watchers.
     pub(crate) whole: Durations,
     /// The duration of single chunks.
     pub(crate) chunks: Durations,
@@ -133,8 +133,8 @@ impl Worker {
                 },
             };
             let compaction = if self.hash { compaction.with_hash() } else { compaction };
-            watches.published(compaction.revision()).await;
             let began = self.clock.now();
+            watches.delivered(compaction.revision()).await;
             self.clock.host.stall(host::Work::Disk).await;
             while self.chunk(&compaction)? {
                 if self.stops_in_pause(&mut next).await {

@@ -26,7 +26,7 @@ pub(super) enum Message {
     Commit(Commit),
     /// The commits up to this revision are only in the store.
     Stored(i64),
-    /// The hub drops the sender when it has published this revision.
+    /// The hub drops the sender when it has delivered this revision.
     Await(i64, oneshot::Sender<()>),
     Open(u64, Arc<StreamOutbox>),
     Request(u64, StreamRequest),

@@ -1,17 +1,19 @@
 //! The thread of the watch hub.
 
 use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use host::Work;
 use tokio::sync::oneshot;
-use watch::{Hub, Outbox, StreamId};
+use watch::{FinishedRead, Hub, Outbox, Read, StreamId};
 
 use super::HubSource;
 use super::inbox::{Message, StreamRequest};
 use super::outbox::StreamOutbox;
+use super::reads::Reads;
 
 /// If a commit had events for this many streams, the next one is delayed a little so that further commits can
 /// join it: waking and writing to a stream costs more than the events. A commit after an idle moment is sent
@@ -21,14 +23,12 @@ const WAVE_STREAMS: usize = 32;
 const WAVE_PER_STREAM: Duration = Duration::from_micros(100);
 /// The maximum delay. Lowering it has the same cost as lowering [`WAVE_PER_STREAM`].
 const WAVE_MAX: Duration = Duration::from_millis(20);
-/// The number of history chunks to read before the inbox is checked again.
-const SYNC_STRETCHES: usize = 4;
 
 /// The state of the thread.
 pub(super) struct Thread<'a> {
     source: HubSource<'a>,
     hub: Hub,
-    pub(super) streams: HashMap<u64, Open>,
+    streams: HashMap<u64, Open>,
     /// The default interval of progress notifications.
     progress_interval: Duration,
     /// When the next progress notification of any stream is due.
@@ -36,15 +36,13 @@ pub(super) struct Thread<'a> {
     /// The thread does not process the inbox before this time, so that further commits can join. Zero if
     /// the last turn had events for few streams.
     next_wave: Duration,
-    /// The hub must read the revisions up to this one from the store.
-    stored: i64,
     /// See [`Message::Await`].
     awaited: Vec<(i64, oneshot::Sender<()>)>,
 }
 
-pub(super) struct Open {
+struct Open {
     id: StreamId,
-    pub(super) outbox: Arc<StreamOutbox>,
+    outbox: Arc<StreamOutbox>,
     /// When the next progress notification is due; `None` unless a watcher requested them.
     next_progress: Option<Duration>,
     /// The progress interval of this stream: the configured one plus up to a tenth, so that not all streams
@@ -61,22 +59,40 @@ impl<'a> Thread<'a> {
             progress_interval,
             next_progress: None,
             next_wave: Duration::ZERO,
-            stored: 0,
             awaited: Vec::new(),
         }
     }
 
-    pub(super) async fn serve(&mut self) -> watch::Result<()> {
-        let mut more = false;
-        while let Some((messages, behind)) = self.wait(more).await {
-            more = self.turn(messages, behind)?;
+    pub(super) async fn serve(&mut self, reads: &mut Reads) -> watch::Result<()> {
+        loop {
+            let hub_handle = &self.source.watches.hub_handle;
+            let is_due = tokio::select! {
+                biased;
+                () = self.inbox_due() => true,
+                () = poll_fn(|context| reads.poll_finished(context)) => false,
+            };
+            hub_handle.host.stall(Work::Processor).await;
+            if is_due {
+                let mut inbox = hub_handle.inbox();
+                if inbox.stopped {
+                    return Ok(());
+                }
+                let (messages, behind) = inbox.take();
+                drop(inbox);
+                self.turn(messages, behind);
+            }
+            let Some(finished) = reads.take_finished().await else { return Ok(()) };
+            self.catch_up(finished, reads.running_max)?.into_iter().for_each(|read| reads.start(read));
         }
-        Ok(())
     }
 
-    /// Processes the messages and lets watchers catch up that are behind. Returns whether they need another
-    /// turn.
-    fn turn(&mut self, messages: VecDeque<Message>, behind: bool) -> watch::Result<bool> {
+    /// Ends all streams. Running reads end early without the hub.
+    pub(super) fn end(self) {
+        self.streams.into_values().for_each(|open| open.outbox.end());
+    }
+
+    /// Processes the messages.
+    fn turn(&mut self, messages: VecDeque<Message>, behind: bool) {
         let is_wave = !std::mem::take(&mut self.next_wave).is_zero();
         if behind {
             // The reader's state contains all dropped commits. Commits that are still queued are either
@@ -85,84 +101,77 @@ impl<'a> Thread<'a> {
         }
         self.hub.set_raft_term(self.source.raft_term.load(Ordering::Acquire));
         self.hub.set_leader_id(self.source.leader.id());
-        if !self.lags() {
-            self.hub.prefetch(messages.iter().flat_map(|message| match message {
-                Message::Commit(commit) => &commit.changes[..],
-                _ => &[],
-            }));
-        }
         let mut joined = Vec::new();
         for message in messages {
             match message {
-                Message::Commit(commit) if self.lags() => self.stored = commit.revision,
                 Message::Commit(commit) if is_wave => joined.extend(commit.changes),
                 message => {
                     if !joined.is_empty() {
-                        self.hub.publish_joined(&std::mem::take(&mut joined))?;
+                        self.hub.publish_from_memory(&std::mem::take(&mut joined), true);
                     }
-                    self.take(message)?;
+                    self.take(message);
                 }
             }
         }
-        self.hub.publish_joined(&joined)?;
-        self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
-        let oversized = self.hub.oversized_total();
-        if self.lags() {
-            self.hub.publish_stored(self.stored)?;
-        }
-        self.awaited.retain(|(revision, _)| *revision > self.hub.revision());
+        self.hub.publish_from_memory(&joined, true);
         self.tick();
         let reached = self.hub.flush();
         if reached >= WAVE_STREAMS {
             let wave = WAVE_MAX.min(WAVE_PER_STREAM * u32::try_from(reached).unwrap_or(u32::MAX));
             self.next_wave = self.source.clock.now() + wave;
         }
-        let more = self.hub.sync(SYNC_STRETCHES)?;
+    }
+
+    /// Sends what the reads have found to the watchers that are behind, and returns their next reads.
+    fn catch_up(&mut self, finished: Vec<FinishedRead>, running_max: usize) -> watch::Result<Vec<Read>> {
+        self.hub.limit_responses(self.source.watches.hub_handle.response_bytes_max.load(Ordering::Relaxed));
+        let oversized = self.hub.oversized_total();
+        finished.into_iter().try_for_each(|read| self.hub.finish_read(read))?;
         if let watchers @ 1.. = self.hub.oversized_total() - oversized {
             tracing::warn!(
                 watchers,
                 "the events of a revision do not fit into the memory limit; cancelled their watchers as after a compaction"
             );
         }
+        let reads = self.hub.start_reads(running_max);
         self.hub.flush();
-        Ok(more || self.lags())
+        self.awaited.retain(|(revision, _)| !self.hub.has_delivered(*revision));
+        Ok(reads)
     }
 
-    fn lags(&self) -> bool {
-        self.hub.revision() < self.stored
-    }
-
-    /// Waits for messages or the next progress notification. Returns the messages and whether revisions were
-    /// skipped, or `None` to stop.
-    #[expect(clippy::needless_pass_by_ref_mut, reason = "a shared reference to the hub is not `Send`")]
-    async fn wait(&mut self, busy: bool) -> Option<(VecDeque<Message>, bool)> {
+    /// Waits for messages or the next progress notification, and then for the end of the wave. It is cancel safe.
+    fn inbox_due(&self) -> impl Future<Output = ()> + use<'a> {
         let (hub_handle, clock) = (&self.source.watches.hub_handle, self.source.clock);
+        let (next_progress, next_wave) = (self.next_progress, self.next_wave);
         let is_idle = || {
             let inbox = hub_handle.inbox();
             !inbox.stopped && inbox.is_idle(hub_handle.streams.load(Ordering::Relaxed))
         };
-        while !busy && is_idle() {
-            let woken = hub_handle.wake.notified();
-            match self.next_progress.map(|due| due.saturating_sub(clock.now())) {
-                None => woken.await,
-                Some(Duration::ZERO) => break,
-                Some(left) => drop(hub_handle.host.timeout(left, woken).await),
+        async move {
+            while is_idle() {
+                let woken = hub_handle.wake.notified();
+                match next_progress.map(|due| due.saturating_sub(clock.now())) {
+                    None => woken.await,
+                    Some(Duration::ZERO) => break,
+                    Some(left) => drop(hub_handle.host.timeout(left, woken).await),
+                }
+            }
+            let early = next_wave.saturating_sub(clock.now());
+            if !early.is_zero() {
+                hub_handle.host.sleep(early).await;
             }
         }
-        let early = self.next_wave.saturating_sub(clock.now());
-        if !busy && !early.is_zero() {
-            hub_handle.host.sleep(early).await;
-        }
-        hub_handle.host.stall(Work::Processor).await;
-        let mut inbox = hub_handle.inbox();
-        (!inbox.stopped).then(|| inbox.take())
     }
 
-    fn take(&mut self, message: Message) -> watch::Result<()> {
+    fn take(&mut self, message: Message) {
         match message {
-            Message::Commit(commit) => self.hub.publish(&commit)?,
-            Message::Stored(revision) => self.stored = revision,
-            Message::Await(revision, sender) => self.awaited.push((revision, sender)),
+            Message::Commit(commit) => self.hub.publish_from_memory(&commit.changes, false),
+            Message::Stored(revision) => self.hub.publish_by_reads(revision),
+            Message::Await(revision, sender) => {
+                // The commit of that revision may follow this message, and need not wake the thread.
+                self.hub.publish_by_reads(revision);
+                self.awaited.push((revision, sender));
+            }
             Message::Open(id, outbox) => {
                 let tenths = 1000 + u32::try_from(id * 37 % 100).expect("below a hundred");
                 let open = Open {
@@ -186,7 +195,6 @@ impl<'a> Thread<'a> {
                 drop(asked.send((self.hub.ranges(max), self.hub.stats().watchers)));
             }
         }
-        Ok(())
     }
 
     fn answer(&mut self, id: u64, request: StreamRequest) {
@@ -211,8 +219,7 @@ impl<'a> Thread<'a> {
     /// Sends progress notifications to the streams for which they are due.
     fn tick(&mut self) {
         let now = self.source.clock.now();
-        // A new watcher may start after the published revision, and must not resume from there.
-        if self.lags() || self.next_progress.is_none_or(|due| due > now) {
+        if self.next_progress.is_none_or(|due| due > now) {
             return;
         }
         let mut due: Vec<&mut Open> =

@@ -2,7 +2,10 @@
 
 #![allow(dead_code, reason = "each test uses only some of the helpers")]
 
+mod cold_backend;
+
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -12,6 +15,8 @@ use bytes::Bytes;
 use etcd_rs_watch::{Hub, Identity, Options, Outbox};
 use mvcc::{Commit, Store, WriteTxn};
 use prost::Message as _;
+
+use self::cold_backend::ColdBackend;
 
 pub(crate) const IDENTITY: Identity =
     Identity { cluster_id: ClusterId::new(0xc), member_id: MemberId::new(0xe) };
@@ -70,7 +75,7 @@ impl Outbox for Inbox {
 
 /// A store and its hub.
 pub(crate) struct World {
-    backend: Arc<MemBackend>,
+    backend: Arc<ColdBackend>,
     pub(crate) store: Store,
     pub(crate) hub: Hub,
 }
@@ -81,7 +86,13 @@ impl World {
     }
 
     pub(crate) fn with(options: Options) -> Self {
-        let backend = Arc::new(MemBackend::forgetful());
+        Self::cold(options, 0)
+    }
+
+    /// The records of each revision that is a multiple of `cold_every` are on the disk.
+    pub(crate) fn cold(options: Options, cold_every: usize) -> Self {
+        let backend =
+            Arc::new(ColdBackend { tables: MemBackend::forgetful(), cold_every, reads: Arc::default() });
         let store = Store::open(backend.clone()).unwrap();
         let hub = Hub::new(store.reader(), options);
         Self { backend, store, hub }
@@ -91,8 +102,24 @@ impl World {
     /// without telling the hub.
     pub(crate) fn replace(&mut self) {
         self.backend.flush().unwrap();
-        self.backend = Arc::new(self.backend.crash());
+        let ColdBackend { tables, cold_every, reads } = &*self.backend;
+        self.backend = Arc::new(ColdBackend {
+            tables: tables.crash(),
+            cold_every: *cold_every,
+            reads: Arc::clone(reads),
+        });
         self.store.replace(Store::open(self.backend.clone()).unwrap());
+    }
+
+    pub(crate) fn disk_reads(&self) -> usize {
+        self.backend.reads.load(Ordering::Relaxed)
+    }
+
+    /// Calls the hub, which must not read the disk.
+    pub(crate) fn in_memory<T>(&mut self, call: impl FnOnce(&mut Hub) -> T) -> T {
+        let (before, result) = (self.disk_reads(), call(&mut self.hub));
+        assert_eq!(self.disk_reads(), before, "the hub has read the disk");
+        result
     }
 
     /// Commits without telling the hub.

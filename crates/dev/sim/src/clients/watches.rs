@@ -103,10 +103,14 @@ impl Watcher {
         note!("{} watches {:?} on {} from revision {start_revision}", self.name, self.range, client.machine);
         let mut stream = client.stream("Watch/Watch", &request(RequestUnion::CreateRequest(create))).await?;
         // A request would wake a hub that has missed a wakeup.
-        let is_quiet = world.chance(70);
+        let (is_quiet, mut delivered) = (world.chance(70), 0);
         loop {
             if world.chance(2) {
                 sleep(world.skewed(2000)).await;
+            }
+            // Events may wait for a read of their previous values meanwhile.
+            if !is_quiet && world.chance(20) {
+                stream.send(&request(RequestUnion::ProgressRequest(WatchProgressRequest {})));
             }
             match timeout(world.skewed(2000) + 10, stream.next::<WatchResponse>()).await.transpose()? {
                 None if is_quiet => {}
@@ -120,7 +124,7 @@ impl Watcher {
                     return Ok(());
                 }
                 Some(response) if response.created => {}
-                Some(response) => self.received(&response, prev_kv),
+                Some(response) => self.received(&response, prev_kv, &mut delivered),
             }
         }
     }
@@ -135,13 +139,18 @@ impl Watcher {
         *next = at;
     }
 
-    /// Checks events, or a notification of progress.
-    fn received(&self, response: &WatchResponse, has_previous: bool) {
+    /// Checks events, or a notification of progress. `delivered` is the revision of the stream's last event.
+    fn received(&self, response: &WatchResponse, has_previous: bool, delivered: &mut i64) {
         let (mut history, mut next) = (self.world.history.get(), self.next.get());
         let events: Vec<KeyValue> = response.events.iter().filter_map(|event| event.kv.clone()).collect();
         let last = events.last().map_or_else(|| revision(response.header.as_ref()), |last| last.mod_revision);
         note!("{} has {} events up to revision {last}", self.name, events.len());
         trace::count("watch responses");
+        check!(
+            last >= *delivered,
+            "a watch with the events of revision {delivered} would resume after {last}"
+        );
+        *delivered = events.last().map_or(*delivered, |event| event.mod_revision);
         history.observed(last, 1);
         let expected = history.changes(&self.range, *next, last);
         check!(

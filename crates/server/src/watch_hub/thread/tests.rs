@@ -36,9 +36,10 @@ fn thread(member: &MemberState, progress_interval: Duration) -> Thread<'_> {
 fn settle(thread: &mut Thread<'_>) -> bool {
     let (messages, behind) = thread.source.watches.hub_handle.inbox().take();
     let has_dropped = messages.iter().any(|message| matches!(message, Message::Stored(_)));
-    let mut more = thread.turn(messages, behind).unwrap();
-    while more {
-        more = thread.turn(VecDeque::new(), false).unwrap();
+    thread.turn(messages, behind);
+    let mut reads = thread.catch_up(Vec::new(), 2).unwrap();
+    while !reads.is_empty() {
+        reads = thread.catch_up(reads.into_iter().map(Read::run).collect(), 2).unwrap();
     }
     has_dropped
 }
@@ -105,7 +106,7 @@ fn a_slow_hub_uses_bounded_memory_and_loses_no_event() {
     while seen.len() < 50 {
         let before = seen.len();
         seen.extend(revisions(responses(&stream)));
-        thread.turn(VecDeque::new(), false).unwrap();
+        settle(&mut thread);
         assert!(seen.len() > before || before == 0, "no events after the first {before}");
     }
     assert_eq!(seen, (2..52).collect::<Vec<_>>());
@@ -133,13 +134,32 @@ fn a_compaction_waits_for_the_hub_and_cancels_only_a_watcher_that_lags() {
         txn.end_request();
         let compaction = txn.compact(42).unwrap();
         member.watches.publish(txn.commit().unwrap());
-        let mut published = Box::pin(member.watches.published(compaction.revision()));
-        assert!(published.as_mut().now_or_never().is_none());
-        assert!(settle(&mut thread) && published.now_or_never().is_some());
+        let mut delivered = Box::pin(member.watches.delivered(compaction.revision()));
+        assert!(delivered.as_mut().now_or_never().is_none());
+        assert!(settle(&mut thread) && delivered.now_or_never().is_some());
         assert_eq!(responses(&unrelated).last().unwrap().events.len(), 1);
         responses(&paused);
         settle(&mut thread);
         assert_eq!(responses(&paused)[0].compact_revision, 42);
+    }
+}
+
+/// Regression: without streams, the commit of the compacted revision did not wake the hub, and the compaction waited for more.
+#[test]
+fn a_compaction_does_not_wait_for_the_commit_of_its_revision() {
+    for has_watcher in [false, true] {
+        let (mut store, member) = new_member();
+        let mut thread = thread(&member, LONG);
+        let stream = has_watcher.then(|| watch(&member, false));
+        settle(&mut thread);
+        let commit = put(&mut store, "v".into());
+        let mut delivered = Box::pin(member.watches.delivered(commit.revision));
+        assert!(delivered.as_mut().now_or_never().is_none());
+        settle(&mut thread);
+        assert!(delivered.now_or_never().is_some());
+        member.watches.publish(commit);
+        settle(&mut thread);
+        assert!(stream.is_none_or(|stream| revisions(responses(&stream)) == [2]));
     }
 }
 
@@ -204,12 +224,13 @@ fn without_streams_commits_are_batched_but_a_closed_stream_is_handled_at_once() 
 
 /// When the hub stopped, streams that had just been opened did not end, and requests for its statistics
 /// did not return.
-#[test]
-fn all_streams_end_when_the_hub_stops() {
+#[tokio::test]
+async fn all_streams_end_when_the_hub_stops() {
     let (_store, member) = new_member();
     let early = member.watches.open();
     member.watches.stop();
-    host::block_on(Watches::run(member.watch_source(), hub(&member), LONG)).unwrap();
+    let reads = Reads::new(member.host, tokio::runtime::Handle::current(), 1);
+    Watches::run(member.watch_source(), hub(&member), reads, LONG).await.unwrap();
     let cx = Context::from_waker(Waker::noop());
     for stream in [early, member.watches.open()] {
         assert_eq!(stream.poll_take(&cx), Poll::Ready(None));

@@ -1,0 +1,61 @@
+//! Runs the hub's reads of the store on tokio's threads for blocking work.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use host::{Host, Work};
+use tokio::runtime::Handle;
+use tokio::task::JoinError;
+use watch::{FinishedRead, Read};
+
+/// The reads whose results the hub has not got yet.
+pub(crate) struct Reads {
+    host: Host,
+    runtime: Handle,
+    /// See [`watch::Hub::start_reads`].
+    pub(super) running_max: usize,
+    running: FuturesUnordered<BoxFuture<'static, Result<FinishedRead, JoinError>>>,
+    finished: Vec<Result<FinishedRead, JoinError>>,
+}
+
+impl Reads {
+    pub(crate) fn new(host: Host, runtime: Handle, running_max: usize) -> Self {
+        let running_max = host.limit("watch reads", running_max);
+        Self { host, runtime, running_max, running: FuturesUnordered::new(), finished: Vec::new() }
+    }
+
+    pub(super) fn start(&self, read: Read) {
+        let (host, _entered) = (self.host, self.runtime.enter());
+        let task = host.blocking(move || read.run());
+        let finished = async move {
+            let finished = task.await;
+            // Commits and compactions may follow what the read has seen.
+            host.stall(Work::Disk).await;
+            finished
+        };
+        self.running.push(finished.boxed());
+    }
+
+    /// Waits until a read has finished. It is cancel safe.
+    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while let Poll::Ready(Some(finished)) = self.running.poll_next_unpin(context) {
+            self.finished.push(finished);
+        }
+        if self.finished.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// The results so far; `None` if the runtime has shut down.
+    pub(super) async fn take_finished(&mut self) -> Option<Vec<FinishedRead>> {
+        poll_fn(|context| Poll::Ready(self.poll_finished(context).is_ready())).await;
+        let resume_panic = |error: JoinError| error.try_into_panic().map(std::panic::resume_unwind);
+        self.finished.drain(..).map(|finished| finished.map_err(resume_panic).ok()).collect()
+    }
+
+    /// Waits for all reads.
+    pub(super) async fn join(mut self) {
+        while self.running.next().await.is_some() {}
+    }
+}

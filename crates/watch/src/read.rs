@@ -1,0 +1,128 @@
+//! Reads of the store for unsynced watchers. A read owns all that it needs, so it can run on any thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+
+use mvcc::{Changes, Reader};
+
+use crate::batch::{Batch, PreviousValues};
+use crate::large_revision::{self, LargeEvents};
+use crate::read_queue::Need;
+use crate::watcher::{Span, Variant};
+
+/// A read ends with the revision in which it has taken this many previous values from the disk, so that the next watcher
+/// soon gets its turn.
+const COLD_VALUES_MAX: usize = 64;
+
+/// A read of the store that the hub has [started](crate::Hub::start_reads).
+#[derive(Debug)]
+#[must_use = "its watchers get no events until the hub has its result"]
+pub struct Read {
+    pub(crate) ticket: Ticket,
+    pub(crate) reader: Reader,
+    pub(crate) limits: Limits,
+    /// Empty if the read needs neither previous values nor parts.
+    pub(crate) audiences: Vec<Audience>,
+    /// Dangles once all its watchers are gone.
+    pub(crate) is_wanted: Weak<()>,
+}
+
+/// What the hub must know about a read when it has finished.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    pub(crate) id: u64,
+    pub(crate) need: Need,
+    /// The next revision of its watchers.
+    pub(crate) from: i64,
+    /// The published revision at its start. The store had at least that one.
+    pub(crate) published: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// These two end a chunk of history.
+    pub(crate) revisions: usize,
+    pub(crate) chunk_bytes: usize,
+    /// A larger revision is read in parts of this size.
+    pub(crate) part_bytes: usize,
+    pub(crate) fragment_bytes: usize,
+    /// See [`Hub::limit_responses`](crate::Hub::limit_responses).
+    pub(crate) response_bytes: usize,
+}
+
+/// The watchers of a read that get the same events.
+#[derive(Debug)]
+pub(crate) struct Audience {
+    pub(crate) span: Span,
+    pub(crate) variant: Variant,
+    pub(crate) watchers: Vec<usize>,
+}
+
+impl Audience {
+    pub(crate) fn group<'a>(watchers: impl Iterator<Item = (usize, &'a Span, Variant)>) -> Vec<Self> {
+        let mut audiences = BTreeMap::new();
+        for (at, span, variant) in watchers {
+            let new = || Self { span: span.clone(), variant, watchers: Vec::new() };
+            audiences.entry((span.range(), variant.index())).or_insert_with(new).watchers.push(at);
+        }
+        audiences.into_values().collect()
+    }
+}
+
+/// The result of a [`Read`], for [`Hub::finish_read`](crate::Hub::finish_read).
+#[derive(Debug)]
+#[must_use = "its watchers get no events until the hub has this"]
+pub struct FinishedRead {
+    pub(crate) ticket: Ticket,
+    pub(crate) found: mvcc::Result<Found>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Found {
+    /// A chunk of history, and previous values for the first of its revisions at least, if the read was cold.
+    History(Vec<Changes>, PreviousValues),
+    /// The first revision must be read in parts.
+    TooLarge,
+    /// The events of that revision.
+    Large(Vec<(Audience, LargeEvents)>),
+}
+
+impl Read {
+    /// Reads the store. It may wait for the disk, but ends early if the hub is dropped or its watchers are cancelled.
+    pub fn run(self) -> FinishedRead {
+        let ticket = self.ticket;
+        let found = if ticket.need.is_large { large_revision::read(self) } else { self.chunk() };
+        FinishedRead { ticket, found }
+    }
+
+    fn chunk(&self) -> mvcc::Result<Found> {
+        let Limits { revisions, chunk_bytes, part_bytes, .. } = self.limits;
+        let Some(history) =
+            self.reader.stored_changes(self.ticket.from, revisions, chunk_bytes, part_bytes)?
+        else {
+            return Ok(Found::TooLarge);
+        };
+        let mut values = PreviousValues::new();
+        if self.ticket.need.is_cold {
+            let batch = Batch::new(&history);
+            values = self.previous_values(&batch, &batch.by_key(), &self.audiences, COLD_VALUES_MAX)?;
+        }
+        Ok(Found::History(history, values))
+    }
+
+    /// Reads the previous values of these audiences, for whole revisions until `cold_max` were on the disk.
+    pub(crate) fn previous_values<'a>(
+        &self,
+        batch: &Batch<'_>,
+        by_key: &[usize],
+        audiences: impl IntoIterator<Item = &'a Audience>,
+        cold_max: usize,
+    ) -> mvcc::Result<PreviousValues> {
+        let events = audiences.into_iter().flat_map(|one| batch.select(by_key, (&one.span, one.variant), 0));
+        batch.read_previous(BTreeSet::from_iter(events), cold_max, &self.reader, || self.is_wanted())
+    }
+
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_wanted.strong_count() > 0
+    }
+}

@@ -34,7 +34,7 @@ pub(super) async fn join(
     }
     let members = assigned(&cluster, &running, RESOLVE_TIMEOUT)
         .await
-        .map_err(|why| Error::config(format!("error validating peerURLs {}: {why}", printed(&running))))?;
+        .map_err(|why| Error::config(format!("error validating peerURLs: {why}; {}", advice(&running))))?;
     let own = members.iter().find(|member| member.name == config.name);
     let own = MemberId::new(own.map(|member| member.id).unwrap_or_default());
     // Unlike etcd, reject a member that has lost its data: it could vote twice in a term or lose acknowledged
@@ -92,20 +92,18 @@ async fn assigned(
     Ok(assigned)
 }
 
-/// Formats a cluster like etcd.
-fn printed(cluster: &RemoteCluster) -> String {
-    let member = |member: &MemberRecord| {
-        format!(
-            "&{{ID:{} RaftAttributes:{{PeerURLs:[{}] IsLearner:{}}} Attributes:{{Name:{} ClientURLs:[{}]}}}}",
-            MemberId::new(member.id),
-            member.peer_urls.join(" "),
-            member.is_learner,
-            member.name,
-            member.client_urls.join(" ")
-        )
-    };
-    let members: Vec<String> = cluster.members.iter().map(member).collect();
-    format!("{{ClusterID:{} Members:[{}] RemovedMemberIDs:[]}}", cluster.id, members.join(" "))
+/// Says what `--initial-cluster` must be. A member has no name until it has started.
+fn advice(cluster: &RemoteCluster) -> String {
+    let entries = cluster.members.iter().flat_map(|member| {
+        let name = if member.name.is_empty() { "NAME" } else { &member.name };
+        member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+    });
+    format!(
+        "--initial-cluster must list the members of cluster {}, which are {}. If one of these URLs is wrong, correct \
+         it with `member update`",
+        cluster.id,
+        entries.collect::<Vec<_>>().join(",")
+    )
 }
 
 /// Whether the cluster versions reported by the members are all compatible with this version. At least one

@@ -50,11 +50,9 @@ async fn a_different_number_of_members_or_different_urls_are_rejected() {
              (resolved urls: \"http://127.0.0.1:2\" != \"http://127.0.0.1:1\")"
             .to_owned())
     );
-    assert_eq!(
-        printed(&running(&[(0xab, "http://p:1")])),
-        "{ClusterID:c1 Members:[&{ID:ab RaftAttributes:{PeerURLs:[http://p:1] IsLearner:false} \
-         Attributes:{Name:x ClientURLs:[http://c:1]}}] RemovedMemberIDs:[]}"
-    );
+    let mut cluster = running(&[(0xab, "https://p:1"), (0xcd, "http://q:1")]);
+    cluster.members[1].name.clear();
+    assert!(advice(&cluster).contains("cluster c1, which are x=https://p:1,NAME=http://q:1. "));
 }
 
 #[test]

@@ -160,11 +160,17 @@ impl Refusal {
     }
 }
 
+/// The text of `-h`, which fits a terminal of 80 by 24 characters.
+const SHORT_HELP: &str = include_str!("flags/short_help.txt");
+
 fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -> Result<Parsed, Refusal> {
-    let args = std::iter::once("etcd-rs".to_owned()).chain(args.map(doubled_dash));
-    let matches = match command().try_get_matches_from(args) {
+    let args: Vec<_> = std::iter::once("etcd-rs".to_owned()).chain(args.map(doubled_dash)).collect();
+    let matches = match command().try_get_matches_from(&args) {
         Ok(matches) => matches,
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => return Ok(Parsed::Say(error.to_string())),
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            let is_short = args.iter().any(|arg| arg == "-h");
+            return Ok(Parsed::Say(if is_short { SHORT_HELP.to_owned() } else { error.to_string() }));
+        }
         Err(error) => return Err(refusal(&error)),
     };
     if matches.get_flag("version") {
@@ -593,6 +599,16 @@ mod tests {
             assert_eq!(chosen().unwrap(), PathBuf::from(&literal));
             std::fs::create_dir(format!("{clean}/member")).unwrap();
             assert!(chosen().unwrap_err().text.ends_with("move the wrong one aside"));
+        }
+    }
+
+    #[test]
+    fn the_short_help_fits_one_screen_and_names_real_flags() {
+        let [short, long] = ["-h", "--help"].map(|flag| run(&[flag], &[]).unwrap_err().text);
+        assert!(short.starts_with("Examples:") && short.lines().count() < 24);
+        assert!(short.lines().all(|line| line.len() <= 80));
+        for flag in short.split([' ', '.', '`']).filter(|word| word.starts_with("--")) {
+            assert!(long.split([' ', '[', '\n']).any(|word| word == flag), "{flag}");
         }
     }
 

@@ -62,12 +62,9 @@ deploy prod/node1
 # A member that cannot start is an error, and the corrected directory starts it.
 ssh -t one 'systemctl stop etcd-rs'
 echo ETCD_MAX_TXN_OPS=many >>prod/node1/etcd-rs.env
-if output=$(deploy prod/node1 2>&1); then
-    # On a busy machine, the member fails after the script has stopped waiting.
-    [[ $output == *'waiting for the cluster'* ]]
-else
-    [[ $output == *many*'node1 has failed'* ]]
-fi
+# On a busy machine, the member may fail after the script has stopped waiting.
+for _ in {1..20}; do output=$(deploy prod/node1 2>&1) || break; done
+[[ $output == *many*'node1 has failed'* ]]
 cp edited prod/node1/etcd-rs.env
 deploy prod/node1
 etcd-rs-ctl endpoint health

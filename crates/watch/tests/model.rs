@@ -206,7 +206,7 @@ impl Play {
                 self.world.in_memory(|hub| hub.publish_by_reads(last));
             }
             Step::StartReads(running_max) => {
-                self.reads.extend(self.world.in_memory(|hub| hub.start_reads(running_max)))
+                self.reads.extend(self.world.in_memory(|hub| hub.start_reads(running_max)));
             }
             Step::RunRead(nth) if !self.reads.is_empty() => {
                 self.finished.push(self.reads.remove(nth % self.reads.len()).run());

@@ -122,7 +122,9 @@ fn compile_replacements(sources: &Path) -> io::Result<()> {
     for (file, from, to) in PATCHES {
         let text = fs::read_to_string(sources.join(file))?;
         if text.matches(from).count() != 1 {
-            return Err(io::Error::other(format!("the patch of {file} does not fit this version of RocksDB")));
+            return Err(io::Error::other(format!(
+                "the patch of {file} does not fit this version of RocksDB"
+            )));
         }
         let name = file.replace('/', "-");
         fs::write(&name, text.replace(from, to))?;

@@ -227,6 +227,8 @@ faults! {
                 cluster.network().part(3, &[follower]);
                 expected.extend(put_often(cluster, cluster.leader_other_than(follower).await, MORE_THAN_OURS).await);
                 catches_up_from_a_snapshot(cluster, follower).await;
+                // The leader keeps its log until the member has caught up after the snapshot, too.
+                expected.extend(put_often(cluster, follower, 20).await);
             }
             let mut revisions = Vec::new();
             while revisions.last() < expected.last() {

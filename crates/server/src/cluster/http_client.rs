@@ -43,7 +43,7 @@ pub(crate) async fn fetch(
     let timeout = timeout.max(BUSY_TIMEOUT);
     match tokio::time::timeout(timeout, response).await {
         Ok(response) => response.map(Response::into_parts).map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no response within {timeout:?}")),
+        Err(_) => Err(format!("no handshake or no response within {timeout:?}")),
     }
 }
 

@@ -258,7 +258,12 @@ pub(crate) async fn raise_no_space(member: &MemberState, cost: u64) {
     if member.alarms.is_raised(AlarmType::Nospace) || member.members.is_learner() {
         return;
     }
-    tracing::warn!("message exceeded backend quota; raising alarm");
+    tracing::warn!(
+        request_bytes = cost,
+        live_bytes = member.reader.live_bytes(),
+        quota_backend_bytes = member.quota.limit(),
+        "message exceeded backend quota; raising alarm"
+    );
     let request = QuotaAlarm { member_id: member.member_id.get(), raised: true };
     // If this fails, the next write over the quota tries again.
     drop(member.proposals.propose(Command::quota_alarm(&request)).await);

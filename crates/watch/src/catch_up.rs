@@ -85,9 +85,9 @@ impl Hub {
     /// Like [`sync`](Self::sync), but returns the reads instead of running them. Run each on another thread, pass its
     /// result to [`finish_read`](Self::finish_read), and then call this again. The hub can be used meanwhile.
     ///
-    /// At most `running_max` reads of history run at once, and as many of previous values. Each holds about
-    /// [`history_bytes`](crate::Options::history_bytes). One more of each kind may read a
-    /// [large revision](Self::limit_responses).
+    /// There are four kinds of reads: of history and of previous values, for watchers near the published revision and for those
+    /// far behind. At most `running_max` of each kind run at once, and each holds about
+    /// [`history_bytes`](crate::Options::history_bytes). Two more may read [large revisions](Self::limit_responses).
     pub fn start_reads(&mut self, running_max: usize) -> Vec<Read> {
         self.wake_streams_with_room();
         self.serve_without_reads();
@@ -114,7 +114,7 @@ impl Hub {
 
     fn serve_recent(&mut self) {
         let Some(first) = self.recent.first() else { return };
-        let watchers = self.queues[Need::HISTORY].take(first..=self.revision);
+        let watchers = self.queues.take_served_by(&(first..=self.revision));
         let Some((from, _)) = watchers.first() else { return };
         let (mut recent, values) = (std::mem::take(&mut self.recent), PreviousValues::new());
         // Unlike in a chunk from the store, the previous values have not been counted.
@@ -125,7 +125,7 @@ impl Hub {
 
     fn start_read(&mut self, running_max: usize) -> Option<Read> {
         let mut needs = Need::ALL;
-        needs.rotate_left((self.next_read % 4) as usize);
+        needs.rotate_left((self.next_read % 6) as usize);
         let (need, (from, first)) = needs.into_iter().find_map(|need| {
             let queue = &mut self.queues[need];
             let is_free = queue.running < if need.is_large { 1 } else { running_max };
@@ -147,7 +147,7 @@ impl Hub {
             fragment_bytes: self.options.fragment_bytes,
             response_bytes: self.response_bytes_max,
         };
-        let selective = watchers.iter().filter(|_| need != Need::HISTORY);
+        let selective = watchers.iter().filter(|_| need.is_large || need.is_cold);
         let audiences =
             Audience::group(selective.map(|at| (*at, &self.watcher(*at).span, self.watcher(*at).variant)));
         let is_wanted = Arc::new(());
@@ -186,7 +186,11 @@ impl Hub {
                 let last = history.last().map_or(published, |changes| changes.main).max(from - 1);
                 self.cancel_compacted();
                 let mut watchers = Vec::from_iter(watchers.into_iter().map(|at| (from, at)));
-                watchers.extend(self.queues[Need::HISTORY].take(from..=last));
+                watchers.extend(self.queues.take_served_by(&(from..=last)));
+                for (_, at) in &watchers {
+                    let watcher = self.watcher_mut(*at);
+                    watcher.is_replaying = !watcher.has_kept_up && last < published;
+                }
                 self.serve(Chunk::new(&history, &values, last, usize::MAX), watchers);
             }
             Ok(Found::TooLarge) => {

@@ -232,6 +232,7 @@ impl Hub {
             progress_notify: request.progress_notify,
             active: false,
             has_kept_up: false,
+            is_replaying: false,
             state: State::Ready { next, need: Need::HISTORY },
         };
         self.postpone_hold(stream.0, current);
@@ -369,7 +370,8 @@ impl Hub {
             active: watcher.active,
         };
         let (group, at) = self.groups.join(&watcher.span, watcher.stream, member);
-        (watcher.state, watcher.has_kept_up) = (State::Synced { group, at }, true);
+        (watcher.state, watcher.has_kept_up, watcher.is_replaying) =
+            (State::Synced { group, at }, true, false);
     }
 
     /// Removes a watcher from its group; the caller sets its new state.
@@ -388,6 +390,7 @@ impl Hub {
 
     /// Makes a watcher ready to be sent history.
     pub(crate) fn make_ready(&mut self, watcher: usize, next: i64, need: Need) {
+        let need = Need { is_replay: !need.is_large && self.watcher(watcher).is_replaying, ..need };
         self.watcher_mut(watcher).state = State::Ready { next, need };
         self.queues[need].insert(next, watcher);
     }

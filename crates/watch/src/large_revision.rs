@@ -27,7 +27,8 @@ pub(crate) struct LargeEvents {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lack {
     Memory,
-    /// A previous value is on the disk, for which the other audiences must not wait.
+    /// The audience needs the read for previous values. Either one is on the disk, for which the other audiences must not
+    /// wait, or they are many, and two reads must not hold so many at once.
     Values,
 }
 
@@ -58,7 +59,10 @@ fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc:
             continue;
         }
         for event in batch.select(&by_key, (&audience.span, audience.variant), 0) {
-            if audience.variant.wants_prev_kv() && !batch.load_prev(event, (&read.reader, &values)) {
+            let is_many = !read.ticket.need.is_cold && all[at].bytes > read.limits.part_bytes;
+            if audience.variant.wants_prev_kv()
+                && (is_many || !batch.load_prev(event, (&read.reader, &values)))
+            {
                 bytes -= all[at].give_up(Lack::Values);
                 break;
             }
@@ -117,7 +121,7 @@ impl Hub {
             None if events.count == 0 => self.continue_after(at, revision),
             _ if open.holds(revision) => self.hold_back(at, revision),
             _ if !open.outbox.has_room() => self.wait_for_room(at, revision),
-            Some(Lack::Values) => self.make_ready(at, revision, Need { is_large: true, is_cold: true }),
+            Some(Lack::Values) => self.make_ready(at, revision, Need { is_large: true, ..Need::VALUES }),
             Some(Lack::Memory) => {
                 self.oversized += 1;
                 self.cancel_as_compacted(at, revision + 1);

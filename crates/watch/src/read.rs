@@ -88,6 +88,12 @@ pub(crate) enum Found {
 }
 
 impl Read {
+    /// Whether the result may take as much memory as the [limit of responses](crate::Hub::limit_responses).
+    #[must_use]
+    pub const fn is_large(&self) -> bool {
+        self.ticket.need.is_large
+    }
+
     /// Reads the store. It may wait for the disk, but ends early if the hub is dropped or its watchers are cancelled.
     pub fn run(self) -> FinishedRead {
         let ticket = self.ticket;

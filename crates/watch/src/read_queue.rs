@@ -1,10 +1,10 @@
 //! The unsynced watchers that wait for a read of the store.
 //!
-//! There is a queue for each kind of read, and each queue has its own number of running reads. So a watcher that needs
-//! only recent history never waits behind one that needs thousands of previous values from the disk.
+//! There is a queue for each kind of read, and each queue has its own number of running reads. So a watcher that lacks
+//! a few events never waits behind those that replay a long history, or that need previous values from the disk.
 //!
-//! A queue serves its watchers in rounds, by their next revision. A watcher that lacks little history therefore waits for
-//! one chunk of each other watcher at most:
+//! A queue serves its watchers in rounds, by their next revision. So a watcher waits for one chunk of each other watcher
+//! at most:
 //!
 //! ```text
 //! next revisions:     3 3 3 7      5000                 published: 5100, chunks of 1000
@@ -23,17 +23,26 @@ pub(crate) struct Need {
     pub(crate) is_large: bool,
     /// Whether it needs a previous value of that revision which is not in memory.
     pub(crate) is_cold: bool,
+    /// Whether it is [replaying](crate::watcher::Watcher::is_replaying). Large reads take too much memory to have further
+    /// queues for that.
+    pub(crate) is_replay: bool,
 }
 
 impl Need {
-    pub(crate) const HISTORY: Self = Self { is_large: false, is_cold: false };
-    pub(crate) const VALUES: Self = Self { is_large: false, is_cold: true };
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const HISTORY: Self = Self { is_large: false, is_cold: false, is_replay: false };
+    pub(crate) const VALUES: Self = Self { is_cold: true, ..Self::HISTORY };
+    pub(crate) const ALL: [Self; 6] = [
         Self::HISTORY,
         Self::VALUES,
-        Self { is_large: true, is_cold: false },
-        Self { is_large: true, is_cold: true },
+        Self { is_replay: true, ..Self::HISTORY },
+        Self { is_replay: true, ..Self::VALUES },
+        Self { is_large: true, ..Self::HISTORY },
+        Self { is_large: true, ..Self::VALUES },
     ];
+
+    fn index(self) -> usize {
+        Self::ALL.iter().position(|need| *need == self).expect("no large read is a replay")
+    }
 }
 
 /// The watchers with one need, as pairs of the next revision and the watcher.
@@ -85,12 +94,20 @@ impl ReadQueue {
 
 /// The queue of each [`Need`].
 #[derive(Debug, Default)]
-pub(crate) struct ReadQueues([[ReadQueue; 2]; 2]);
+pub(crate) struct ReadQueues([ReadQueue; Need::ALL.len()]);
 
 impl ReadQueues {
     /// The number of watchers in all queues.
     pub(crate) fn len(&self) -> usize {
-        self.0.iter().flatten().map(|queue| queue.round.len() + queue.next_round.len()).sum()
+        self.0.iter().map(|queue| queue.round.len() + queue.next_round.len()).sum()
+    }
+
+    /// Removes the watchers that any chunk with these revisions can serve, and returns them in order.
+    pub(crate) fn take_served_by(&mut self, revisions: &RangeInclusive<i64>) -> Vec<(i64, usize)> {
+        let needs = Need::ALL.into_iter().filter(|need| !need.is_large && !need.is_cold);
+        let mut watchers = Vec::from_iter(needs.flat_map(|need| self[need].take(revisions.clone())));
+        watchers.sort_unstable();
+        watchers
     }
 }
 
@@ -98,12 +115,12 @@ impl Index<Need> for ReadQueues {
     type Output = ReadQueue;
 
     fn index(&self, need: Need) -> &ReadQueue {
-        &self.0[usize::from(need.is_large)][usize::from(need.is_cold)]
+        &self.0[need.index()]
     }
 }
 
 impl IndexMut<Need> for ReadQueues {
     fn index_mut(&mut self, need: Need) -> &mut ReadQueue {
-        &mut self.0[usize::from(need.is_large)][usize::from(need.is_cold)]
+        &mut self.0[need.index()]
     }
 }

@@ -138,5 +138,7 @@ pub(crate) struct Watcher {
     /// Whether the watcher is synced, or has waited only for the hub's reads since it was. Its client cannot tell the
     /// difference: progress requests are answered, and a compaction does not cancel it while the history is stored.
     pub(crate) has_kept_up: bool,
+    /// Whether the watcher has not kept up, and its last chunk of history did not reach the published revision.
+    pub(crate) is_replaying: bool,
     pub(crate) state: State,
 }

@@ -136,6 +136,28 @@ fn a_progress_response_follows_the_events_that_wait_for_the_disk_and_precedes_la
 }
 
 #[test]
+fn stalled_replays_of_a_long_history_delay_no_watcher_near_the_published_revision() {
+    for prev_kv in [false, true] {
+        let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
+        (2..=40).for_each(|_| world.put("a0", "old"));
+        let from = |start_revision| WatchCreateRequest { start_revision, ..prefix("a", prev_kv) };
+        watch(&mut world, &[3, 10, 20, 30].map(from));
+        let mut stalled = Vec::new();
+        // Each gets its first chunk, and then all replays stall.
+        for _ in 0..2 {
+            let mut reads = start(&mut world);
+            stalled.extend(reads.drain(2..));
+            finish(&mut world, reads);
+        }
+        stalled.extend(start(&mut world));
+        assert!(stalled.len() >= 2);
+        let (_, near) = watch(&mut world, &[from(40)]);
+        settle(&mut world);
+        assert_eq!(told(&near).len(), 1);
+    }
+}
+
+#[test]
 fn a_watcher_is_synced_after_one_read_although_commits_follow_each_read() {
     let mut world = cold_world(1 << 20);
     let (_, inbox) = watch(&mut world, &[WatchCreateRequest { start_revision: 2, ..request("a0") }]);

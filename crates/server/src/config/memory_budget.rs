@@ -143,10 +143,10 @@ impl MemoryBudget {
         self.total / 16
     }
 
-    /// How many reads of history run at once for watchers, and how many of previous values. Each takes about a mebibyte
-    /// of [`Division::clients`].
+    /// How many [reads](watch::Hub::start_reads) of each kind run at once for watchers. Each takes about a mebibyte of
+    /// [`Division::clients`].
     pub(crate) fn watch_reads(&self) -> usize {
-        (self.total / (64 * MIB)).clamp(2, 8)
+        (self.total / (128 * MIB)).clamp(2, 4)
     }
 
     /// What the fixed parts leave. Buffers are rarely full, so a tiny limit or a huge block cache still leaves room.

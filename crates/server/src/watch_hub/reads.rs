@@ -1,6 +1,7 @@
-//! Runs the hub's reads of the store on tokio's threads for blocking work.
+//! Runs the hub's reads of the store on other threads.
 
 use std::future::poll_fn;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
@@ -17,8 +18,9 @@ pub(crate) struct Reads {
     runtime: Handle,
     /// See [`watch::Hub::start_reads`].
     pub(super) running_max: usize,
-    running: FuturesUnordered<BoxFuture<'static, Result<FinishedRead, JoinError>>>,
-    finished: Vec<Result<FinishedRead, JoinError>>,
+    /// A read has no result if the runtime has shut down.
+    running: FuturesUnordered<BoxFuture<'static, Option<FinishedRead>>>,
+    finished: Vec<Option<FinishedRead>>,
 }
 
 impl Reads {
@@ -29,7 +31,27 @@ impl Reads {
 
     pub(super) fn start(&self, read: Read) {
         let (host, _entered) = (self.host, self.runtime.enter());
-        let task = host.blocking(move || read.run());
+        let (is_large, read) = (read.is_large(), Arc::new(Mutex::new(Some(read))));
+        let run = move || read.lock().unwrap_or_else(PoisonError::into_inner).take().map(Read::run);
+        // The allocator keeps the free memory of a thread, so each thread of the pool would keep that of a large read.
+        let own_thread = is_large.then(|| {
+            let run = run.clone();
+            host.worker("watch-read", async move {
+                host.stall(Work::Disk).await;
+                run()
+            })
+        });
+        let task = match own_thread {
+            Some(Ok(worker)) => {
+                worker.join().map(|finished| finished.expect("the read does not panic")).boxed()
+            }
+            _ => {
+                let resume_panic = |error: JoinError| {
+                    error.try_into_panic().ok().and_then(|panic| std::panic::resume_unwind(panic))
+                };
+                host.blocking(run).map(move |finished| finished.unwrap_or_else(resume_panic)).boxed()
+            }
+        };
         let finished = async move {
             let finished = task.await;
             // Commits and compactions may follow what the read has seen.
@@ -50,8 +72,7 @@ impl Reads {
     /// The results so far; `None` if the runtime has shut down.
     pub(super) async fn take_finished(&mut self) -> Option<Vec<FinishedRead>> {
         poll_fn(|context| Poll::Ready(self.poll_finished(context).is_ready())).await;
-        let resume_panic = |error: JoinError| error.try_into_panic().map(std::panic::resume_unwind);
-        self.finished.drain(..).map(|finished| finished.map_err(resume_panic).ok()).collect()
+        self.finished.drain(..).collect()
     }
 
     /// Waits for all reads.

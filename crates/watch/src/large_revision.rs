@@ -52,6 +52,8 @@ fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc:
         let audiences = read.audiences.iter().zip(&*all).filter(|(_, events)| events.lack.is_none());
         values = read.previous_values(batch, &by_key, audiences.map(|(audience, _)| audience), usize::MAX)?;
     }
+    // The events of a compacted revision have no previous values, and their watchers never stay in that queue.
+    let leaves_many_values = !read.ticket.need.is_cold && read.ticket.from > read.reader.compact_revision();
     let piece_bytes = read.limits.fragment_bytes.saturating_sub(wire::FRAGMENT_HEAD_BYTES_MAX);
     let mut bytes: usize = all.iter().map(|events| events.bytes).sum();
     for (at, audience) in read.audiences.iter().enumerate() {
@@ -59,7 +61,7 @@ fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc:
             continue;
         }
         for event in batch.select(&by_key, (&audience.span, audience.variant), 0) {
-            let is_many = !read.ticket.need.is_cold && all[at].bytes > read.limits.part_bytes;
+            let is_many = leaves_many_values && all[at].bytes > read.limits.part_bytes;
             if audience.variant.wants_prev_kv()
                 && (is_many || !batch.load_prev(event, (&read.reader, &values)))
             {

@@ -141,16 +141,11 @@ fn stalled_replays_of_a_long_history_delay_no_watcher_near_the_published_revisio
         let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
         (2..=40).for_each(|_| world.put("a0", "old"));
         let from = |start_revision| WatchCreateRequest { start_revision, ..prefix("a", prev_kv) };
-        watch(&mut world, &[3, 10, 20, 30].map(from));
-        let mut stalled = Vec::new();
-        // Each gets its first chunk, and then all replays stall.
-        for _ in 0..2 {
-            let mut reads = start(&mut world);
-            stalled.extend(reads.drain(2..));
-            finish(&mut world, reads);
-        }
-        stalled.extend(start(&mut world));
-        assert!(stalled.len() >= 2);
+        watch(&mut world, &[3, 10].map(from));
+        let first_chunks = start(&mut world);
+        finish(&mut world, first_chunks);
+        let stalled = start(&mut world);
+        assert_eq!(stalled.len(), 2);
         let (_, near) = watch(&mut world, &[from(40)]);
         settle(&mut world);
         assert_eq!(told(&near).len(), 1);

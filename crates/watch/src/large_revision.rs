@@ -28,7 +28,7 @@ pub(crate) struct LargeEvents {
 enum Lack {
     Memory,
     /// The audience needs the read for previous values. Either one is on the disk, for which the other audiences must not
-    /// wait, or they are many, and two reads must not hold so many at once.
+    /// wait, or they exceed one part, and only one read at a time may hold that much.
     Values,
 }
 

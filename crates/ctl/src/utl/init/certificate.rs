@@ -11,7 +11,7 @@ use super::host_address::HostAddress;
 /// A member's certificate begins with these addresses.
 pub(super) const LOOPBACK: [&str; 3] = ["127.0.0.1", "::1", "localhost"];
 
-/// Whom a certificate identifies.
+/// The identity in a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CertificateHolder {
     /// At the client port, this is the user. It may be empty.

@@ -308,7 +308,7 @@ impl Holders {
     }
 }
 
-/// Reads the CA `authorities/STEM.*`, or creates it if nobody trusts one yet.
+/// Reads the CA `authorities/STEM.*`, or creates it if no member or client trusts one yet.
 fn open_authority(
     changes: &mut FileChanges,
     holders: &Holders,

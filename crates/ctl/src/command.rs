@@ -281,10 +281,13 @@ fn unknown_command(root: &Command, word: &str) -> Failure {
 
 /// Runs a command line.
 pub(crate) async fn run(program: Program, args: Vec<Vec<u8>>, environment: Environment) -> Outcome {
-    let (path, args) = find(program.root(), args)?;
+    // An unknown flag hides the word after it, so the path may miss the command that was meant.
+    let means_check = [&b"check"[..], b"cluster"].iter().all(|word| args.iter().any(|arg| arg == word));
+    let usage_error = |failure| if means_check { check::no_finding(failure) } else { failure };
+    let (path, args) = find(program.root(), args).map_err(usage_error)?;
     let command = path[path.len() - 1];
     let parsed = flags::parse(&flags_of(&path), &args)
-        .map_err(|message| Failure::error(message).with_hint(help::usage(&path)))?;
+        .map_err(|message| usage_error(Failure::error(message).with_hint(help::usage(&path))))?;
     if parsed.on("version") && path.len() == 1 {
         return Ok(out(version::text(program))?);
     }

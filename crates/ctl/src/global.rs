@@ -212,11 +212,20 @@ impl Globals {
 
     /// Connects to the given endpoints.
     pub(crate) async fn connect_to(&self, endpoints: Vec<String>) -> Outcome<Client> {
+        connect(self.own_options(endpoints)?).await
+    }
+
+    /// The options of a client for these endpoints, with the user's credentials.
+    pub(crate) fn own_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
         let tls = self.tls()?;
-        match self.value("auth-jwt-token") {
-            "" => self.connect_as(endpoints, tls, self.credentials()?).await,
-            token => connect(self.options(endpoints, tls)?.token(token)).await,
-        }
+        let token = self.value("auth-jwt-token");
+        let credentials = if token.is_empty() { self.credentials()? } else { None };
+        let options = self.options(endpoints, tls)?;
+        Ok(match credentials {
+            Some((name, password)) => options.user(name, password),
+            None if token.is_empty() => options,
+            None => options.token(token),
+        })
     }
 
     /// Connects to the given endpoints as another user, with the same timeouts and limits.

@@ -29,7 +29,7 @@ pub(crate) async fn log(endpoints: &[String], uses_tls: bool) {
 }
 
 /// Why an endpoint cannot be used; `None` if there is no reason to see, or for a Unix socket.
-async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
+pub(crate) async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
     let (uses_tls, address) = match endpoint.split_once("://") {
         None => (uses_tls, endpoint),
         Some(("http", address)) => (false, address),

@@ -27,6 +27,8 @@ pub enum Check {
     Quorum,
     Alarms,
     Reachability,
+    Agreement,
+    Standby,
     Fsync,
     Cpu,
     RoundTrip,
@@ -34,7 +36,10 @@ pub enum Check {
     Elections,
     Clients,
     Writes,
+    Reads,
+    Errors,
     Watchers,
+    Leases,
     Disk,
     Quota,
     Memory,
@@ -46,6 +51,9 @@ pub enum Check {
     Voters,
     Versions,
     Limits,
+    Clocks,
+    Backup,
+    Alerts,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -55,6 +63,8 @@ pub struct ClusterFacts {
     pub is_partial: bool,
     /// The result of a linearizable read.
     pub read: Option<Result<(), String>>,
+    /// Why a request that passes through the Raft log has failed.
+    pub write_error: Option<String>,
     pub alarms: Option<Vec<AlarmMember>>,
     pub has_auth: Option<bool>,
 }
@@ -64,6 +74,7 @@ pub struct ClusterFacts {
 pub struct SurveyedMember {
     pub id: u64,
     pub name: String,
+    pub peer_url: Option<String>,
     pub has_started: bool,
     pub is_learner: bool,
     /// A new member is neither a learner nor a voter until it has caught up.
@@ -72,6 +83,10 @@ pub struct SurveyedMember {
     pub version: Option<String>,
     /// The entries that it lacks after [`CATCH_UP`].
     pub lag: Option<f64>,
+    /// The members whose data differs from its own, each with the evidence.
+    pub differences: Option<BTreeMap<u64, String>>,
+    /// Its wall clock in seconds since 1970, read within two seconds of the other members' clocks.
+    pub clock: Option<i64>,
     pub facts: MemberFacts,
     /// Why the facts of a check are missing or incomplete.
     pub gaps: BTreeMap<Check, String>,
@@ -83,7 +98,7 @@ pub struct SurveyedMember {
 pub enum Presence {
     #[default]
     Responds,
-    /// With the words for it.
+    /// With the last error.
     Unreachable(String),
 }
 
@@ -93,6 +108,7 @@ impl SurveyedMember {
         Self {
             id: member.id,
             name: member_name(member),
+            peer_url: member.peer_ur_ls.first().cloned(),
             has_started: !member.name.is_empty(),
             is_learner: member.is_learner,
             is_voter: !member.is_learner,
@@ -126,15 +142,26 @@ pub struct MemberFacts {
     pub is_stuck: bool,
     /// Whether it reaches each peer.
     pub links: BTreeMap<u64, bool>,
+    /// How often it has lost each peer within [`ELECTIONS_WINDOW`].
+    pub disconnects: BTreeMap<u64, f64>,
+    /// Why a new TLS connection to a peer fails.
+    pub handshake_errors: BTreeMap<u64, String>,
     pub fsyncs: Option<Fsyncs>,
     pub writes: Option<Latency>,
+    pub reads: Option<Latency>,
+    /// The recent calls that [count](is_counted), by the name of their gRPC code.
+    pub results: Option<BTreeMap<String, f64>>,
     /// The recent mean to each peer, in seconds.
     pub round_trips: BTreeMap<u64, f64>,
     /// The leader changes within [`ELECTIONS_WINDOW`].
     pub elections: Option<f64>,
     /// The throttled scheduler periods among the recent ones.
     pub throttling: Option<Share>,
+    pub cpu: Option<CpuTime>,
     pub slow_watchers: Option<f64>,
+    pub watchers: Option<Watchers>,
+    /// A lower bound.
+    pub leases: Option<f64>,
     pub clients: Option<Vec<ClientRate>>,
     pub quota: Option<Share>,
     /// The part of the used quota that a defragmentation frees.
@@ -144,10 +171,17 @@ pub struct MemberFacts {
     pub disk: Option<DiskSpace>,
     /// The memory of the keys.
     pub memory: Option<Share>,
+    /// Whether it budgets for all memory of its host.
+    pub lacks_memory_limit: bool,
     pub files: Option<Share>,
     pub history: Option<History>,
     pub certificates: Option<Vec<Certificate>>,
+    /// Why it does not use its changed TLS files.
+    pub reload_errors: Option<Vec<String>>,
+    /// How many certificates of clients it has rejected in the last minute, and the last reason.
+    pub rejections: Option<(f64, String)>,
     pub listeners: Option<Listeners>,
+    pub replication: Option<Replication>,
     /// The settings that should be equal on all voters.
     pub limits: BTreeMap<String, f64>,
 }
@@ -162,6 +196,36 @@ impl MemberFacts {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
+}
+
+/// Whether the results of a method show how well applications are served. Locks and streams often end by cancellation.
+#[must_use]
+pub fn is_counted(method: &str) -> bool {
+    ["Range", "Put", "DeleteRange", "Txn", "LeaseGrant", "LeaseRevoke", "Authenticate"].contains(&method)
+}
+
+/// The recent use of CPUs, in seconds per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CpuTime {
+    pub running: f64,
+    /// The time that its threads were runnable without a core.
+    pub waiting: Option<f64>,
+    pub cores: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Watchers {
+    pub count: f64,
+    pub streams: f64,
+}
+
+/// The default describes a cluster that is no standby.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Replication {
+    pub lag_seconds: f64,
+    pub has_stopped: bool,
+    /// Whether the old source of this cluster accepts writes.
+    pub is_breached: bool,
 }
 
 /// Some events, and their total duration.
@@ -243,8 +307,11 @@ pub struct History {
     pub keys: f64,
     /// Seconds since 1970; 0 if this process has not compacted.
     pub compacted_at: f64,
-    /// Whether auto-compaction is known to be on.
+    /// Whether auto-compaction is known to be on, or a standby follows the compactions of its source.
     pub is_automatic: bool,
+    /// Whether something may compact without being known: an etcd hides its settings, and Kubernetes begins late.
+    #[serde(default)]
+    pub may_be_automatic: bool,
 }
 
 /// A [`tls::Validity`] with the place that it is from.

@@ -8,7 +8,7 @@ pub fn facts(bytes: &[u8]) {
     members[0].facts = MemberFacts::decode(bytes).unwrap_or_default();
     let [before, after] =
         [&bytes[..bytes.len() / 2], bytes].map(|page| Scrape::parse(&String::from_utf8_lossy(page)));
-    after.describe(&before, &mut members[1]);
+    after.describe(&before, 5.0, &mut members[1]);
     let report = diagnose(&ClusterFacts { members: members.into(), ..ClusterFacts::default() });
     assert!(report.findings.is_sorted_by(|a, b| a.severity >= b.severity));
     assert!(report.findings.iter().all(|finding| !report.passed.contains(&finding.check)));

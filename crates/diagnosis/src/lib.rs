@@ -2,7 +2,8 @@
 //!
 //! The rules are pure functions from facts to findings, and the facts have two sources. A member collects them from its
 //! peers, for the console and for `etcd-rs-ctl check cluster`. For an etcd or an older etcd-rs, that command derives
-//! them from two scrapes of `/metrics`. A check whose facts are missing is reported as unchecked.
+//! them from two scrapes of `/metrics`. The command also tries each URL as a client, which no member can do for it. A check
+//! whose facts are missing is reported as unchecked.
 
 mod facts;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -14,14 +15,19 @@ mod scrape;
 #[cfg(test)]
 mod tests;
 mod units;
+mod visits;
 
 #[doc(hidden)]
 pub use facts::{
-    CATCH_UP, Certificate, Check, ClientRate, ClusterFacts, DiskSpace, ELECTIONS_WINDOW, Fsyncs, HEARTBEAT,
-    History, Latency, Listeners, MEMORY_LIMIT, MemberFacts, Presence, STALL_SECONDS, Share, SurveyedMember,
-    member_name,
+    CATCH_UP, Certificate, Check, ClientRate, ClusterFacts, CpuTime, DiskSpace, ELECTIONS_WINDOW, Fsyncs,
+    HEARTBEAT, History, Latency, Listeners, MEMORY_LIMIT, MemberFacts, Presence, Replication, STALL_SECONDS,
+    Share, SurveyedMember, Watchers, is_counted, member_name,
 };
 #[doc(hidden)]
-pub use report::{add_own_certificates, diagnose, is_problem, json, problems};
+pub use report::{add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems};
+#[doc(hidden)]
+pub use rules::OUTSIDE;
 #[doc(hidden)]
 pub use scrape::Scrape;
+#[doc(hidden)]
+pub use visits::{Obstacle, Responder, Visit};

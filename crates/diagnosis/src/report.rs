@@ -7,7 +7,8 @@ use api::etcdrs::v1::{CheckClusterResponse, Finding};
 use serde_json::{Value, json};
 
 use crate::facts::{Certificate, Check, ClusterFacts, MemberFacts, SurveyedMember};
-use crate::rules::{RULES, Rule, unchecked};
+use crate::rules::{RULES, Rule, endpoints, unchecked};
+use crate::visits::Visit;
 
 /// The findings of a cluster, worst first.
 #[must_use]
@@ -68,8 +69,32 @@ fn add(report: &mut CheckClusterResponse, check: &str, findings: Vec<Finding>) {
 /// Adds the findings for the files of the client that asks, at the time `now`.
 pub fn add_own_certificates(report: &mut CheckClusterResponse, certificates: Vec<Certificate>, now: i64) {
     let facts = MemberFacts { now, certificates: Some(certificates), ..MemberFacts::default() };
-    let (name, findings) = run_alone(Check::Certificates, facts);
+    let (name, mut findings) = run_alone(Check::Certificates, facts);
+    findings.retain(|finding| finding.severity() != Severity::Unchecked);
     add(report, name, findings);
+}
+
+/// Adds what a client has found at the given and the advertised URLs, at the time `now`.
+pub fn add_visits(report: &mut CheckClusterResponse, visits: &[Visit], now: i64) {
+    report.passed.push(endpoints::NAME.to_owned());
+    for (check, finding) in endpoints::findings(report, visits) {
+        add(report, check, vec![finding]);
+    }
+    // A load balancer may have a certificate of its own.
+    let mut certificates: Vec<_> = visits.iter().flat_map(|visit| visit.certificates.clone()).collect();
+    certificates
+        .retain(|new| !report.findings.iter().any(|old| old.text.contains(&format!("{:?}", new.subject))));
+    add_own_certificates(report, certificates, now);
+}
+
+/// Lists the checks that an older member has not run.
+pub fn add_missing(report: &mut CheckClusterResponse) {
+    for (_, name, _) in RULES {
+        let mut known = report.passed.iter().chain(report.findings.iter().map(|finding| &finding.check));
+        if !known.any(|known| known == name) {
+            add(report, name, vec![unchecked("the member at the endpoint runs an older version")]);
+        }
+    }
 }
 
 /// The warnings and critical findings of a check that needs no other member.

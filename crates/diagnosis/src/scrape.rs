@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::facts::{
-    Check, DiskSpace, ELECTIONS_WINDOW, Fsyncs, History, Latency, STALL_SECONDS, Share, SurveyedMember,
+    Check, CpuTime, DiskSpace, ELECTIONS_WINDOW, Fsyncs, History, Latency, Replication, STALL_SECONDS, Share,
+    SurveyedMember, Watchers, is_counted,
 };
 
 const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
@@ -36,10 +37,22 @@ impl Scrape {
         self.by_id("etcd_server_id", "server_id").into_keys().next()
     }
 
+    /// When the process has started, in seconds since 1970.
+    #[must_use]
+    pub fn started(&self) -> Option<f64> {
+        self.get(START)
+    }
+
     /// The index of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Option<f64> {
         self.get("etcd_server_proposals_applied_total")
+    }
+
+    /// How often the member has lost each peer since its start.
+    #[must_use]
+    pub fn disconnects(&self) -> BTreeMap<u64, f64> {
+        self.by_id("etcd_network_disconnected_peers_total", "Remote")
     }
 
     /// Whether a peer has sent a message since an earlier scrape.
@@ -54,12 +67,10 @@ impl Scrape {
         Some(self.0.get(name)?.first()?.1)
     }
 
-    /// Each series with the value of one label. The labels that are read here have no commas.
+    /// Each series with the value of one label.
     fn by<'a>(&'a self, name: &str, label: &'a str) -> impl Iterator<Item = (&'a str, f64)> + use<'a> {
-        self.0.get(name).into_iter().flatten().filter_map(move |(labels, value)| {
-            let text = labels.split(',').find_map(|pair| pair.strip_prefix(label)?.strip_prefix("=\""))?;
-            Some((text.split_once('"')?.0, *value))
-        })
+        let series = self.0.get(name).into_iter().flatten();
+        series.filter_map(move |(labels, value)| Some((label_value(labels, label)?, *value)))
     }
 
     fn by_id(&self, name: &str, label: &str) -> BTreeMap<u64, f64> {
@@ -76,8 +87,8 @@ impl Scrape {
             .reduce(|a, b| a + b)
     }
 
-    /// Sets what this scrape and an earlier one of the same member say. The time in its facts must be set.
-    pub fn describe(&self, before: &Self, member: &mut SurveyedMember) {
+    /// Sets what this scrape and one of the same member from `seconds` before say. The time in its facts must be set.
+    pub fn describe(&self, before: &Self, seconds: f64, member: &mut SurveyedMember) {
         let ours = self.by("etcd_rs_build_info", "version").map(|(version, _)| format!("etcd-rs {version}"));
         let theirs =
             self.by("etcd_server_version", "server_version").map(|(version, _)| format!("etcd {version}"));
@@ -87,6 +98,7 @@ impl Scrape {
         // The totals of a restarted member begin again.
         if self.get(START).zip(before.get(START)).is_none_or(|(now, before)| now - before < 2.0) {
             self.describe_changes(before, member);
+            self.describe_load(before, seconds, member);
         }
     }
 
@@ -113,6 +125,14 @@ impl Scrape {
         let [used, budget] = ["used", "budget"]
             .map(|kind| self.sum(&format!("etcd_rs_memory_{kind}_bytes"), "part", &["keys"]));
         (facts.memory, facts.disk, facts.history) = (share(used, budget), self.disk(), self.history());
+        facts.replication = Some(Replication {
+            lag_seconds: self.get("etcd_rs_standby_lag_seconds").unwrap_or(0.0),
+            has_stopped: self.sum("etcd_rs_standby_role", "role", &["stopped"]).is_some(),
+            is_breached: self.get("etcd_rs_standby_fence_breached").is_some_and(|breached| breached > 0.0),
+        });
+        if facts.uptime_seconds <= ELECTIONS_WINDOW.as_secs_f64() && self.get(START).is_some() {
+            facts.disconnects = self.disconnects();
+        }
     }
 
     fn disk(&self) -> Option<DiskSpace> {
@@ -131,7 +151,41 @@ impl Scrape {
             keys: self.get("etcd_debugging_mvcc_keys_total")?,
             compacted_at: self.get("etcd_debugging_mvcc_db_compaction_last")?,
             is_automatic: false,
+            may_be_automatic: true,
         })
+    }
+
+    fn describe_load(&self, before: &Self, seconds: f64, member: &mut SurveyedMember) {
+        let (facts, cpu) = (&mut member.facts, "process_cpu_seconds_total");
+        facts.cpu = self.get(cpu).zip(before.get(cpu)).map(|(now, before)| CpuTime {
+            running: (now - before) / seconds,
+            waiting: None,
+            cores: self.get("go_sched_gomaxprocs_threads").unwrap_or(0.0),
+        });
+        let [count, streams] =
+            ["watcher", "watch_stream"].map(|what| self.get(&format!("etcd_debugging_mvcc_{what}_total")));
+        facts.watchers = count.zip(streams).map(|(count, streams)| Watchers { count, streams });
+        let [granted, revoked] =
+            ["granted", "revoked"].map(|how| self.get(&format!("etcd_debugging_lease_{how}_total")));
+        facts.leases = granted.zip(revoked).map(|(granted, revoked)| granted - revoked);
+        let (mut results, earlier) = (self.results(), before.results());
+        for (code, calls) in &mut results {
+            *calls -= earlier.get(code).unwrap_or(&0.0);
+        }
+        facts.results = (!results.is_empty()).then_some(results);
+    }
+
+    /// The finished calls that count, by their code.
+    fn results(&self) -> BTreeMap<String, f64> {
+        let mut results = BTreeMap::new();
+        for (labels, calls) in self.0.get("grpc_server_handled_total").into_iter().flatten() {
+            if let Some(code) = label_value(labels, "grpc_code")
+                && label_value(labels, "grpc_method").is_some_and(is_counted)
+            {
+                *results.entry(code.to_owned()).or_default() += calls;
+            }
+        }
+        results
     }
 
     fn describe_changes(&self, before: &Self, member: &mut SurveyedMember) {
@@ -154,8 +208,20 @@ impl Scrape {
                 current_seconds: 0.0,
             })
         });
-        facts.writes = latency("grpc_server_handling_seconds", &|scrape, name| {
-            scrape.sum(name, "grpc_method", &["Put", "Txn", "DeleteRange"])
+        // The first histogram needs `--metrics=extensive`, and the second etcd 3.7.
+        let calls = |methods: &[&str]| {
+            [
+                ("grpc_server_handling_seconds", "grpc_method"),
+                ("etcd_server_request_duration_seconds", "type"),
+            ]
+            .into_iter()
+            .find_map(|(name, label)| latency(name, &|scrape, name| scrape.sum(name, label, methods)))
+        };
+        facts.writes = calls(&["Put", "Txn", "DeleteRange"]);
+        facts.reads = calls(&["Range"]).or_else(|| {
+            latency("etcd_server_range_duration_seconds", &|scrape, name| {
+                scrape.sum(name, "success", &["true", "false"])
+            })
         });
         let round_trip = |id: &u64| {
             Some((*id, latency(ROUND_TRIP, &|scrape, name| scrape.by_id(name, "To").remove(id))?.mean()?))
@@ -176,4 +242,10 @@ impl Scrape {
             member.gaps.insert(Check::Elections, why);
         }
     }
+}
+
+/// The labels that are read here have no commas.
+fn label_value<'a>(labels: &'a str, label: &str) -> Option<&'a str> {
+    let text = labels.split(',').find_map(|pair| pair.strip_prefix(label)?.strip_prefix("=\""))?;
+    Some(text.split_once('"')?.0)
 }

@@ -1,5 +1,7 @@
 //! Formats measured values.
 
+pub(crate) const DAY: f64 = 86_400.0;
+
 /// A size in binary units, as limits are set.
 pub(crate) fn size(bytes: f64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
@@ -22,4 +24,10 @@ pub(crate) fn time(seconds: f64) -> String {
 
 pub(crate) fn count(number: f64, one: &str, many: &str) -> String {
     format!("{number:.0} {}", if number == 1.0 { one } else { many })
+}
+
+/// Rounds down to one digit, so that the members of a busy cluster share a finding.
+pub(crate) fn about(number: f64) -> f64 {
+    let step = 10_f64.powf(number.max(1.0).log10().floor());
+    (number / step).floor() * step
 }

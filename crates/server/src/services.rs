@@ -18,6 +18,7 @@ mod certificate_login;
 mod check;
 mod clients;
 mod cluster;
+mod cpu_meter;
 mod election;
 mod encode;
 #[cfg(any(test, feature = "fuzzing"))]

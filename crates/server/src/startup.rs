@@ -2,7 +2,7 @@
 
 mod check_files;
 mod environment;
-mod memory_limit;
+pub(crate) mod memory_limit;
 mod peer_log;
 mod ports;
 mod program;

@@ -1,9 +1,12 @@
 //! `check`, with its load tests `perf` and `datascale`.
 
+mod agreement;
 mod cluster;
 mod load;
 mod memory;
+mod metrics_page;
 mod probe;
+mod visits;
 
 use std::time::Duration;
 
@@ -16,6 +19,7 @@ use crate::go::quote;
 use crate::output::out;
 use crate::signals::Signals;
 
+pub(super) use cluster::no_finding;
 use load::{Load, Report};
 
 pub(super) static COMMAND: Command = Command::new(

@@ -1,12 +1,17 @@
 //! Whether the cluster and its members serve requests.
 
 use api::etcdrs::v1::Finding;
-use api::etcdrs::v1::finding::Severity::{Critical, Warning};
+use api::etcdrs::v1::finding::Severity::{Advice, Critical, Warning};
 use api::etcdserverpb::{AlarmMember, AlarmType};
 
 use super::{FINE, Found, finding, found, peers, unchecked, voters};
-use crate::facts::{CATCH_UP, ClusterFacts, Presence, SurveyedMember};
-use crate::units::count;
+use crate::facts::{CATCH_UP, ClusterFacts, Presence, Replication, SurveyedMember};
+use crate::units::{count, time};
+
+/// The gRPC codes for which the server is to blame.
+const SERVER_ERRORS: [&str; 6] =
+    ["Unavailable", "ResourceExhausted", "DeadlineExceeded", "Internal", "DataLoss", "Unknown"];
+const STANDBY_LAG_SECONDS: f64 = 5.0;
 
 pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
     let (all, responding) =
@@ -32,6 +37,10 @@ pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
         (_, Some(Err(error))) => finding(Critical, format!("a linearizable read fails: {error}"), see_others),
         _ if voters(cluster).any(|voter| voter.facts.is_stuck && voter.facts.leader == Some(voter.id)) => {
             finding(Critical, "the leader commits no writes", see_others)
+        }
+        _ if cluster.write_error.is_some() => {
+            let error = cluster.write_error.as_deref().unwrap_or_default();
+            finding(Critical, format!("a request through the Raft log fails: {error}"), see_others)
         }
         (_, None) => unchecked("the endpoint serves no linearizable reads"),
         (_, Some(Ok(()))) => return Vec::new(),
@@ -96,7 +105,67 @@ pub(super) fn reachability(cluster: &ClusterFacts, member: &SurveyedMember) -> F
     }
     let cut_off = peers(cluster, member).filter(|peer| member.facts.links.get(&peer.id) == Some(&false));
     findings.extend(cut_off.map(|peer| finding(Warning, format!("cannot reach {}", peer.name), network)));
+    // A rolling restart costs one connection. If a peer has kept its own, the other peer is to blame.
+    let losses = peers(cluster, member).filter_map(|peer| peer.facts.disconnects.get(&member.id).copied());
+    if let Some(losses) = losses.reduce(f64::min).filter(|losses| *losses > 3.0) {
+        let text = format!("its peers lost it {losses:.0} times within 15 minutes");
+        findings.push(finding(
+            Warning,
+            text,
+            "Look for crashes, OOM kills, failed liveness probes and packet loss.",
+        ));
+    }
     Some(findings)
+}
+
+/// A difference is reported at the end that has more of them.
+pub(super) fn agreement(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let own = member.differences.as_ref()?;
+    let blames = |peer: &&SurveyedMember| {
+        own.contains_key(&peer.id) && peer.differences.as_ref().is_none_or(|theirs| theirs.len() <= own.len())
+    };
+    let others: Vec<_> = cluster.members.iter().filter(blames).collect();
+    let Some(first) = others.first() else { return FINE };
+    let names: Vec<_> = others.iter().map(|peer| &*peer.name).collect();
+    found(
+        Critical,
+        format!("has other data than {}: {}", names.join(", "), own[&first.id]),
+        "Find out which data is correct, and replace the other members. See docs/recovery.md.",
+    )
+}
+
+pub(super) fn standby(_: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let Replication { lag_seconds, has_stopped, is_breached } = member.facts.replication?;
+    let action = "`standby status` has the reason. See docs/standby.md.";
+    if is_breached {
+        found(Critical, "the old source has lost its fence, so two clusters may accept writes", action)
+    } else if has_stopped {
+        found(Critical, "the standby has stopped following its source", action)
+    } else if lag_seconds > STANDBY_LAG_SECONDS {
+        found(Warning, format!("the standby is {} behind its source", time(lag_seconds)), action)
+    } else {
+        FINE
+    }
+}
+
+/// Clients cause some errors in normal operation, as when a token expires.
+pub(super) fn errors(_: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let results = member.facts.results.as_ref()?;
+    let all: f64 = results.values().sum();
+    let of_server = "The member is overloaded, full or without a leader. Its log has the errors. See docs/troubleshooting.md.";
+    let of_client =
+        "A client is locked out, gives up early or sends invalid requests. See `top` and the member's log.";
+    let kinds = [(true, 0.05, Warning, of_server), (false, 0.25, Advice, of_client)];
+    let findings = kinds.into_iter().filter_map(|(is_server, share, severity, action)| {
+        let errors = results
+            .iter()
+            .filter(|(code, _)| *code != "OK" && SERVER_ERRORS.contains(&code.as_str()) == is_server);
+        let failed: f64 = errors.clone().map(|(_, calls)| calls).sum();
+        let (code, _) = errors.max_by(|a, b| a.1.total_cmp(b.1))?;
+        let text = format!("{failed:.0} of {all:.0} recent requests failed, mostly with {code}");
+        (failed >= (share * all).max(10.0)).then(|| finding(severity, text, action))
+    });
+    Some(findings.collect())
 }
 
 pub(super) fn lag(_: &ClusterFacts, member: &SurveyedMember) -> Found {

@@ -2,11 +2,9 @@
 
 use api::etcdrs::v1::finding::Severity::{Advice, Critical, Warning};
 
-use super::{FINE, Found, finding, found, grade};
-use crate::facts::{Certificate, ClusterFacts, DiskSpace, Share, SurveyedMember};
-use crate::units::{size, time};
-
-const DAY: f64 = 86_400.0;
+use super::{FINE, Found, finding, found, grade, peers, unchecked};
+use crate::facts::{ClusterFacts, DiskSpace, Share, SurveyedMember};
+use crate::units::{DAY, about, size, time};
 
 fn of_limit(share: Share) -> String {
     format!("{} of {} ({} %)", size(share.used), size(share.limit), share.percent())
@@ -55,10 +53,15 @@ pub(super) fn disk(_: &ClusterFacts, member: &SurveyedMember) -> Found {
 
 pub(super) fn memory(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let memory = member.facts.memory?;
-    let action = "Raise the member's memory limit. At 100 % it refuses new keys. See docs/limits.md.";
-    grade(memory.percent(), 60.0, 95.0).map_or(FINE, |severity| {
-        found(severity, format!("the keys in memory take {}", of_limit(memory)), action)
-    })
+    if let Some(severity) = grade(memory.percent(), 60.0, 95.0) {
+        let action = "Raise the member's memory limit. At 100 % it refuses new keys. See docs/limits.md.";
+        return found(severity, format!("the keys in memory take {}", of_limit(memory)), action);
+    }
+    if member.facts.lacks_memory_limit {
+        let action = "Set --memory-limit-bytes, or a limit for its container or unit.";
+        return found(Advice, "has no memory limit, and budgets for all memory of its host", action);
+    }
+    FINE
 }
 
 pub(super) fn files(_: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -69,59 +72,39 @@ pub(super) fn files(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     grade(files.percent(), 80.0, 100.0).map_or(FINE, |severity| found(severity, text, action))
 }
 
-pub(super) fn compaction(_: &ClusterFacts, member: &SurveyedMember) -> Found {
+pub(super) fn compaction(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     let (facts, history) = (&member.facts, member.facts.history?);
+    let action = "Set --auto-compaction-retention, unless a client such as Kubernetes compacts.";
+    if history.is_automatic {
+        return FINE;
+    }
+    if peers(cluster, member).any(|peer| peer.facts.history.is_some_and(|theirs| theirs.is_automatic)) {
+        return found(Advice, "has no auto-compaction, so the history grows while it leads", action);
+    }
     let idle = facts.uptime_seconds.min(facts.now as f64 - history.compacted_at);
     let was_compacted = history.compact_revision > 0.0;
     // At least this many revisions hold no current value.
     let old = history.revision - history.compact_revision - history.keys;
     let fills_quota =
         old > history.keys.max(10.0) && facts.quota.is_some_and(|quota| quota.percent() >= 50.0);
-    if history.is_automatic || was_compacted && idle < DAY || old < 10_000.0 && !fills_quota {
+    let is_recent = was_compacted && idle < DAY;
+    if is_recent && history.compacted_at > 0.0 {
         return FINE;
     }
-    let since = if was_compacted {
-        format!("not compacted for {}", time(idle))
+    if is_recent || old < 10_000.0 && !fills_quota && (history.may_be_automatic || was_compacted) {
+        return Some(vec![unchecked("the member has seen no recent compaction")]);
+    }
+    let mut text = if was_compacted {
+        format!("the history was not compacted for {}", time(idle))
     } else {
-        "never compacted".to_owned()
+        "the history was never compacted".to_owned()
     };
-    // Rounded, so that the members of a busy cluster share the finding.
-    let step = 10_f64.powf(old.log10().floor());
-    let text =
-        format!("the history was {since}, and has at least {:.0} old revisions", (old / step).floor() * step);
-    let action = "Set --auto-compaction-retention, unless a client such as Kubernetes compacts.";
+    if old >= 10_000.0 || fills_quota {
+        text += &format!(", and has at least {} old revisions", about(old));
+    }
     if fills_quota {
         found(Warning, text + ", with over half of the quota in use", action)
     } else {
         found(Advice, text, action)
     }
-}
-
-pub(super) fn certificates(_: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let (facts, now) = (&member.facts, member.facts.now as f64);
-    let check = |Certificate { source, subject, not_before, not_after, is_spare }: &Certificate| {
-        let (left, age) = (*not_after as f64 - now, now - *not_before as f64);
-        // cert-manager renews a certificate of 90 days when 30 are left.
-        let severity = grade(-left, -21.0 * DAY, -3.0 * DAY)?;
-        let when = if left > 0.0 {
-            format!("expires in {}", time(left))
-        } else {
-            format!("expired {} ago", time(-left))
-        };
-        let text = format!("the certificate {subject:?} in {source} {when}");
-        // A short-lived certificate always expires soon. It is a problem when its renewal is overdue.
-        let is_rotated = (age + 1.0 < facts.uptime_seconds || age + left < DAY) && left > (age + left) / 5.0;
-        Some(if *is_spare {
-            finding(Advice, text, "Remove this CA from the bundle, or renew it if it is still in use.")
-        } else if is_rotated {
-            finding(Advice, text, "It is short-lived, so make sure that it is renewed automatically.")
-        } else {
-            finding(
-                severity,
-                text,
-                "Renew it. New connections fail once it has expired. See docs/security.md.",
-            )
-        })
-    };
-    Some(facts.certificates.as_ref()?.iter().filter_map(check).collect())
 }

@@ -1,22 +1,15 @@
 //! Unsafe settings. They are advice, because they may be intended: a mesh can supply TLS and authentication.
 
-use std::net::IpAddr;
-
 use api::etcdrs::v1::Finding;
-use api::etcdrs::v1::finding::Severity::Advice;
+use api::etcdrs::v1::finding::Severity::{Advice, Warning};
 
-use super::{FINE, Found, finding, found, unchecked};
+use super::{FINE, Found, finding, found, host, is_local, unchecked};
 use crate::facts::{ClusterFacts, MEMORY_LIMIT, SurveyedMember};
-use crate::units::size;
+use crate::units::{size, time};
 
 /// The first URL with this scheme that other hosts may reach.
 fn exposed<'a>(urls: &'a [String], scheme: &str) -> Option<&'a String> {
-    urls.iter().find(|url| {
-        url.to_lowercase().strip_prefix(scheme).is_some_and(|address| {
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-            host != "localhost" && !host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
-        })
-    })
+    urls.iter().find(|url| url.to_lowercase().starts_with(scheme) && !is_local(url))
 }
 
 pub(super) fn tls(_: &ClusterFacts, member: &SurveyedMember) -> Found {
@@ -33,35 +26,55 @@ pub(super) fn tls(_: &ClusterFacts, member: &SurveyedMember) -> Found {
 
 pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     let listeners = member.facts.listeners.as_ref()?;
-    let check = |who: &str, urls, verifies: Option<bool>, has_auth: Option<bool>, action| {
-        let verifies = match exposed(urls, "http://") {
-            Some(_) => Some(false),
-            None => exposed(urls, "https://").map(|_| verifies)?,
-        };
-        match (verifies, has_auth) {
-            (Some(true), _) | (_, Some(true)) => None,
-            (Some(false), Some(false)) => {
-                Some(finding(Advice, format!("accepts {who} beyond loopback without authentication"), action))
-            }
-            _ => Some(unchecked("the member does not tell which credentials it demands")),
-        }
+    // `None` if no other host can connect, and otherwise whether it needs a certificate.
+    let verifies = |urls, verifies: Option<bool>| match exposed(urls, "http://") {
+        Some(_) => Some(Some(false)),
+        None => exposed(urls, "https://").map(|_| verifies),
     };
-    let for_clients = "Run `auth enable`, or use only https:// URLs with --trusted-ca-file, unless a mesh or firewall limits access.";
+    let unknown = || unchecked("the member does not tell which credentials it demands");
+    let for_clients =
+        "Add users and run `auth enable`, unless a mesh or firewall limits access. See docs/security.md.";
+    let clients = match (verifies(&listeners.client_urls, listeners.verifies_clients), cluster.has_auth) {
+        (None, _) | (_, Some(true)) => None,
+        (_, None) => Some(unknown()),
+        (Some(Some(false)), _) => {
+            Some(finding(Advice, "accepts clients beyond loopback without authentication", for_clients))
+        }
+        (Some(_), _) => Some(finding(Advice, "gives each client that connects full access", for_clients)),
+    };
     let for_peers = "The peer port exposes all data. Use only https:// peer URLs with --peer-trusted-ca-file, unless a \
                      mesh or firewall limits access.";
-    let clients =
-        check("clients", &listeners.client_urls, listeners.verifies_clients, cluster.has_auth, for_clients);
-    let peers = check("peers", &listeners.peer_urls, listeners.verifies_peers, Some(false), for_peers);
+    let peers = match verifies(&listeners.peer_urls, listeners.verifies_peers) {
+        None | Some(Some(true)) => None,
+        Some(None) => Some(unknown()),
+        Some(Some(false)) => {
+            Some(finding(Advice, "accepts peers beyond loopback without authentication", for_peers))
+        }
+    };
     Some(clients.into_iter().chain(peers).collect())
 }
 
 pub(super) fn voters(cluster: &ClusterFacts) -> Vec<Finding> {
-    let voters = super::voters(cluster).count();
-    if voters % 2 == 1 || voters == 0 || cluster.is_partial {
-        return Vec::new();
+    let voters: Vec<_> = super::voters(cluster).filter(|_| !cluster.is_partial).collect();
+    let mut findings = Vec::from_iter(match voters.len() {
+        1 => Some(finding(Advice, "a single voter survives no failure", "Add two members on other hosts.")),
+        all if all % 2 == 1 || all == 0 => None,
+        all => {
+            let text = format!("{all} voters survive no more failures than {}", all - 1);
+            Some(finding(Advice, text, "Add or remove a voter, so that their number is odd."))
+        }
+    });
+    let hosts: Vec<_> = voters.iter().filter_map(|voter| Some(host(voter.peer_url.as_ref()?))).collect();
+    let on = |name: &String| hosts.iter().filter(|other| *other == name).count();
+    if let Some(name) = hosts.iter().find(|name| on(name) > 1 && 2 * on(name) >= voters.len()) {
+        let text = format!("{} of {} voters are on the host {name}", on(name), voters.len());
+        findings.push(finding(
+            Advice,
+            text,
+            "Give each member its own host, or the quorum fails with that host.",
+        ));
     }
-    let text = format!("{voters} voters survive no more failures than {}", voters - 1);
-    vec![finding(Advice, text, "Add or remove a voter, so that their number is odd.")]
+    findings
 }
 
 /// A member that has the most common value, and that value.
@@ -96,4 +109,24 @@ pub(super) fn limits(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         })
     });
     (!member.facts.limits.is_empty()).then(|| differing.collect())
+}
+
+/// Tokens and certificates depend on the wall clock; consensus and leases do not.
+pub(super) fn clocks(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let mut clocks: Vec<_> = cluster.members.iter().filter_map(|any| Some((any.clock?, &any.name))).collect();
+    clocks.sort_unstable();
+    let (own, (usual, other)) = (member.clock?, *clocks.get(clocks.len() / 2)?);
+    let severity = match own.abs_diff(usual) {
+        ..10 => return FINE,
+        10..60 => Advice,
+        _ => Warning,
+    };
+    let side = if own > usual { "ahead of" } else { "behind" };
+    let text = format!("its clock is {} {side} the clock of {other}", time(own.abs_diff(usual) as f64));
+    found(severity, text, "Synchronise the clocks with NTP. Tokens and certificates depend on them.")
+}
+
+/// A green report must not suggest that the cluster has a backup or alerts.
+pub(super) fn outside(_: &ClusterFacts) -> Vec<Finding> {
+    vec![unchecked("members cannot see them; run `backup verify`, and test an alert")]
 }

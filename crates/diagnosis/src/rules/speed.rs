@@ -1,12 +1,10 @@
 //! What makes requests slow.
 
-use std::collections::BTreeMap;
+use api::etcdrs::v1::finding::Severity::{self, Advice, Critical, Warning};
 
-use api::etcdrs::v1::finding::Severity::{Advice, Critical, Warning};
-
-use super::{FINE, Found, finding, found, grade, peers, unchecked};
-use crate::facts::{ClientRate, ClusterFacts, Fsyncs, HEARTBEAT, STALL_SECONDS, SurveyedMember};
-use crate::units::{count, size, time};
+use super::{FINE, Found, found, grade, peers, unchecked};
+use crate::facts::{ClusterFacts, CpuTime, Fsyncs, HEARTBEAT, STALL_SECONDS, SurveyedMember};
+use crate::units::{count, time};
 
 const FSYNC_SECONDS: f64 = 0.05;
 /// Together, the fsyncs must have taken this long, so that one outlier on a quiet member is no finding.
@@ -14,19 +12,29 @@ const FSYNC_TOTAL_SECONDS: f64 = 0.25;
 const ROUND_TRIP_SECONDS: f64 = 0.1;
 /// etcd logs a request that takes longer.
 const WRITE_SECONDS: f64 = 0.3;
-/// A client below both of these rates loads no cluster.
-const CLIENT_CALLS: f64 = 100.0;
-const CLIENT_BYTES: f64 = 1e6;
+/// On a busy host, threads wait a few times as long as they run.
+const WAIT_PER_RUN: f64 = 12.0;
+/// An idle member waits less than this, in seconds per second, however busy its host is.
+const WAIT_MIN: f64 = 0.5;
 
 pub(super) fn fsync(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let Fsyncs { latency, stalls, current_seconds } = member.facts.fsyncs?;
-    let action = "Move other I/O off this disk, or use a faster one. Aim for less than 10 ms.";
+    let action = match member.facts.cpu.and_then(|cpu| cpu.waiting) {
+        Some(_) => "Move other I/O off this disk, or use a faster one. Aim for less than 10 ms.",
+        None => {
+            "Move other I/O off this disk, or use a faster one. Aim for less than 10 ms. A lack of CPU looks the same."
+        }
+    };
     if current_seconds > STALL_SECONDS.max(2.0 * latency.mean().unwrap_or(0.0)) {
         let text = format!("an fsync has not returned for {}", time(current_seconds));
         return found(Critical, text, "Check the disk, its I/O limits and the kernel log.");
     }
     let Some(mean) = latency.mean() else { return Some(vec![unchecked("there was no recent write")]) };
     match grade(mean, FSYNC_SECONDS, STALL_SECONDS) {
+        // The time of an fsync includes the wait for a core after it.
+        Some(_) if starvation(member).is_some() && mean < STALL_SECONDS => {
+            Some(vec![unchecked("the member waits too long for a core to time its disk")])
+        }
         Some(severity) if latency.seconds >= FSYNC_TOTAL_SECONDS => {
             found(severity, format!("an fsync takes {} on average", time(mean)), action)
         }
@@ -40,14 +48,32 @@ pub(super) fn fsync(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     }
 }
 
-pub(super) fn cpu(_: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let periods = member.facts.throttling?;
-    if periods.percent() < 25.0 || periods.used < 10.0 {
-        return FINE;
+/// How many times as long as it ran the member has waited for a core, if that is too long.
+fn starvation(member: &SurveyedMember) -> Option<f64> {
+    let CpuTime { running, waiting, .. } = member.facts.cpu?;
+    waiting
+        .filter(|waiting| *waiting >= WAIT_MIN.max(WAIT_PER_RUN * running))
+        .map(|waiting| waiting / running.max(0.001))
+}
+
+pub(super) fn cpu(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
+    if let Some(periods) =
+        member.facts.throttling.filter(|periods| periods.percent() >= 25.0 && periods.used >= 10.0)
+    {
+        let text =
+            format!("its CPU limit throttled it in {} % of the recent scheduler periods", periods.percent());
+        return found(Warning, text, "Raise or remove the CPU limit of its container or unit.");
     }
-    let text =
-        format!("its CPU limit throttled it in {} % of the recent scheduler periods", periods.percent());
-    found(Warning, text, "Raise or remove the CPU limit of its container or unit.")
+    if let Some(times) = starvation(member) {
+        let action = "Move other work off its host, or raise its CPU request, weight or priority.";
+        return found(Warning, format!("waits for a core {times:.0} times as long as it runs"), action);
+    }
+    let CpuTime { running, waiting, cores } = member.facts.cpu?;
+    if cores > 0.0 && running >= 0.8 * cores {
+        let text = format!("uses {running:.1} of {}", count(cores, "core", "cores"));
+        return found(by_harm(cluster), text, "Reduce the load that `top` shows, or add cores.");
+    }
+    waiting.map_or_else(|| Some(vec![unchecked("the member does not report its wait for a core")]), |_| FINE)
 }
 
 /// A slow link is reported at the end that has more of them.
@@ -91,6 +117,11 @@ fn slow_writes(member: &SurveyedMember) -> Option<f64> {
     member.facts.writes.filter(|writes| writes.count >= 3.0)?.mean().filter(|mean| *mean >= WRITE_SECONDS)
 }
 
+/// A heavy load may be intended, so it is a problem only while writes are slow.
+pub(super) fn by_harm(cluster: &ClusterFacts) -> Severity {
+    if cluster.members.iter().any(|any| slow_writes(any).is_some()) { Warning } else { Advice }
+}
+
 pub(super) fn writes(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     member.facts.writes?;
     let action = "If no other finding explains it, look for large requests in `top` and under `request stats` in the log.";
@@ -98,46 +129,15 @@ pub(super) fn writes(_: &ClusterFacts, member: &SurveyedMember) -> Found {
         .map_or(FINE, |mean| found(Warning, format!("a write takes {} on average", time(mean)), action))
 }
 
-pub(super) fn watchers(_: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let slow = member.facts.slow_watchers?;
-    if slow <= 0.0 {
-        return FINE;
-    }
-    let text = format!("{} not keeping up with the events", count(slow, "watcher is", "watchers are"));
-    found(
-        Warning,
-        text,
-        "Look for a paused or overloaded client. A compaction cancels watchers that are behind.",
-    )
-}
-
-/// Many healthy clusters have one main client, so it is a problem only while writes are slow.
-pub(super) fn clients(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let own = member.facts.clients.as_ref()?;
-    let mut sums: BTreeMap<&str, (f64, f64)> = BTreeMap::new();
-    let (mut all_calls, mut all_bytes) = (0.0, 0.0);
-    for ClientRate { name, calls, bytes } in
-        cluster.members.iter().flat_map(|any| &any.facts.clients).flatten()
-    {
-        let sum = sums.entry(name).or_default();
-        *sum = (sum.0 + calls, sum.1 + bytes);
-        (all_calls, all_bytes) = (all_calls + calls, all_bytes + bytes);
-    }
-    let severity =
-        if cluster.members.iter().any(|any| slow_writes(any).is_some()) { Warning } else { Advice };
-    let dominant = |client: &ClientRate| {
-        let (calls, bytes) = *sums.get(&*client.name)?;
-        let kinds = [
-            ("calls", client.calls, calls, all_calls, CLIENT_CALLS),
-            ("traffic", client.bytes, bytes, all_bytes, CLIENT_BYTES),
-        ];
-        let (what, here, sum, all, _) =
-            kinds.into_iter().find(|(_, _, sum, all, min)| sum >= min && *sum > 0.6 * all)?;
-        let (name, percent) = (&client.name, 100.0 * sum / all);
-        let text =
-            format!("{name} causes {percent:.0} % of all {what}: {calls:.0} calls/s, {}/s", size(bytes));
-        (here >= 0.1 * sum)
-            .then(|| finding(severity, text, "If this load is unexpected, `top` shows the keys."))
+/// A few reads a second can cost as much as thousands, if each scans many keys.
+pub(super) fn reads(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let reads = member.facts.reads?;
+    let severity = match reads.mean().unwrap_or(0.0) {
+        _ if reads.count < 3.0 || reads.seconds < 2.5 => return FINE,
+        ..0.05 => return FINE,
+        ..1.0 => by_harm(cluster),
+        _ => Warning,
     };
-    Some(own.iter().filter_map(dominant).collect())
+    let action = "If no other finding explains it, look for large ranges in `top` and under `request stats` in the log.";
+    found(severity, format!("a read takes {} on average", time(reads.seconds / reads.count)), action)
 }

@@ -9,7 +9,7 @@ use api::internal::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog::Node;
+use raftlog::{CallError, Node};
 
 use crate::state::MemberState;
 
@@ -26,19 +26,23 @@ pub(crate) fn own_disk(member: &MemberState) -> DiskStatus {
 
 /// The status of a member and of its disk; `None` if the member does not respond.
 pub(crate) async fn ask(node: &Node, id: u64, timeout: Duration) -> Option<(MemberStatus, DiskStatus)> {
-    ask_for(node, id, &ReportRequest::default(), timeout).await.map(|(status, disk, _)| (status, disk))
+    ask_for(node, id, &ReportRequest::default(), timeout).await.ok().map(|(status, disk, _)| (status, disk))
 }
 
-/// Like [`ask`], with a report. It is empty if the member is older, or has only begun to start.
+/// Like [`ask`], with the error and a report. The report is empty if the member is older, or has only begun to start.
 pub(crate) async fn ask_for(
     node: &Node,
     id: u64,
     wanted: &ReportRequest,
     timeout: Duration,
-) -> Option<(MemberStatus, DiskStatus, Report)> {
+) -> Result<(MemberStatus, DiskStatus, Report), String> {
     let request = PeerRequest { request: Some(Request::MemberStatus(MemberStatusRequest {})) };
     let request = [request.encode_to_vec(), wanted.encode_to_vec()].concat();
-    decode(node.call(id, request.into(), timeout).await.ok()?)
+    match node.call(id, request.into(), timeout).await {
+        Ok(response) => decode(response).ok_or_else(|| "the response is invalid".to_owned()),
+        Err(CallError::Unreachable(why) | CallError::NoAnswer(why)) => Err(why),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Reads all messages from one response. A released member lacks no space, unless it says that space is scarce.

@@ -59,6 +59,10 @@ impl Dialler {
         self.0.connector.get().map(Connector::validities).unwrap_or_default()
     }
 
+    pub(super) fn reload_error(&self) -> Option<String> {
+        self.0.connector.get()?.reload_error()
+    }
+
     async fn connect(self, url: String, timeout: Option<Duration>) -> io::Result<Box<dyn Io>> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         let url = Url::parse(&url).map_err(invalid)?;

@@ -81,6 +81,15 @@ impl Security {
         }
         all
     }
+
+    /// Why changed files are not in use. They would stop the next start.
+    pub(crate) fn reload_errors(&self) -> Vec<String> {
+        let acceptors = [&self.client, &self.peer].into_iter().flatten();
+        let mut errors: Vec<_> = acceptors.filter_map(|acceptor| acceptor.reload_error()).collect();
+        errors.extend(self.dial.reload_error());
+        errors.dedup();
+        errors
+    }
 }
 
 fn parsed(urls: &[String]) -> Result<Vec<Url>> {

@@ -1,24 +1,48 @@
 //! Collects what the [diagnosis] needs to know about this member.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ::state::prefix_quotas;
 use api::etcdrs::v1::TopRequest;
-use diagnosis::{ClientRate, DiskSpace, History, Listeners, MemberFacts, Share};
+use api::etcdrs::v1::standby_status_response::Role;
+use api::etcdserverpb::Member;
+use bytes::Bytes;
+use diagnosis::{ClientRate, CpuTime, DiskSpace, History, Listeners, MemberFacts, Replication, Share};
+use futures_util::future::{join, join_all};
+use http::Method;
+use raftlog::Dial as _;
+use tokio::time::timeout;
 
-use super::{GrpcServer, top};
+use super::{GrpcServer, standby, top};
+use crate::cluster::http_client::fetch;
+use crate::config::url::Url;
 use crate::net::serve;
+use crate::startup::memory_limit;
 use crate::state::MemberState;
 
+/// The member that asks waits for two seconds.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(750);
+/// kube-apiserver first compacts after two intervals of five minutes.
+const KUBERNETES_DELAY_SECONDS: f64 = 900.0;
+
 pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
-    let (member, config, recent) = (&server.member, &server.config, server.trends.facts().await);
+    let (member, config) = (&server.member, &server.config);
+    let (recent, handshake_errors) = join(server.trends.facts(), Box::pin(handshake_errors(server))).await;
+    let standby = standby::known_status(server);
+    let is_standby = !matches!(standby.role(), Role::Primary | Role::Fenced);
     let (disk, memory) = (member.disk.last(), member.memory.last());
     let peers = server.node.metrics().peers;
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
-    let counting = member.host.blocking(move || (serve::open_files(), Some(clients(&shared))));
-    let (open_files, clients) = counting.await.unwrap_or_default();
+    let counting = member.host.blocking(move || {
+        let lacks_memory_limit = memory_limit::is_whole_machine(memory.budget.limit);
+        (serve::open_files(), Some(clients(&shared)), lacks_memory_limit, shared.host.cores() as f64)
+    });
+    let (open_files, clients, lacks_memory_limit, cores) = counting.await.unwrap_or_default();
     let quota = member.quota.limit().unwrap_or(0) as f64;
     let limits = [
         ("--quota-backend-bytes", quota),
@@ -32,7 +56,11 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
         leader: Some(server.node.status().leader.unwrap_or(0)),
         is_stuck: server.node.is_stuck(),
         links: peers.iter().map(|(id, peer)| (*id, peer.is_active)).collect(),
+        handshake_errors,
+        cpu: recent.cpu.map(|cpu| CpuTime { cores, ..cpu }),
         clients,
+        leases: Some(member.lessor.len() as f64),
+        lacks_memory_limit,
         quota: Some(Share { used: member.reader.live_bytes() as f64, limit: quota }),
         fullest_prefix: fullest_prefix(member),
         disk: (config.disk_reserve_bytes > 0).then(|| DiskSpace {
@@ -51,9 +79,17 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
             compact_revision: member.reader.compact_revision() as f64,
             keys: member.reader.keys() as f64,
             compacted_at: last_compaction as f64,
-            is_automatic: matches!(config.auto_compaction.retention(), Ok(Some(_))),
+            is_automatic: is_standby || matches!(config.auto_compaction.retention(), Ok(Some(_))),
+            may_be_automatic: recent.uptime_seconds < KUBERNETES_DELAY_SECONDS
+                && member.reader.usage(b"/registry/", b"/registry0").keys > 0,
         }),
         certificates: Some(server.security.certificates()),
+        reload_errors: Some(server.security.reload_errors()),
+        replication: Some(Replication {
+            lag_seconds: standby.lag_seconds,
+            has_stopped: standby.role() == Role::Stopped,
+            is_breached: server.standby.breach().is_some(),
+        }),
         listeners: Some(Listeners {
             client_urls: [&config.listen_client_urls[..], &config.listen_client_http_urls].concat(),
             peer_urls: config.listen_peer_urls.clone(),
@@ -63,6 +99,32 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
         limits: limits.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         ..recent
     }
+}
+
+/// Connects anew to each peer that is connected, because the open connections hide a botched renewal.
+async fn handshake_errors(server: &GrpcServer) -> BTreeMap<u64, String> {
+    let (mut peers, links) = (server.member.members.list(), server.node.metrics().peers);
+    peers.retain(|peer| links.get(&peer.id).is_some_and(|link| link.is_active));
+    let errors = peers.iter().map(|peer| async {
+        Some((peer.id, timeout(HANDSHAKE_TIMEOUT, handshake_error(server, peer)).await.ok()??))
+    });
+    join_all(errors).await.into_iter().flatten().collect()
+}
+
+/// `None` if one URL works, or accepts no connection: a firewall may allow only the other direction.
+async fn handshake_error(server: &GrpcServer, peer: &Member) -> Option<String> {
+    let (dial, mut last) = (&*server.security.dial, None);
+    for url in &peer.peer_ur_ls {
+        let url = Url::parse(url).ok().filter(|url| url.scheme().is_tls())?;
+        // A peer that rejects this member's certificate says so only after the handshake.
+        let error =
+            fetch(dial, &url, Method::GET, "/raft/probing", Bytes::new(), HANDSHAKE_TIMEOUT).await.err()?;
+        if dial.dial(url.to_string()).await.is_err_and(|error| error.kind() != io::ErrorKind::InvalidData) {
+            return None;
+        }
+        last = Some(error);
+    }
+    last
 }
 
 fn clients(member: &MemberState) -> Vec<ClientRate> {

@@ -1,10 +1,11 @@
 //! Asks all members for their facts, for the method CheckCluster and the console. It needs no quorum.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::etcdrs::v1::{CheckClusterRequest, CheckClusterResponse};
 use api::etcdserverpb::Member;
-use api::internal::{DiskStatus, MemberStatus, Report, ReportRequest};
+use api::internal::{DiskStatus, MemberStatus, ReportRequest};
 use bytes::Bytes;
 use diagnosis::{CATCH_UP, Check, ClusterFacts, MemberFacts, Presence, SurveyedMember};
 use futures_util::future::{join, join_all};
@@ -24,10 +25,14 @@ const POLL: Duration = Duration::from_millis(100);
 struct SurveyResponse {
     status: MemberStatus,
     disk: DiskStatus,
-    report: Report,
+    /// `None` if the member is older, or is starting.
+    facts: Option<MemberFacts>,
     /// The entries that it lacks after [`CATCH_UP`].
     lag: u64,
 }
+
+/// Each member with its response, or the last error.
+type Responses = Vec<(Member, Result<SurveyResponse, String>)>;
 
 pub(super) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<CheckClusterRequest>(raw)?;
@@ -43,12 +48,14 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
     server.authorize_method(Needs::User, &caller).await?;
     let (check, responses) = Box::pin(survey(server, &caller)).await;
     let responding = responses.into_iter().filter_map(|(member, response)| {
-        let SurveyResponse { status, disk, lag, .. } = response?;
+        let SurveyResponse { status, disk, facts, lag } = response.ok()?;
         Some(json!({
             "ID": member.id.to_string(),
             "version": status.etcd_rs_version,
             "git_sha": status.git_sha,
             "behind": lag > 0,
+            "lag_entries": lag,
+            "fsync_seconds": facts.and_then(|facts| facts.fsyncs?.latency.mean()),
             "disk_full": status.disk_scarce,
             "disk_missing_bytes": disk.missing_bytes,
             "snapshot_missing_bytes": disk.snapshot_missing_bytes,
@@ -60,15 +67,14 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
     )
 }
 
-async fn survey(
-    server: &GrpcServer,
-    caller: &Caller,
-) -> (CheckClusterResponse, Vec<(Member, Option<SurveyResponse>)>) {
+async fn survey(server: &GrpcServer, caller: &Caller) -> (CheckClusterResponse, Responses) {
     let _turn = server.surveys.acquire().await;
     let (responses, read) = join(ask_all(server), timeout(CATCH_UP, server.read(ReadScope::Keys))).await;
     let is_root = server.root(caller).await.is_ok();
-    let members =
-        responses.iter().map(|(member, response)| surveyed(server, member, response.as_ref(), is_root));
+    let members = responses.iter().map(|(member, response)| SurveyedMember {
+        differences: response.as_ref().ok().map(|own| differences(&own.status, &responses)),
+        ..surveyed(server, member, response, is_root)
+    });
     let cluster = ClusterFacts {
         members: members.collect(),
         read: Some(read.map_or_else(
@@ -84,18 +90,32 @@ async fn survey(
     (check, responses)
 }
 
-async fn ask_all(server: &GrpcServer) -> Vec<(Member, Option<SurveyResponse>)> {
+async fn ask_all(server: &GrpcServer) -> Responses {
     let (members, mut wanted) = (server.member.members.list(), ReportRequest::default());
     wanted.facts = true;
     let ask = |id| member_reports::ask_for(&server.node, id, &wanted, TIMEOUT);
     let responses = join_all(members.iter().map(|member| ask(member.id))).await;
     let newest = responses.iter().flatten().map(|(status, ..)| applied(status)).max().unwrap_or(0);
     let responses = members.into_iter().zip(responses).map(|(member, response)| async move {
-        let Some((status, disk, report)) = response else { return (member, None) };
+        let (status, disk, report) = match response {
+            Ok(response) => response,
+            Err(error) => return (member, Err(error)),
+        };
         let lag = lag(server, member.id, applied(&status), newest).await;
-        (member, Some(SurveyResponse { status, disk, report, lag }))
+        (member, Ok(SurveyResponse { status, disk, facts: MemberFacts::decode(&report.facts), lag }))
     });
     join_all(responses).await
+}
+
+/// The members that have another rolling hash for the same index.
+fn differences(own: &MemberStatus, responses: &Responses) -> BTreeMap<u64, String> {
+    let differing = responses.iter().filter_map(|(member, response)| {
+        let theirs = &response.as_ref().ok()?.status.hashes;
+        let first =
+            own.hashes.iter().find(|a| theirs.iter().any(|b| a.index == b.index && a.hash != b.hash))?;
+        Some((member.id, format!("the hashes of the applied entries differ at index {}", first.index)))
+    });
+    differing.collect()
 }
 
 /// The last hash belongs to the last applied entry.
@@ -119,20 +139,24 @@ async fn lag(server: &GrpcServer, id: u64, mut index: u64, newest: u64) -> u64 {
 fn surveyed(
     server: &GrpcServer,
     member: &Member,
-    response: Option<&SurveyResponse>,
+    response: &Result<SurveyResponse, String>,
     is_root: bool,
 ) -> SurveyedMember {
     let mut surveyed = SurveyedMember::listed(member);
     surveyed.is_voter = server.node.voters().contains(&member.id);
-    let Some(SurveyResponse { status, report, lag, .. }) = response else {
-        surveyed.presence = Presence::Unreachable(format!("unreachable from {}", server.config.name));
-        return surveyed;
+    let SurveyResponse { status, facts, lag, .. } = match response {
+        Ok(response) => response,
+        Err(error) => {
+            surveyed.presence =
+                Presence::Unreachable(format!("unreachable from {}: {error}", server.config.name));
+            return surveyed;
+        }
     };
     (surveyed.presence, surveyed.lag) = (Presence::Responds, Some(*lag as f64));
     let version = if status.etcd_rs_version.is_empty() { "0.1.0" } else { &status.etcd_rs_version };
     surveyed.version = Some(format!("etcd-rs {version}"));
-    match MemberFacts::decode(&report.facts) {
-        Some(facts) => surveyed.facts = facts,
+    match facts {
+        Some(facts) => (surveyed.clock, surveyed.facts) = (Some(facts.now), facts.clone()),
         None if version == env!("CARGO_PKG_VERSION") => {
             surveyed.why_unknown = "the member is starting".to_owned();
         }

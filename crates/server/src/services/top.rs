@@ -59,7 +59,7 @@ pub(super) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Byt
     let mut loads = vec![measure(server, wider, LoadScope::All).await?];
     let mut response = ClusterLoadResponse::default();
     for (member, report) in others.iter().zip(reports) {
-        match report.and_then(|(.., report)| decode(&report.load?).ok()) {
+        match report.ok().and_then(|(.., report)| decode(&report.load?).ok()) {
             Some(load) => loads.push(load),
             None => response.missing_members.push(diagnosis::member_name(member)),
         }

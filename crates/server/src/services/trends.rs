@@ -7,12 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diagnosis::{Check, ELECTIONS_WINDOW, Fsyncs, Latency, MemberFacts, STALL_SECONDS, Share};
+use diagnosis::{
+    Check, CpuTime, ELECTIONS_WINDOW, Fsyncs, Latency, MemberFacts, STALL_SECONDS, Share, Watchers,
+};
 use raftlog::{Histogram, Node};
 
 use super::activity::call_totals;
+use super::cpu_meter::{CpuMeter, Times};
 use crate::config::cgroup;
 use crate::grpc::GrpcMetrics;
+use crate::grpc::metrics::CODES;
 use crate::net::security::Security;
 use crate::state::MemberState;
 
@@ -33,6 +37,8 @@ pub(crate) struct Trends {
     member: Arc<MemberState>,
     node: Node,
     metrics: Arc<GrpcMetrics>,
+    security: Security,
+    cpu: Mutex<CpuMeter>,
     /// Oldest first.
     samples: Mutex<VecDeque<TrendSample>>,
 }
@@ -43,15 +49,26 @@ struct TrendSample {
     fsyncs: Latency,
     stalls: u64,
     writes: Latency,
+    reads: Latency,
+    /// The calls that count, by their gRPC code.
+    results: [u64; CODES.len()],
     round_trips: BTreeMap<u64, Latency>,
+    disconnects: BTreeMap<u64, u64>,
     elections: u64,
     throttling: Vec<[usize; 2]>,
-    slow_watchers: Option<usize>,
+    cpu: Option<Times>,
+    watches: Option<watch::Stats>,
+    rejections: (u64, String),
 }
 
 impl Trends {
-    pub(crate) fn new(member: Arc<MemberState>, node: Node, metrics: Arc<GrpcMetrics>) -> Self {
-        Self { member, node, metrics, samples: Mutex::default() }
+    pub(crate) fn new(
+        member: Arc<MemberState>,
+        node: Node,
+        metrics: Arc<GrpcMetrics>,
+        security: Security,
+    ) -> Self {
+        Self { member, node, metrics, security, cpu: Mutex::default(), samples: Mutex::default() }
     }
 
     fn samples(&self) -> MutexGuard<'_, VecDeque<TrendSample>> {
@@ -59,11 +76,12 @@ impl Trends {
     }
 
     /// Takes samples for as long as the member runs.
-    pub(crate) async fn record(self: Arc<Self>, security: Security) {
+    pub(crate) async fn record(self: Arc<Self>) {
         let mut quiet_until = [Duration::ZERO; LOGGED.len()];
         loop {
             let now = self.sample().await;
-            let facts = MemberFacts { certificates: Some(security.certificates()), ..self.facts_at(&now) };
+            let facts =
+                MemberFacts { certificates: Some(self.security.certificates()), ..self.facts_at(&now) };
             for ((check, message, pause), quiet_until) in LOGGED.iter().zip(&mut quiet_until) {
                 if now.at >= *quiet_until {
                     for finding in diagnosis::problems(*check, &facts) {
@@ -99,16 +117,23 @@ impl Trends {
             |histogram: &Histogram| Latency { count: histogram.count() as f64, seconds: histogram.sum };
         let short = log.fsync.bounds.partition_point(|bound| *bound <= STALL_SECONDS);
         let is_real = !self.member.host.is_simulated();
+        let counted =
+            || self.metrics.methods().iter().filter(|method| diagnosis::is_counted(method.name().1));
         TrendSample {
             at: self.member.clock.now(),
             fsyncs: latency(&log.fsync),
             stalls: log.fsync.counts[short..].iter().sum(),
             writes: call_totals(&self.metrics, true),
+            reads: call_totals(&self.metrics, false),
+            results: std::array::from_fn(|code| counted().map(|method| method.handled[code].get()).sum()),
+            disconnects: log.peers.iter().map(|(id, peer)| (*id, peer.disconnects)).collect(),
             round_trips: log.peers.iter().map(|(id, peer)| (*id, latency(&peer.round_trips))).collect(),
             // Learning of the first leader is no election.
             elections: log.leader_changes.saturating_sub(1),
             throttling: cgroup::throttling(|path| is_real.then(|| std::fs::read_to_string(path).ok())?),
-            slow_watchers: watches.ok().flatten().map(|stats| stats.slow),
+            cpu: is_real.then(|| self.cpu.lock().unwrap_or_else(PoisonError::into_inner).read()).flatten(),
+            watches: watches.ok().flatten(),
+            rejections: self.security.client.as_deref().map(tls::Acceptor::rejections).unwrap_or_default(),
         }
     }
 }
@@ -129,6 +154,16 @@ fn recent(samples: &[TrendSample], now: &TrendSample, syncing: Duration) -> Memb
     };
     let throttled = now.throttling.iter().zip(&previous.throttling);
     let throttled = throttled.map(|(now, before)| [0, 1].map(|at| now[at].saturating_sub(before[at]))).max();
+    let seconds = now.at.saturating_sub(previous.at).as_secs_f64();
+    let cpu = now.cpu.zip(previous.cpu).filter(|_| seconds >= 1.0).map(|(now, before)| {
+        let [running, waiting] = [0, 1].map(|at| now[at].saturating_sub(before[at]) as f64 / 1e9 / seconds);
+        CpuTime { running, waiting: Some(waiting), cores: 0.0 }
+    });
+    let results =
+        now.results.iter().zip(previous.results).map(|(now, before)| now.saturating_sub(before) as f64);
+    let disconnects =
+        |(id, all): (&u64, &u64)| (*id, all.saturating_sub(*first.disconnects.get(id).unwrap_or(&0)) as f64);
+    let slow_watchers = |sample: &TrendSample| sample.watches.map(|stats| stats.slow);
     MemberFacts {
         fsyncs: Some(Fsyncs {
             latency: latency(&|sample| sample.fsyncs),
@@ -136,11 +171,25 @@ fn recent(samples: &[TrendSample], now: &TrendSample, syncing: Duration) -> Memb
             current_seconds: syncing.as_secs_f64(),
         }),
         writes: Some(latency(&|sample| sample.writes)),
+        reads: Some(latency(&|sample| sample.reads)),
+        results: Some(
+            CODES.map(str::to_owned).into_iter().zip(results).filter(|(_, calls)| *calls > 0.0).collect(),
+        ),
+        disconnects: now.disconnects.iter().map(disconnects).collect(),
+        cpu,
+        rejections: Some((
+            now.rejections.0.saturating_sub(oldest.rejections.0) as f64,
+            now.rejections.1.clone(),
+        )),
+        watchers: now
+            .watches
+            .map(|stats| Watchers { count: stats.watchers as f64, streams: stats.streams as f64 }),
         round_trips: now.round_trips.keys().filter_map(round_trip).collect(),
         elections: Some(now.elections.saturating_sub(first.elections) as f64),
         throttling: throttled.map(|[throttled, all]| Share { used: throttled as f64, limit: all as f64 }),
         // A watcher that catches up is slow for a moment.
-        slow_watchers: now.slow_watchers.map(|slow| slow.min(previous.slow_watchers.unwrap_or(slow)) as f64),
+        slow_watchers: slow_watchers(now)
+            .map(|slow| slow.min(slow_watchers(previous).unwrap_or(slow)) as f64),
         ..MemberFacts::default()
     }
 }

@@ -269,8 +269,13 @@ impl Joined {
         let (metrics, activity) = (Arc::new(GrpcMetrics::new(member.clock)), Arc::<Activity>::default());
         let recorded = Arc::clone(&activity).record(Arc::clone(&metrics), Arc::clone(member));
         server.tasks.spawn("activity", recorded);
-        let trends = Arc::new(Trends::new(Arc::clone(member), node.clone(), Arc::clone(&metrics)));
-        server.tasks.spawn("trends", Arc::clone(&trends).record(self.security.clone()));
+        let trends = Arc::new(Trends::new(
+            Arc::clone(member),
+            node.clone(),
+            Arc::clone(&metrics),
+            self.security.clone(),
+        ));
+        server.tasks.spawn("trends", Arc::clone(&trends).record());
         let budget = member.memory.last().budget;
         let admission = Arc::new(
             Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),

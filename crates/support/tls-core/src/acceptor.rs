@@ -1,15 +1,16 @@
 //! The server side of a handshake.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
+use tokio_rustls::rustls::{Error as Rustls, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::Names;
@@ -47,6 +48,8 @@ pub struct Acceptor {
     limit: Duration,
     /// Whether clients must present a certificate (`--client-cert-auth`).
     verifies: bool,
+    /// How many certificates of clients were rejected, and the last reason.
+    rejections: Mutex<(u64, String)>,
 }
 
 impl Acceptor {
@@ -63,13 +66,27 @@ impl Acceptor {
                 Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref());
             Ok((Arc::new(config(&settings)?), validities))
         })?;
-        Ok(Self { config, side, limit, verifies })
+        Ok(Self { config, side, limit, verifies, rejections: Mutex::default() })
     }
 
     /// The certificates that the next handshake would use. They differ from the files if those are invalid.
     #[must_use]
     pub fn validities(&self) -> Vec<Validity> {
         self.config.current().1.clone()
+    }
+
+    /// Why the files cannot be used, if they have changed for the worse. A new acceptor would fail.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reload_error(&self) -> Option<String> {
+        self.config.error()
+    }
+
+    /// How many clients have presented a certificate that was rejected, and the last reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejections(&self) -> (u64, String) {
+        self.rejections.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Does the handshake on a connection from `remote` (`None` for a Unix socket), after reloading changed
@@ -118,13 +135,22 @@ impl Acceptor {
     {
         let whole = async {
             let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().0));
-            let stream = acceptor.accept(stream).await.map_err(|error| Rejected::new(words::of(&error)))?;
+            let stream = acceptor.accept(stream).await.map_err(|error| self.reject(&error))?;
             self.check_origin(&stream, remote).await?;
             Ok(stream)
         };
         tokio::time::timeout(self.limit, whole)
             .await
             .unwrap_or_else(|_| Err(Rejected::new("tls: handshake timed out".to_owned())))
+    }
+
+    fn reject(&self, error: &io::Error) -> Rejected {
+        let reason = words::of(error);
+        if let Some(Rustls::InvalidCertificate(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+            *rejections = (rejections.0 + 1, reason.clone());
+        }
+        Rejected::new(reason)
     }
 
     async fn check_origin<S>(

@@ -95,6 +95,13 @@ impl Connector {
         self.config.current().validities.clone()
     }
 
+    /// Why the files cannot be used, if they have changed for the worse. A new connector would fail.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reload_error(&self) -> Option<String> {
+        self.config.error()
+    }
+
     /// Does the handshake with a server that was dialed as `host`, after reloading changed files.
     ///
     /// # Errors

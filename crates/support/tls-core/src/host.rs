@@ -32,6 +32,14 @@ pub(crate) fn check(names: &Names, host: &str) -> Result<(), String> {
     })
 }
 
+/// Whether the text of a failed handshake says that a trusted certificate is for another host.
+#[must_use]
+pub fn is_wrong_host(error: &str) -> bool {
+    ["cannot validate certificate for", "certificate is valid for", "certificate is not valid for any names"]
+        .iter()
+        .any(|words| error.contains(&format!("x509: {words}")))
+}
+
 /// A wildcard stands for the whole first label. Text that is no host name matches only itself.
 fn matches(pattern: &str, host: &str) -> bool {
     let name = host.strip_suffix('.').unwrap_or(host);

@@ -41,6 +41,8 @@ pub use crate::acceptor::{Acceptor, ServerStream, Side};
 pub use crate::connector::{ClientStream, Connector};
 pub use crate::error::{Error, Result};
 #[doc(hidden)]
+pub use crate::host::is_wrong_host;
+#[doc(hidden)]
 pub use crate::key_text::key_text;
 #[cfg(feature = "server")]
 pub use crate::self_signed::self_signed;
@@ -48,6 +50,8 @@ pub use crate::settings::{Settings, Version};
 pub use crate::suites::check_cipher_suites;
 pub use crate::validity::Validity;
 pub use crate::words::alert;
+#[doc(hidden)]
+pub use crate::words::date;
 
 #[cfg(test)]
 mod tests;

@@ -43,6 +43,8 @@ struct State<T> {
     value: Arc<T>,
     /// Whether a file with these stamps could not be read. This was logged.
     unread: bool,
+    /// Why the files with these stamps are not in use.
+    error: Option<String>,
 }
 
 impl<T> Reloaded<T> {
@@ -54,7 +56,8 @@ impl<T> Reloaded<T> {
         // Take the stamps before reading: a change in between is then noticed at the next use.
         let stamps = files.iter().map(stamp).collect();
         let value = Arc::new(build()?);
-        Ok(Self { files, build: Box::new(build), state: Mutex::new(State { stamps, value, unread: false }) })
+        let state = Mutex::new(State { stamps, value, unread: false, error: None });
+        Ok(Self { files, build: Box::new(build), state })
     }
 
     /// The value for the current files, or for their last usable state.
@@ -68,6 +71,7 @@ impl<T> Reloaded<T> {
         state.stamps = stamps;
         let built = (self.build)();
         state.unread = matches!(built, Err(Error::File { .. }));
+        state.error = built.as_ref().err().map(Error::to_string);
         match built {
             Ok(value) => {
                 tracing::info!(files = self.shown(), "reloaded TLS files");
@@ -81,6 +85,12 @@ impl<T> Reloaded<T> {
             Err(_) => {}
         }
         Arc::clone(&state.value)
+    }
+
+    /// Why the current files cannot be used, if so.
+    pub(crate) fn error(&self) -> Option<String> {
+        self.current();
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).error.clone()
     }
 
     fn shown(&self) -> String {
@@ -143,10 +153,10 @@ mod tests {
         replace("2");
         assert_eq!(*value.current(), 2);
         replace("x");
-        assert_eq!(*value.current(), 2);
+        assert_eq!((*value.current(), value.error().is_some()), (2, true));
         fs::remove_file(&path).unwrap();
         assert_eq!(*value.current(), 2);
         fs::write(&path, "30").unwrap();
-        assert_eq!(*value.current(), 30);
+        assert_eq!((value.error(), *value.current()), (None, 30));
     }
 }

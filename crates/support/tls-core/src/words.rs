@@ -2,12 +2,16 @@
 
 use std::io;
 
+use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::{
     AlertDescription, CertificateError, Error as Rustls, InvalidMessage, PeerMisbehaved,
 };
+use x509_parser::time::ASN1Time;
 
 use crate::error::P521_HINT;
 use crate::verify;
+
+const OUT_OF_DATE: &str = "x509: certificate has expired or is not yet valid";
 
 /// The error text for a failed handshake.
 pub(crate) fn of(error: &io::Error) -> String {
@@ -51,17 +55,29 @@ fn of_rustls(error: &Rustls) -> String {
 fn of_certificate(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer => "x509: certificate signed by unknown authority".to_owned(),
-        CertificateError::Expired
-        | CertificateError::ExpiredContext { .. }
-        | CertificateError::NotValidYet
-        | CertificateError::NotValidYetContext { .. } => {
-            format!("x509: certificate has expired or is not yet valid: {error}")
+        CertificateError::Expired | CertificateError::NotValidYet => OUT_OF_DATE.to_owned(),
+        CertificateError::ExpiredContext { time, not_after } => out_of_date(*time, "after", *not_after),
+        CertificateError::NotValidYetContext { time, not_before } => {
+            out_of_date(*time, "before", *not_before)
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "x509: certificate specifies an incompatible key usage".to_owned()
         }
         error => format!("x509: {error}"),
     }
+}
+
+fn out_of_date(now: UnixTime, side: &str, bound: UnixTime) -> String {
+    let [now, bound] = [now, bound].map(|time| date(time.as_secs().cast_signed()));
+    format!("{OUT_OF_DATE}: current time {now} is {side} {bound}")
+}
+
+/// Formats seconds since 1970 as in RFC 3339.
+#[must_use]
+pub fn date(seconds: i64) -> String {
+    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return format!("{seconds} s since 1970") };
+    let time = time.to_datetime();
+    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
 }
 
 fn of_alert(alert: AlertDescription) -> String {

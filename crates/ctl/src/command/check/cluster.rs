@@ -10,7 +10,7 @@ use diagnosis::Certificate;
 use tls::Validity;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::probe;
+use super::{probe, visits};
 use crate::command::du::is_json;
 use crate::command::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -32,11 +32,18 @@ pub(super) static COMMAND: Command =
     Command::new("cluster", "", "Reports what is slow, running out or unsafe", run!(run)).long(
         "Reports what is slow, running out or unsafe on any member, worst first. It\n\
          changes no data, needs only one endpoint, and takes less than 10 seconds.\n\
-         It also works against etcd, from the status and metrics of its members.\n\
+         It tries each given and advertised client URL. It also works against etcd,\n\
+         from the status and metrics of its members.\n\
          \n\
-         The exit status is 1 with a warning or critical finding, and 2 if no endpoint\n\
-         can be used. Advice and unchecked items do not fail the command.",
+         The exit status is 1 with a warning or critical finding, 2 if no endpoint can\n\
+         be used, and higher after a mistake in the command line. Advice and unchecked\n\
+         items do not fail the command.",
     );
+
+/// The exit status 1 means a finding, so a mistake in the command line gets another one.
+pub(in crate::command) fn no_finding(failure: Failure) -> Failure {
+    if failure.code == 1 { Failure { code: Failure::bad_args("").code, ..failure } } else { failure }
+}
 
 async fn run(invocation: Invocation) -> Outcome {
     if !invocation.args().is_empty() {
@@ -44,10 +51,15 @@ async fn run(invocation: Invocation) -> Outcome {
             "check cluster accepts no arguments; give the address with --endpoints",
         ));
     }
-    let (mut session, _) = invocation.session()?;
+    let (mut session, _) = invocation.session().map_err(no_finding)?;
     session.globals.set_default("dial-timeout", DIAL_TIMEOUT);
     let is_json = is_json(&session, "check cluster")?;
-    let mut report = Box::pin(examine(&session.globals)).await?;
+    let both = async { tokio::try_join!(examine(&session.globals), visits::all(&session.globals)) };
+    let ((mut report, is_partial), visits) = Box::pin(both).await.map_err(no_finding)?;
+    if !is_partial {
+        diagnosis::add_visits(&mut report, &visits, probe::now());
+    }
+    diagnosis::add_missing(&mut report);
     if let (_, Some(own)) = session.globals.plain_http("")? {
         let own = Validity::of_files(own.cert_file.as_deref(), own.trusted_ca_file.as_deref());
         let own = Certificate::list(own, "this client's --cert", "this client's --cacert");
@@ -62,7 +74,8 @@ async fn run(invocation: Invocation) -> Outcome {
 }
 
 /// A login is a write, so it may hang just when the diagnosis is needed. The metrics need none, and are read meanwhile.
-async fn examine(globals: &Globals) -> Outcome<CheckClusterResponse> {
+/// Also returns whether the report rests on them alone.
+async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
     let (logs_in, endpoints) = (globals.credentials()?.is_some(), globals.endpoints().await?.join(","));
     let deadline = Instant::now() + TIMEOUT.max(globals.command_timeout());
     let late = Failure::bad_connection(Error::DeadlineExceeded);
@@ -84,8 +97,8 @@ async fn examine(globals: &Globals) -> Outcome<CheckClusterResponse> {
         Ok(if logs_in { Box::pin(probe::endpoints(globals)).await } else { None })
     };
     let outcome = match tokio::try_join!(asking, scraping) {
-        Err(asked) => asked,
-        Ok(((), Some(cluster))) => Ok(diagnosis::diagnose(&cluster)),
+        Err(asked) => asked.map(|report| (report, false)),
+        Ok(((), Some(cluster))) => Ok((diagnosis::diagnose(&cluster), true)),
         Ok(((), None)) => Err(Failure::bad_connection(format!("no response from {endpoints}"))
             .with_hint("Give another member as --endpoints.")),
     };
@@ -110,7 +123,10 @@ async fn ask(globals: &Globals) -> Outcome<CheckClusterResponse> {
     match checked.unwrap_or(Err(Error::DeadlineExceeded)) {
         Err(error) if error.code() == Some(Code::Unimplemented) => {
             let list = client.members_serializable().await.map_err(failed)?;
-            Ok(diagnosis::diagnose(&probe::members(globals, &client, list).await?))
+            let header = list.header;
+            let mut report = diagnosis::diagnose(&Box::pin(probe::members(globals, &client, list)).await?);
+            report.header = header;
+            Ok(report)
         }
         checked => checked.map_err(failed),
     }
@@ -146,8 +162,11 @@ fn text(report: &CheckClusterResponse) -> String {
     if !report.passed.is_empty() {
         text += &wrapped("PASSED", &report.passed.join(", "));
     }
+    let is_known = |finding: &Finding| {
+        finding.severity() != Severity::Unchecked || diagnosis::OUTSIDE.contains(&&*finding.check)
+    };
     text + &match report.findings.iter().filter(|finding| diagnosis::is_problem(finding)).count() {
-        0 if unchecked.is_empty() => "No problems found.\n".to_owned(),
+        0 if report.findings.iter().all(is_known) => "No problems found.\n".to_owned(),
         0 => "No problems found in what could be checked.\n".to_owned(),
         1 => "1 problem found.\n".to_owned(),
         problems => format!("{problems} problems found.\n"),

@@ -5,20 +5,24 @@ use std::time::{Duration, SystemTime};
 
 use api::etcdserverpb::{AlarmMember, AlarmType, Member, MemberListResponse, StatusResponse};
 use api::status;
-use client::{Client, Error};
-use diagnosis::{Certificate, Check, ClusterFacts, Listeners, Presence, Scrape, Share, SurveyedMember};
-use futures_util::future::{join, join_all, join3};
-use tls::{Connector, Validity};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use client::{Client, Code, Error};
+use diagnosis::{
+    Certificate, Check, ClusterFacts, ELECTIONS_WINDOW, Listeners, Presence, Scrape, Share, SurveyedMember,
+};
+use futures_util::future::{join, join_all, join4};
+use tls::Validity;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use super::agreement;
+use super::metrics_page::{self, ServerDetails};
 use crate::failure::Outcome;
 use crate::global::Globals;
-use crate::https_proxy;
 
 /// The time between the two readings of a member.
 const WINDOW: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE_BYTES_MAX: usize = 16 << 20;
+/// Enough to tell a slow disk from an outlier.
+const LOG_REQUESTS: usize = 5;
 
 /// Two readings of one URL.
 struct Probe {
@@ -26,6 +30,8 @@ struct Probe {
     statuses: Result<[StatusResponse; 2], String>,
     scrapes: Result<[Scrape; 2], String>,
     certificates: Vec<Validity>,
+    /// The member's clock at the second reading.
+    clock: Option<i64>,
 }
 
 /// Seconds since 1970.
@@ -41,8 +47,10 @@ pub(super) async fn members(
 ) -> Outcome<ClusterFacts> {
     let mut urls = BTreeSet::from_iter(globals.endpoints().await?);
     urls.extend(list.members.iter().flat_map(|member| member.client_ur_ls.clone()));
-    let probing = join_all(urls.into_iter().map(|url| Probe::run(globals, Some(client), url)));
-    let (probes, read, has_auth) = join3(probing, read(client), has_auth(client)).await;
+    let probing = join_all(urls.iter().map(|url| Probe::run(globals, Some(client), url.clone())));
+    let comparing = Box::pin(agreement::compare(client, &urls, &list));
+    let (probes, read, has_auth, comparison) =
+        join4(probing, read(client, WINDOW), has_auth(client), comparing).await;
     let has_certificate = globals.plain_http("")?.1.is_some_and(|tls| tls.cert_file.is_some());
     let of = |member: &Member| {
         let found = probes.iter().filter(|probe| probe.member_id() == Some(member.id));
@@ -58,6 +66,10 @@ pub(super) async fn members(
             member,
             probe.is_some_and(|probe| !probe.certificates.is_empty()) && !has_certificate,
         );
+        if probe.is_some() {
+            comparison.describe(member);
+            describe_restarts(member, known().filter_map(|probe| Some(&probe.scrapes.as_ref().ok()?[1])));
+        }
     }
     for (at, listed) in list.members.iter().enumerate().filter(|(_, listed)| of(listed).is_none()) {
         let tried = probes.iter().find(|probe| listed.client_ur_ls.contains(&probe.url));
@@ -84,7 +96,8 @@ pub(super) async fn members(
         is_partial: false,
         read,
         alarms: (!statuses.is_empty()).then(|| alarms.collect()),
-        has_auth,
+        has_auth: has_auth.clone().ok().flatten(),
+        write_error: has_auth.err(),
     })
 }
 
@@ -107,9 +120,24 @@ pub(super) async fn endpoints(globals: &Globals) -> Option<ClusterFacts> {
     probes.iter().any(|probe| probe.member_id().is_some()).then_some(cluster)
 }
 
+/// Peers that have run for long do not tell when they lost a member. That matters only if it has just started.
+fn describe_restarts<'a>(member: &mut SurveyedMember, scrapes: impl Iterator<Item = &'a Scrape>) {
+    let peers = scrapes.filter(|scrape| scrape.member_id() != Some(member.id));
+    let losses = peers.filter_map(|scrape| scrape.disconnects().remove(&member.id)).reduce(f64::min);
+    if let Some(losses) = losses.filter(|losses| *losses > 3.0)
+        && member.facts.uptime_seconds < ELECTIONS_WINDOW.as_secs_f64()
+    {
+        let why = format!(
+            "it has just started, and its peers have lost it {losses:.0} times since their own start"
+        );
+        member.gaps.insert(Check::Reachability, why);
+    }
+}
+
 /// `is_open` says that the member has served this client over TLS without a certificate.
 fn describe_listeners(listed: &Member, member: &mut SurveyedMember, is_open: bool) {
     let (client_urls, peer_urls) = (listed.client_ur_ls.clone(), listed.peer_ur_ls.clone());
+    member.facts.reload_errors = Some(Vec::new());
     if client_urls.iter().chain(&peer_urls).any(|url| url.contains("s://")) {
         member.gaps.insert(
             Check::Certificates,
@@ -127,13 +155,13 @@ fn describe_listeners(listed: &Member, member: &mut SurveyedMember, is_open: boo
     });
 }
 
-fn is_denial(error: &Error) -> bool {
+pub(super) fn is_denial(error: &Error) -> bool {
     error.is(status::PERMISSION_DENIED) || error.is(status::USER_EMPTY)
 }
 
 /// A member checks the permission after the quorum has confirmed the read.
-async fn read(client: &Client) -> Option<Result<(), String>> {
-    match timeout(WINDOW, client.get("health").count_only().into_future())
+pub(super) async fn read(client: &Client, limit: Duration) -> Option<Result<(), String>> {
+    match timeout(limit, client.get("health").count_only().into_future())
         .await
         .unwrap_or(Err(Error::DeadlineExceeded))
     {
@@ -143,17 +171,27 @@ async fn read(client: &Client) -> Option<Result<(), String>> {
     }
 }
 
-/// etcd passes this question through its log. It is asked between the readings, which then have an fsync to measure.
-async fn has_auth(client: &Client) -> Option<bool> {
+/// etcd passes this question through its log, so an error means that writes fail. It is asked between the readings,
+/// which then have fsyncs to measure.
+async fn has_auth(client: &Client) -> Result<Option<bool>, String> {
     sleep(WINDOW / 5).await;
-    match timeout(WINDOW, client.auth_status()).await.ok()? {
+    let deadline = Instant::now() + WINDOW / 2;
+    let has_auth = match timeout(WINDOW, client.auth_status()).await.unwrap_or(Err(Error::DeadlineExceeded)) {
         Ok(status) => Some(status.enabled),
-        Err(error) => is_denial(&error).then_some(true),
+        Err(error) if is_denial(&error) => Some(true),
+        Err(error) if matches!(error.code(), None | Some(Code::Unavailable | Code::ResourceExhausted)) => {
+            return Err(error.to_string());
+        }
+        Err(_) => None,
+    };
+    for _ in 1..LOG_REQUESTS {
+        drop(timeout_at(deadline, client.auth_status()).await);
     }
+    Ok(has_auth)
 }
 
 /// Parses an error of a status, such as `memberID:7 alarm:NOSPACE`. Listing the alarms would need a quorum.
-fn alarm(error: &str) -> Option<AlarmMember> {
+pub(super) fn alarm(error: &str) -> Option<AlarmMember> {
     let field = |name| error.split_whitespace().find_map(|word| word.strip_prefix(name));
     let member_id = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
     Some(AlarmMember { member_id, alarm: AlarmType::from_str_name(field("alarm:")?)?.into() })
@@ -161,7 +199,7 @@ fn alarm(error: &str) -> Option<AlarmMember> {
 
 impl Probe {
     async fn run(globals: &Globals, client: Option<&Client>, url: String) -> Self {
-        let (second, mut certificates) = (Instant::now() + WINDOW, Vec::new());
+        let (second, mut details) = (Instant::now() + WINDOW, ServerDetails::default());
         let statuses = async {
             let client = client.ok_or("there is no login")?;
             let (client, before) = in_time(async {
@@ -173,16 +211,16 @@ impl Probe {
             Ok([before, in_time(client.status()).await?])
         };
         let scrapes = async {
-            let before = in_time(scrape(globals, &url, &mut certificates)).await?;
+            let before = in_time(metrics_page::read(globals, &url, &mut details)).await?;
             sleep_until(second).await;
-            let after = in_time(scrape(globals, &url, &mut certificates)).await?;
+            let after = in_time(metrics_page::read(globals, &url, &mut details)).await?;
             if after.member_id().is_none() || after.member_id() != before.member_id() {
                 return Err("the URL leads to a proxy or load balancer".to_owned());
             }
             Ok([before, after])
         };
         let (statuses, scrapes) = join(Box::pin(statuses), Box::pin(scrapes)).await;
-        Self { url, statuses, scrapes, certificates }
+        Self { url, statuses, scrapes, certificates: details.certificates, clock: details.clock }
     }
 
     fn member_id(&self) -> Option<u64> {
@@ -208,6 +246,7 @@ impl Probe {
     /// `newest` is the last entry that any member had applied at the first reading.
     fn describe(&self, member: &mut SurveyedMember, newest: f64) {
         (member.facts.now, member.lag) = (now(), self.applied(1).map(|applied| newest - applied));
+        member.clock = self.clock.filter(|_| self.scrapes.is_ok());
         member.facts.certificates = Some(Certificate::list(self.certificates.clone(), "--cert-file", ""));
         if let Ok([_, status]) = &self.statuses {
             (member.version, member.facts.leader) =
@@ -216,38 +255,12 @@ impl Probe {
             member.facts.quota = (status.db_size_quota != 0).then_some(quota);
         }
         match &self.scrapes {
-            Ok([before, after]) => after.describe(before, member),
+            Ok([before, after]) => after.describe(before, WINDOW.as_secs_f64(), member),
             Err(error) => member.why_unknown = format!("cannot read /metrics: {error}"),
         }
     }
 }
 
-async fn in_time<T, E: ToString>(call: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+pub(super) async fn in_time<T, E: ToString>(call: impl Future<Output = Result<T, E>>) -> Result<T, String> {
     timeout(TIMEOUT, Box::pin(call)).await.map_err(|_| "timeout")?.map_err(|error| error.to_string())
-}
-
-/// Also sets the `certificates` that the server presents.
-async fn scrape(
-    globals: &Globals,
-    url: &str,
-    certificates: &mut Vec<Validity>,
-) -> Result<Scrape, Box<dyn std::error::Error>> {
-    if url.starts_with("unix") {
-        return Err("the URL is a Unix socket".into());
-    }
-    let (host, settings) = globals.plain_http(url).map_err(|failure| failure.message.unwrap_or_default())?;
-    let stream = https_proxy::connect(&host).await.map_err(|error| crate::go::os_error(&error))?;
-    let request = http::Request::get("/metrics").body(Vec::new().into())?;
-    let response = match settings {
-        None => serve::http1::exchange(stream, &host, request, PAGE_BYTES_MAX).await?,
-        Some(settings) => {
-            let stream = Box::new(Connector::http1(settings)?.connect(tcp::host(&host), stream).await?);
-            *certificates = Validity::of_server(&stream);
-            serve::http1::exchange(stream, &host, request, PAGE_BYTES_MAX).await?
-        }
-    };
-    if !response.status().is_success() {
-        return Err(format!("status {}", response.status()).into());
-    }
-    Ok(Scrape::parse(&String::from_utf8_lossy(response.body())))
 }

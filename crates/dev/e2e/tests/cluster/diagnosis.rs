@@ -1,5 +1,7 @@
 //! `check cluster` and `top`: each fault is caused on one member, and another member is asked.
 
+mod clients_view;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,13 +9,14 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::e2e::network::Weather;
 use crate::e2e::{
-    self, Cluster, Http, IntoOp as _, Member, Session, Shape, Shell, SlowSyncs, Target, Watcher, eventually,
-    run_alone,
+    self, Cluster, Http, IntoOp as _, Member, Running, Session, Shape, Shell, SlowSyncs, Target, Watcher,
+    eventually, run_alone,
 };
 use crate::faults;
 
@@ -48,6 +51,10 @@ fn named<'a>(findings: &'a Value, check: &str) -> Option<Vec<&'a str>> {
     let names = found.iter().flat_map(|finding| finding["members"].as_array().unwrap());
     let names = std::collections::BTreeSet::from_iter(names.map(|name| name.as_str().unwrap()));
     (!found.is_empty()).then(|| names.into_iter().collect())
+}
+
+fn passes(report: &Value, check: &str) -> bool {
+    report["passed"].as_array().unwrap().contains(&json!(check))
 }
 
 /// Waits until each of the checks names this member, and no other.
@@ -95,7 +102,9 @@ faults! {
     /// The check changes no key.
     async fn a_healthy_cluster_passes_and_dead_members_are_named(cluster, Shape::calm()) {
         let [leader, second, third] = roles(cluster).await;
-        let idle = report(&cluster[second], |report| report["findings"] == json!([])).await;
+        let idle = report(&cluster[second], |report| report["ok"] == true).await;
+        assert!(passes(&idle, "agreement") && passes(&idle, "endpoints") && passes(&idle, "clocks"), "{idle}");
+        assert!(named(&idle["findings"], "voters").is_some() && named(&idle["unchecked"], "backup").is_some(), "{idle}");
         assert_eq!(idle["members"].as_array().unwrap().len(), 3);
         assert_eq!(named(&idle["unchecked"], "memory").is_some(), cluster.target() == Target::Real, "{idle}");
         assert_eq!(cluster[leader].revision().await, 1);
@@ -106,9 +115,11 @@ faults! {
         // Regression: a hung member of etcd 3.7 was only unchecked.
         cluster[third].signal("STOP");
         let degraded = blames(&cluster[second], &["reachability"], &cluster[third]).await;
+        assert!(named(&degraded["findings"], "endpoints").is_none(), "{degraded}");
         assert!(named(&degraded["unchecked"], "quota").unwrap().contains(&cluster[third].name()));
         cluster[leader].kill();
-        report(&cluster[second], |report| report["findings"][0]["check"] == "quorum").await;
+        let has_error = |report: &Value| report.to_string().contains("refused");
+        report(&cluster[second], |report| report["findings"][0]["check"] == "quorum" && has_error(report)).await;
         let dead = Shell::ours(&cluster[leader]).run(&["check", "cluster", "--command-timeout=100ms"]);
         assert_eq!((dead.code, &*dead.out), (Some(2), ""));
     }
@@ -157,7 +168,51 @@ faults! {
             refusal.message().contains("database space exceeded").then_some(())
         })
         .await;
-        blames(&cluster[0], &["alarms", "quota", "compaction", "limits"], &cluster[1]).await;
+        let found = blames(&cluster[0], &["alarms", "quota", "limits"], &cluster[1]).await;
+        let mut findings = found["findings"].as_array().unwrap().iter();
+        assert!(findings.any(|one| one["check"] == "compaction" && one["severity"] == "warning"), "{found}");
+        let refused = async || drop(cluster[2].kv().put(e2e::put("key", "")).await);
+        repeating(refused, blames(&cluster[0], &["errors"], &cluster[2])).await;
+    }
+
+    /// Regression: 50,000 leaked watchers passed.
+    async fn leaked_watchers_are_named(cluster, Shape { members: 1, ..Shape::calm() }) {
+        let create = pb::WatchCreateRequest { key: "key".into(), ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+        let mut streams = Vec::new();
+        for (count, is_named) in [(1000, false), (9000, true)] {
+            let requests = stream::iter(vec![request.clone(); count]).chain(stream::pending());
+            let mut responses = cluster[0].watch().watch(requests).await.unwrap().into_inner();
+            for _ in 0..count {
+                assert!(responses.message().await.unwrap().unwrap().created);
+            }
+            streams.push(responses);
+            report(&cluster[0], |report| report["ok"] == true && passes(report, "watchers") != is_named).await;
+        }
+    }
+
+    /// A rolling restart loses each member once.
+    async fn a_member_that_keeps_crashing_is_named_while_it_runs(cluster, Shape { election: Duration::from_secs(1), ..Shape::calm() }) {
+        let [leader, second, third] = roles(cluster).await;
+        let id = format!("{:x}", cluster.id(third).await);
+        for crash in 1..=4 {
+            for is_active in [true, false] {
+                for peer in [leader, second] {
+                    let ending = format!("Remote=\"{id}\"}} {}", u8::from(is_active));
+                    eventually("a peer that notices", async || {
+                        let page = Http::send(&cluster[peer], "GET", "/metrics", &[], "").await.body().await;
+                        page.lines().any(|line| line.starts_with("etcd_network_active_peers") && line.ends_with(&ending)).then_some(())
+                    })
+                    .await;
+                }
+                if is_active { cluster[third].kill() } else { cluster.launch(third).await }
+            }
+            if crash == 1 {
+                report(&cluster[leader], |report| passes(report, "reachability")).await;
+            }
+        }
+        let found = blames(&cluster[leader], &["reachability"], &cluster[third]).await;
+        assert!(found.to_string().contains("its peers lost it"), "{found}");
     }
 
     /// Without a quorum no user can log in, but the metrics still tell something.
@@ -199,6 +254,29 @@ faults! {
         let _limits = [CpuLimit::new(second, 100), CpuLimit::new(third, 4)];
         let scrape = async || drop(Http::send(third, "GET", "/metrics", &[], "").await.body().await);
         repeating(async || drop(join_all([(); 4].map(|()| scrape())).await), blames(leader, &["cpu"], third)).await;
+    }
+
+    /// Regression: a member that waited for a core passed `cpu`, and its disk was blamed.
+    async fn a_starved_member_is_named(cluster, Shape { members: 1, ..Shape::calm() }) {
+        let (member, status) = (&cluster[0], fs::read_to_string("/proc/self/status").unwrap());
+        let cores = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
+        let (core, process) = (cores.trim().split([',', '-']).next().unwrap(), member.process().unwrap().to_string());
+        let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().map(|thread| thread.unwrap().file_name());
+        // A thread may end meanwhile.
+        Command::new("renice").arg("19").args(threads).output().unwrap();
+        Command::new("taskset").args(["--all-tasks", "--pid", "--cpu-list", core, &process]).output().unwrap();
+        let rival = Running::new(Command::new("taskset").args(["--cpu-list", core, "sh", "-c", "while :; do :; done"]));
+        let put = async || drop(member.kv().put(e2e::put("key", "")).await);
+        let found = repeating(put, shown(&Shell::ours(member).with(&["--command-timeout=60s"]), &["check", "cluster"], |report| named(&report["findings"], "cpu").is_some())).await;
+        drop(rival);
+        assert!(found.to_string().contains("waits for a core"), "{found}");
+        report(member, |report| passes(report, "cpu")).await;
+    }
+
+    /// Consensus does not depend on the clocks, so nothing else shows it.
+    async fn a_wrong_clock_is_named(cluster, Shape { clocks: true, ..Shape::calm() }) {
+        cluster.set_clocks(&[0, 600, 2]);
+        blames(&cluster[0], &["clocks"], &cluster[1]).await;
     }
 
     /// Regression: `top` showed one member, and only its successful reads and writes of keys.
@@ -257,7 +335,7 @@ faults! {
             assert!(found["ok"] == false && found.to_string().contains(&format!("{expiring} expires in 24 hours")), "{found}");
             fs::rename(scratch.join("90").join(file), scratch.join("1").join(file)).unwrap();
         }
-        report(&cluster[0], |report| report["passed"].as_array().unwrap().contains(&json!("certificates"))).await;
+        report(&cluster[0], |report| passes(report, "certificates")).await;
     }
 }
 
@@ -303,7 +381,8 @@ fn the_member_that_runs_out_of_resources_is_named() {
                 break;
             }
         }
-        blames(&cluster[0], &["memory", "limits"], &cluster[1]).await;
+        let found = blames(&cluster[0], &["limits"], &cluster[1]).await;
+        assert!(found.to_string().contains("the keys in memory take"), "{found}");
         cluster.small_disk().fill_but(60 << 20);
         blames(&cluster[1], &["disk"], &cluster[0]).await;
     });

@@ -147,7 +147,7 @@ fn a_client_may_use_a_certificate_marked_as_ca() {
             |client| client.subject_alt_names = vec![SanType::DnsName("a.net".try_into().unwrap())],
             "NameConstraint",
         ),
-        (|client| client.not_after = date_time_ymd(2001, 1, 1), "certificate has expired"),
+        (|client| client.not_after = date_time_ymd(2001, 1, 1), "Z is after 2001-01-01T00:00:00Z"),
         (
             |client| client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth],
             "certificate specifies an incompatible key usage",

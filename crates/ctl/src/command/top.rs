@@ -1,30 +1,27 @@
 //! `top`: which keys and prefixes are read, written and watched most, and by which clients.
 
+mod tables;
+
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{
-    ClientLoad, ClusterLoadResponse, Heat, KeyLoad, TopRequest, TopResponse, UsageRequest,
-};
+use api::etcdrs::v1::{ClusterLoadResponse, KeyLoad, TopRequest, TopResponse, UsageRequest};
 use client::{Client, Code, Error};
 
-use super::du::{SEPARATOR, is_json, number, printable, request};
+use self::tables::{Screen, shorten};
+use super::du::{SEPARATOR, is_json, number, request};
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Flag;
 use crate::go;
 use crate::output::{err_line, out};
-use crate::printer::{json_message, si};
+use crate::printer::json_message;
 
 /// The time between two updates on a terminal.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The number of rows by default, which fit into a small terminal.
+/// The number of rows by default.
 const ROWS: i64 = 20;
-/// The maximum number of clients in the table, which leave room for the keys.
-const CLIENTS_MAX: usize = 5;
-/// The columns that both tables begin with.
-const TITLES: &str = " READS/S  WRITES/S  REFUSED/S   BYTES/S";
 /// Clears a terminal.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
@@ -33,8 +30,8 @@ pub(super) static COMMAND: Command = Command {
     usage: "[options] [prefix]",
     short: "Shows which keys and prefixes are used most",
     long: "Shows which keys and prefixes are used most, and the five busiest clients of\n\
-           the cluster by user and address. On a terminal the tables are updated until\n\
-           Ctrl+C; otherwise, and as JSON, they are printed once.\n\
+           the cluster by user and address. On a terminal the tables are cut to its size\n\
+           and updated until Ctrl+C; otherwise, and as JSON, they are printed once.\n\
            \n\
            READS/S     ranges read per second\n\
            WRITES/S    keys put and deleted per second\n\
@@ -80,14 +77,16 @@ async fn run(invocation: Invocation) -> Outcome {
             error => error.into(),
         })?;
         let is_live = !is_json && stdout().is_terminal();
+        let mut screen = if is_live { Screen::of_terminal() } else { Screen::UNLIMITED };
+        // The cursor and the warning need a line each.
+        screen.lines = screen.lines.saturating_sub(1 + usize::from(warning.is_some()));
         if is_json {
             out(json_message("etcdrs.v1.ClusterLoadResponse", &response) + "\n")?;
         } else {
-            out([if is_live { CLEAR } else { "" }, &table(&response.entries), &clients(&response.clients)]
-                .concat())?;
+            out([if is_live { CLEAR } else { "" }, &screen.tables(&response)].concat())?;
         }
         if let Some(warning) = warning {
-            err_line(warning);
+            err_line(shorten(&warning, screen.columns));
         }
         if !is_live {
             return Ok(());
@@ -148,85 +147,4 @@ fn order(name: &str) -> Outcome<Order> {
             )));
         }
     })
-}
-
-fn table(entries: &[KeyLoad]) -> String {
-    let mut table = format!("{TITLES}  WATCHERS  KEY/PREFIX\n");
-    for KeyLoad { heat, refused } in entries {
-        let Some(Heat { prefix, reads, writes, bytes, watchers, .. }) = heat else { continue };
-        table +=
-            &format!("{}  {watchers:>8}  {}\n", rates(*reads, *writes, *refused, *bytes), printable(prefix));
-    }
-    table
-}
-
-/// The table of the clients after an empty line; nothing if there are none.
-fn clients(clients: &[ClientLoad]) -> String {
-    let clients = &clients[..clients.len().min(CLIENTS_MAX)];
-    if clients.is_empty() {
-        return String::new();
-    }
-    let name = |name: &str| if name.is_empty() { "-".to_owned() } else { go::printable(name.as_bytes()) };
-    let width = clients.iter().map(|client| name(&client.address).len()).fold("ADDRESS".len(), usize::max);
-    let mut table = format!("\n{TITLES}  {:width$}  USER\n", "ADDRESS");
-    for ClientLoad { user, address, reads, writes, refused, bytes } in clients {
-        table += &format!(
-            "{}  {:width$}  {}\n",
-            rates(*reads, *writes, *refused, *bytes),
-            name(address),
-            name(user)
-        );
-    }
-    table
-}
-
-/// The columns of [`TITLES`].
-fn rates(reads: f64, writes: f64, refused: f64, bytes: f64) -> String {
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is not negative")]
-    let bytes = si(bytes.round() as u64);
-    format!("{:>8}  {:>8}  {:>9}  {bytes:>8}", rate(reads), rate(writes), rate(refused))
-}
-
-/// A rate with one decimal below ten.
-fn rate(rate: f64) -> String {
-    let decimals = usize::from(rate > 0.0 && rate < 9.95);
-    format!("{rate:.decimals$}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rates_have_a_decimal_only_below_ten() {
-        let entries = [
-            Heat { prefix: "/a/".into(), reads: 0.25, writes: 1234.5, bytes: 12_345.6, ..Heat::default() },
-            Heat { prefix: "b\n".into(), is_key: true, reads: 9.96, watchers: 7, ..Heat::default() },
-        ];
-        let entries = entries.map(|heat| KeyLoad { heat: Some(heat), refused: 1.5 });
-        let expected = " READS/S  WRITES/S  REFUSED/S   BYTES/S  WATCHERS  KEY/PREFIX
-     0.2      1234        1.5     12 kB         0  /a/
-      10         0        1.5       0 B         7  \"b\\n\"
-";
-        assert_eq!(table(&entries), expected);
-    }
-
-    #[test]
-    fn the_names_of_clients_are_text() {
-        let loads = [
-            ClientLoad {
-                user: "a\x1b[2J".into(),
-                address: "10.0.0.17".into(),
-                refused: 20.0,
-                ..ClientLoad::default()
-            },
-            ClientLoad { reads: 1.0, ..ClientLoad::default() },
-        ];
-        let expected = r#"
- READS/S  WRITES/S  REFUSED/S   BYTES/S  ADDRESS    USER
-       0         0         20       0 B  10.0.0.17  "a\x1b[2J"
-     1.0         0          0       0 B  -          -
-"#;
-        assert_eq!(clients(&loads), expected);
-    }
 }

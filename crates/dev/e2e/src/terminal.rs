@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::eventually;
 
@@ -39,6 +40,15 @@ impl Terminal {
         drop(theirs);
         let keyboard = ours.try_clone().expect("a side can be shared").into();
         Self { child, keyboard, screen: watch(ours) }
+    }
+
+    /// Sets the size, which is unknown at first.
+    ///
+    /// # Panics
+    /// If the terminal is closed.
+    pub fn resize(&self, lines: u16, columns: u16) {
+        let size = Winsize { ws_row: lines, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+        tcsetwinsize(&self.keyboard, size).expect("the terminal is there");
     }
 
     /// Types a line.

@@ -1,7 +1,7 @@
 //! `du` and `top`, which etcdctl does not have, against a member that knows the answers. `history.rs` runs `du`
 //! against an etcd, too.
 
-use e2e::{Shell, Terminal, each_target};
+use e2e::{IntoOp as _, Shell, Terminal, each_target};
 use serde_json::{Value, json};
 
 use etcd_rs_e2e as e2e;
@@ -104,5 +104,31 @@ To keep it small, start the members with --auto-compaction-retention.
         terminal.shows("first").await;
         member.put("second", "v").await;
         terminal.shows("second").await;
+    }
+
+    /// Regression: the titles scrolled out of a terminal. A pipe still gets all rows, and whole names.
+    async fn top_fits_a_terminal_as_it_is_resized(member) {
+        let (ctl, long) = (Shell::ours(&member), "long".repeat(50));
+        // The rates cover only ten seconds, so each attempt writes again.
+        let write = async || {
+            member.txn(Vec::new(), (0..30).map(|key| e2e::put(&format!("{long}{key}"), "v").op()).collect(), Vec::new()).await
+        };
+        let terminal = Terminal::start(&mut ctl.command(&["top"]));
+        for (lines, columns) in [(12, 100), (24, 50)] {
+            terminal.resize(lines, columns);
+            e2e::eventually("a frame that fills the terminal", async || {
+                write().await;
+                let text = terminal.text();
+                let frame = text.rsplit("\x1b[2J").next()?;
+                let size = (frame.lines().count() + 1, frame.lines().map(str::len).max()?);
+                (size == (lines.into(), columns.into())).then_some(())
+            })
+            .await;
+        }
+        e2e::eventually("all rows", async || {
+            write().await;
+            (ctl.says(&["top", "long", "--limit=31"]).matches(&long).count() == 30).then_some(())
+        })
+        .await;
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the keys with a prefix at one revision, and can skip parts of them.
+//! Reads the keys with a prefix at one revision.
 //!
 //! etcd counts the whole remaining range for each page, so pages grow for as long as they stay small in memory.
 
@@ -20,22 +20,20 @@ pub(super) struct KeyScan<'a> {
     end: Vec<u8>,
     limit: usize,
     /// With 0, the next page sets it to the current one.
-    pub(super) revision: i64,
-    pub(super) keys_only: bool,
+    revision: i64,
 }
 
 impl<'a> KeyScan<'a> {
     pub(super) fn new(session: &'a Session, client: &'a Client, prefix: &[u8], revision: i64) -> Self {
         let RangeOptions { key, range_end, .. } = RangeOptions::prefix(prefix.to_vec());
         let from = Some(if key.is_empty() { vec![0] } else { key.into() });
-        Self { session, client, from, end: range_end.into(), limit: FIRST_KEYS, revision, keys_only: false }
+        Self { session, client, from, end: range_end.into(), limit: FIRST_KEYS, revision }
     }
 
     pub(super) async fn next(&mut self) -> client::Result<Option<Vec<KeyValue>>> {
         let Some(from) = self.from.take() else { return Ok(None) };
         let limit = i64::try_from(self.limit).expect("a page is small");
         let get = Get::new(from).range_end(self.end.clone()).revision(self.revision).limit(limit);
-        let get = if self.keys_only { get.keys_only() } else { get };
         let page = self.session.while_responding(self.client, "reading", get.on(self.client)).await?;
         if self.revision == 0 {
             self.revision = page.header.map_or(0, |header| header.revision);
@@ -44,19 +42,5 @@ impl<'a> KeyScan<'a> {
         let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         self.limit = (PAGE_BYTES / bytes.div_ceil(self.limit).max(1)).clamp(1, KEYS_MAX.min(2 * self.limit));
         Ok(Some(page.kvs))
-    }
-
-    pub(super) fn has_more(&self) -> bool {
-        self.from.is_some()
-    }
-
-    /// Continues behind the `keys` keys with this prefix.
-    pub(super) fn skip(&mut self, prefix: &[u8], keys: usize) {
-        let behind = Vec::from(RangeOptions::prefix(prefix.to_vec()).range_end);
-        self.from = (behind != [0] && behind != self.end).then_some(behind);
-        // Its neighbours are probably large, too.
-        if keys > FIRST_KEYS {
-            self.limit = FIRST_KEYS;
-        }
     }
 }

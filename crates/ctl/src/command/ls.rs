@@ -1,14 +1,16 @@
 //! `ls`: one level of keys. A prefix that runs past the end of a page is counted by the server, and then skipped.
 
+mod page_size;
+
 use api::etcdrs::v1::UsageRequest;
 use api::mvccpb::KeyValue;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use mvcc::end_of_level;
+use mvcc::{RangeOptions, end_of_level};
 use serde_json::json;
 
+use self::page_size::{PageSize, SMALL};
 use super::du::{SEPARATOR, is_json, request};
-use super::key_scan::KeyScan;
 use super::{Command, Invocation};
 use crate::failure::Outcome;
 use crate::flags::Flag;
@@ -30,20 +32,26 @@ async fn run(invocation: Invocation) -> Outcome {
     let client = session.connect().await?;
     let level =
         |kv: &KeyValue| end_of_level(&kv.key, prefix.len(), &separator).map(|end| kv.key.slice(..end));
-    let (mut scan, mut is_first) = (KeyScan::new(&session, &client, &prefix, 0), true);
-    scan.keys_only = true;
-    while let Some(page) = scan.next().await? {
+    let RangeOptions { key, range_end, .. } = RangeOptions::prefix(prefix.clone());
+    let mut from = Some(if key.is_empty() { vec![0] } else { key.into() });
+    let (mut limit, mut is_etcd, mut is_first) = (SMALL, None, true);
+    while let Some(first) = from.take() {
         // The current revision is the cheapest, and no compaction interrupts it.
-        scan.revision = 0;
+        let get = client.get(first).range_end(range_end.clone()).keys_only();
+        let get = get.limit(i64::try_from(limit).expect("a page is small"));
+        let page = session.while_responding(&client, "reading", get).await?;
+        from = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat());
         let mut groups =
-            page.chunk_by(|a, b| level(a).is_some_and(|name| b.key.starts_with(&name))).peekable();
-        let mut text = String::new();
+            page.kvs.chunk_by(|a, b| level(a).is_some_and(|name| b.key.starts_with(&name))).peekable();
+        let (mut text, mut last_keys, mut skipped) = (String::new(), 0, 0);
         while let Some(group) = groups.next() {
             let (level, mut keys) = (level(&group[0]), group.len());
-            if let Some(level) = level.as_ref().filter(|_| groups.peek().is_none() && scan.has_more()) {
+            if let Some(level) = level.as_ref().filter(|_| groups.peek().is_none() && page.more) {
                 let counted = session.within(client.get(level.clone()).prefix().count_only()).await?;
                 keys = usize::try_from(counted.count).unwrap_or_default();
-                scan.skip(level, keys);
+                (last_keys, skipped) = (keys, keys.saturating_sub(group.len()));
+                let behind = RangeOptions::prefix(level.clone()).range_end;
+                from = (behind != range_end).then(|| behind.into());
             }
             let name = level.as_ref().unwrap_or(&group[0].key);
             text += &if is_json {
@@ -61,6 +69,20 @@ async fn run(invocation: Invocation) -> Outcome {
             };
         }
         out(text)?;
+        if from.is_some() {
+            if is_etcd.is_none() {
+                let total = UsageRequest { prefix: prefix.clone(), ..UsageRequest::default() };
+                is_etcd = Some(session.within(client.usage(total)).await.is_err());
+            }
+            let count = usize::try_from(page.count).unwrap_or_default();
+            limit = PageSize {
+                is_etcd: is_etcd == Some(true),
+                remaining: count.saturating_sub(page.kvs.len() + skipped),
+                last_keys,
+                key_bytes: page.kvs.iter().map(|kv| kv.key.len()).sum::<usize>() / page.kvs.len(),
+            }
+            .limit();
+        }
     }
     if is_json {
         out(if is_first { "[]\n" } else { "]\n" })?;

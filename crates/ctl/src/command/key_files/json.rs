@@ -94,8 +94,8 @@ impl TryFrom<ExportedEntry> for FileEntry {
 #[serde(expecting = "an object with a key and a value")]
 struct EtcdctlEntry {
     key: String,
-    #[serde(default)]
-    value: String,
+    /// `get` omits an empty value, and jq writes null for a field that is missing.
+    value: Option<String>,
     lease: Option<Value>,
 }
 
@@ -104,7 +104,8 @@ impl TryFrom<EtcdctlEntry> for FileEntry {
 
     fn try_from(entry: EtcdctlEntry) -> Result<Self, String> {
         let is_leased = entry.lease.is_some_and(|lease| lease != 0 && lease != "0");
-        Ok(Self { key: decode(&entry.key)?, value: (!is_leased).then_some(decode(&entry.value)?) })
+        let value = decode(&entry.value.unwrap_or_default())?;
+        Ok(Self { key: decode(&entry.key)?, value: (!is_leased).then_some(value) })
     }
 }
 
@@ -144,11 +145,12 @@ impl<'de> Visitor<'de> for DocumentVisitor<'_> {
                 "prefix_base64" => {
                     summary.prefix = Some(decode(&map.next_value::<String>()?).map_err(A::Error::custom)?);
                 }
-                "more" => summary.is_partial = map.next_value()?,
+                "more" => summary.is_partial = map.next_value::<Option<bool>>()?.unwrap_or_default(),
                 // The JSON gateway quotes numbers.
                 "count" => {
                     count = map
-                        .next_value::<Value>()?
+                        .next_value::<Option<Value>>()?
+                        .unwrap_or(0.into())
                         .to_string()
                         .trim_matches('"')
                         .parse()
@@ -171,7 +173,7 @@ impl<'de, T: DeserializeOwned + TryInto<FileEntry, Error = String>> DeserializeS
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_seq(self)
+        deserializer.deserialize_any(self)
     }
 }
 
@@ -180,6 +182,11 @@ impl<'de, T: DeserializeOwned + TryInto<FileEntry, Error = String>> Visitor<'de>
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list of objects with a key and a value")
+    }
+
+    /// `get` omits an empty list, too.
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
@@ -221,11 +228,22 @@ mod tests {
         }
     }
 
+    /// Regression: `jq '{kvs: [.kvs[] | {key, value}]}'` made an empty value an error.
+    #[test]
+    fn null_stands_for_each_field_that_get_omits() {
+        let input =
+            br#"{"kvs": [{"key": "YQ==", "value": null, "lease": null}], "more": null, "count": null}"#;
+        assert_eq!(entries(input), Ok(vec![FileEntry { key: "a".into(), value: Some(Vec::new()) }]));
+        assert_eq!(entries(br#"{"kvs": null}"#), Ok(Vec::new()));
+    }
+
     #[test]
     fn a_mistake_is_named_with_its_line() {
         for (input, cause) in [
             (r#"{"keys": [{"key": "a", "vaule": "b"}]}"#, "unknown field `vaule`"),
             (r#"{"keys": [{"key": "a"}]}"#, "needs either `value` or `value_base64`"),
+            // `export` omits no value, so a filter has dropped `value_base64`.
+            (r#"{"keys": [{"key": "a", "value": null}]}"#, "needs either `value` or `value_base64`"),
             (r#"{"keys": [{"key": "a", "value": 5432}]}"#, "expected a string"),
             (r#"{"keys": [{"key": "a", "value": ""},]}"#, "trailing comma"),
             (r#"{"kvs": [{"key": "/a"}]}"#, "invalid base64"),

@@ -85,6 +85,10 @@ impl<'a> ImportPlan<'a> {
                         if let Some(mark) = editor_mark(old_value, value).filter(|_| self.is_directory) {
                             edited.get_or_insert_with(|| (0, quote(&new.key), mark)).0 += 1;
                         }
+                        // A failed `command > file` leaves such a file.
+                        if self.is_directory && value.is_empty() && old.is_some() {
+                            err_line(format!("Warning: an empty file empties {}", quote(&new.key)));
+                        }
                         self.add(new, old.as_ref())?;
                     }
                 }

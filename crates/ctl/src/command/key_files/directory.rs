@@ -1,6 +1,10 @@
 //! Keys as files: the path below the directory is the key without its prefix, and the content is the value.
+//!
+//! A key that names a directory is a file inside it, [`MARKER`] or [`VALUE`]. No other key gets such a name, because
+//! names that begin with two dots are [ignored](is_ignored).
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -9,6 +13,10 @@ use crate::failure::{Failure, Outcome};
 use crate::go::quote;
 use crate::output::err_line;
 
+/// `a/..marker` is the key `a/`.
+const MARKER: &str = "..marker";
+/// `a/..value` is the key `a`, which has other keys below it.
+const VALUE: &str = "..value";
 const NAME_BYTES_MAX: usize = 255;
 /// Leaves a quarter of Linux's limit for the directory.
 const PATH_BYTES_MAX: usize = 3072;
@@ -43,10 +51,17 @@ pub(super) fn is_ignored(path: &[u8]) -> bool {
     })
 }
 
+/// Where a key belongs. The paths are relative, and stay inside the directory.
+pub(super) struct KeyPath {
+    pub(super) file: PathBuf,
+    /// An earlier file that must become a directory, and move to [`VALUE`] in it.
+    displaced: Option<PathBuf>,
+}
+
 /// Finds the paths of keys that arrive in order.
 pub(super) struct KeyPaths {
     prefix: Vec<u8>,
-    /// The earlier paths with which the last one begins.
+    /// The earlier files with which the last one begins.
     open: Vec<Vec<u8>>,
 }
 
@@ -55,16 +70,21 @@ impl KeyPaths {
         Self { prefix: with_slash(prefix), open: Vec::new() }
     }
 
-    /// A relative path that stays inside the directory, or why the key has none.
-    pub(super) fn next(&mut self, key: &[u8]) -> Result<PathBuf, String> {
+    /// The path of the key, or why it has none.
+    pub(super) fn next(&mut self, key: &[u8]) -> Result<KeyPath, String> {
         let path = key.strip_prefix(&self.prefix[..]).ok_or_else(|| {
             format!("it is not below {}, which may be the prefix that you mean", quote(&self.prefix))
         })?;
-        let obstacle = path.split(|byte| *byte == b'/').find_map(|name| match name {
+        let mut names = path.split(|byte| *byte == b'/');
+        let is_marker = key.ends_with(b"/");
+        if is_marker {
+            names.next_back();
+        }
+        let obstacle = names.find_map(|name| match name {
             b"" if path.starts_with(b"/") => {
                 Some("its path would begin with a slash; add the slash to the prefix")
             }
-            b"" => Some("it ends with a slash, or has two in a row"),
+            b"" => Some("it has two slashes in a row"),
             b"." | b".." => Some("it has . or .. as a name"),
             _ if name.contains(&0) => Some("it has a zero byte"),
             _ if name.len() > NAME_BYTES_MAX || path.len() > PATH_BYTES_MAX => Some("it is too long"),
@@ -74,14 +94,30 @@ impl KeyPaths {
             return Err(obstacle.to_owned());
         }
         self.open.retain(|earlier| path.starts_with(earlier));
-        if let Some(file) = self.open.iter().find(|earlier| path.get(earlier.len()) == Some(&b'/')) {
-            return Err(format!(
-                "its directory {} is a key, too",
-                quote(&key[..self.prefix.len() + file.len()])
-            ));
+        let displaced = self.open.iter().position(|earlier| path.get(earlier.len()) == Some(&b'/'));
+        let displaced = displaced.map(|at| crate::files::path(&self.open.remove(at)));
+        let mut file = crate::files::path(path);
+        if is_marker {
+            file.push(MARKER);
+        } else {
+            self.open.push(path.to_vec());
         }
-        self.open.push(path.to_vec());
-        Ok(crate::files::path(path))
+        Ok(KeyPath { file, displaced })
+    }
+}
+
+impl KeyPath {
+    /// Creates the file below `root`. `spare` is a free path on the same file system.
+    pub(super) fn write(&self, root: &Path, spare: &Path, value: &[u8]) -> io::Result<()> {
+        if let Some(displaced) = &self.displaced {
+            let dir = root.join(displaced);
+            fs::rename(&dir, spare)?;
+            fs::create_dir(&dir)?;
+            fs::rename(spare, dir.join(VALUE))?;
+        }
+        let path = root.join(&self.file);
+        fs::create_dir_all(path.with_file_name(""))?;
+        File::create_new(path)?.write_all(value)
     }
 }
 
@@ -94,8 +130,15 @@ pub(super) fn read(root: &Path, prefix: &[u8], add: &mut dyn FnMut(FileEntry) ->
 fn walk(dir: &Path, prefix: &[u8], parents: &[&Path], add: &mut dyn FnMut(FileEntry) -> Outcome) -> Outcome {
     for entry in fs::read_dir(dir).map_err(file_error(dir))? {
         let name = entry.map_err(file_error(dir))?.file_name();
-        let (path, key) = (dir.join(&name), [prefix, name.as_bytes()].concat());
-        if is_ignored(name.as_bytes()) {
+        let path = dir.join(&name);
+        let own_key = match name.to_str() {
+            Some(MARKER) if !prefix.is_empty() => Some(prefix),
+            // At the root, this key would lack the prefix.
+            Some(VALUE) if parents.len() > 1 => prefix.strip_suffix(b"/"),
+            _ => None,
+        };
+        let key = own_key.map_or_else(|| [prefix, name.as_bytes()].concat(), <[u8]>::to_vec);
+        if own_key.is_none() && is_ignored(name.as_bytes()) {
             err_line(format!("Ignored {}", quote(path.as_os_str().as_bytes())));
             continue;
         }
@@ -106,7 +149,9 @@ fn walk(dir: &Path, prefix: &[u8], parents: &[&Path], add: &mut dyn FnMut(FileEn
                 return invalid("is a link that leads outside the directory");
             }
             _ if parents.contains(&&*real) => return invalid("is a link that forms a loop"),
-            found if found.is_dir() => walk(&path, &with_slash(&key), &[parents, &[&real]].concat(), add)?,
+            found if found.is_dir() && own_key.is_none() => {
+                walk(&path, &with_slash(&key), &[parents, &[&real]].concat(), add)?
+            }
             found if !found.is_file() => return invalid("is not a regular file"),
             found if found.len() > FILE_BYTES_MAX => return invalid("is too large for a value"),
             _ => add(FileEntry { key, value: Some(fs::read(&real).map_err(file_error(&path))?) })?,
@@ -126,26 +171,30 @@ mod tests {
         for at in 0..(0..5).map(|length| 5_usize.pow(length)).sum() {
             keys.extend(b"\0-./a".map(|byte| [&keys[at][..], &[byte]].concat()));
         }
-        keys.retain(|key| key != b"p/-");
+        keys.extend(["p/..marker", "p/a/..marker", "p/a/..value"].map(Vec::from));
         keys.sort();
         let (dir, mut paths, mut found) = (tempfile::tempdir().unwrap(), KeyPaths::new(b"p"), Vec::new());
+        let (root, spare) = (dir.path().join("keys"), dir.path().join("spare"));
         keys.retain(|key| {
             let Ok(path) = paths.next(key) else { return false };
             assert!(
-                path.components().all(|part| matches!(part, std::path::Component::Normal(_))),
-                "{path:?}"
+                path.file.components().all(|part| matches!(part, std::path::Component::Normal(_))),
+                "{key:?}"
             );
-            let path = dir.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::File::create_new(path)).unwrap();
+            path.write(&root, &spare, key).unwrap();
             true
         });
         let mut add = |entry: FileEntry| {
+            assert_eq!(entry.value.as_ref(), Some(&entry.key));
             found.push(entry.key);
             Ok(())
         };
-        read(dir.path(), b"p/", &mut add).unwrap();
+        read(&root, b"p/", &mut add).unwrap();
         found.sort();
-        assert!(found == keys && keys.contains(&b"p/-/.a".to_vec()));
+        assert_eq!(found, keys);
+        for key in ["p/", "p/-", "p/-/", "p/-/.a", "p/a/a", "p/a/a/"] {
+            assert!(keys.contains(&key.into()), "{key}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `export`: writes the keys of one revision.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -29,7 +29,10 @@ pub(crate) static COMMAND: Command = Command::new(
 .long(
     "Writes the keys with a prefix, all of one revision, as JSON to stdout or as\n\
              files to a new directory. Keys with a lease are skipped. The prefix \"\" selects\n\
-             all keys. `import` reads both formats.",
+             all keys. `import` reads both formats.\n\
+             \n\
+             In a directory, the key a/ is the file a/..marker. The key a is the file\n\
+             a/..value if there are keys below it.",
 )
 .flags(&[
     Flag::string("dir", "", "create this directory, with a file for each key"),
@@ -114,11 +117,10 @@ impl Export<'_> {
         let (root, mut paths) = (scratch.path().join("keys"), KeyPaths::new(self.prefix));
         // Values may be secrets.
         fs::DirBuilder::new().mode(0o700).create(&root).map_err(file_error(dir))?;
+        let spare = scratch.path().join("spare");
         let mut write = |kv: &KeyValue| {
-            let relative = paths.next(&kv.key).map_err(Failure::error)?;
-            let path = root.join(&relative);
-            let file = fs::create_dir_all(path.with_file_name("")).and_then(|()| File::create_new(&path));
-            file.and_then(|mut file| file.write_all(&kv.value)).map_err(file_error(&dir.join(relative)))
+            let path = paths.next(&kv.key).map_err(Failure::error)?;
+            path.write(&root, &spare, &kv.value).map_err(file_error(&dir.join(&path.file)))
         };
         self.scan(|page| page.iter().try_for_each(&mut write)).await?;
         fs::rename(&root, dir).map_err(file_error(dir))

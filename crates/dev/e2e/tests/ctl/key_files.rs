@@ -3,7 +3,7 @@
 use std::fs;
 
 use api::etcdserverpb as pb;
-use e2e::{Member, Shell, Target, each_target};
+use e2e::{Http, Member, Shell, Target, each_target};
 use serde_json::{Value, json};
 
 use etcd_rs_e2e as e2e;
@@ -32,6 +32,18 @@ async fn put_leased(member: &Member, key: &str) {
     member.put_with(pb::PutRequest { lease: member.grant(0, 600).await.id, ..e2e::put(key, "leased") }).await;
 }
 
+/// The number of `Range` requests that a command sends, and its output.
+async fn ranges(member: &Member, words: &[&str]) -> (usize, String) {
+    let started = async || {
+        let page = Http::send(member, "GET", "/metrics", &[], "").await.body().await;
+        let line =
+            page.lines().find(|line| line.starts_with("grpc_server_started_total{grpc_method=\"Range\""));
+        line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+    };
+    let (before, output) = (started().await, Shell::ours(member).says(words));
+    (started().await - before, output)
+}
+
 #[track_caller]
 fn fails(ctl: &Shell, words: &[&str], cause: &str) {
     let said = ctl.run(words);
@@ -43,16 +55,57 @@ each_target! {
 
     /// The prefixes end before, at and after the end of a page.
     async fn ls_lists_one_level_with_counts(member) {
-        let (ctl, sizes) = (Shell::ours(&member), [31, 32, 33, 1, 200, 2]);
+        let (ctl, sizes) = (Shell::ours(&member), [254, 1, 1, 1000, 256, 2]);
         let keys = (0..).zip(sizes).flat_map(|(at, size)| (0..size).map(move |key| format!("/a/{at}/{key}/x")));
         let keys = keys.chain(["/a/0", "/a/\u{7f}", "b"].map(str::to_owned));
         ctl.says(&["import", &input(&member, keys.map(|key| (key, String::new())))]);
         let prefixes = String::from_iter((0..).zip(sizes).map(|(at, size)| format!("{size:8}  /a/{at}/\n")));
         assert_eq!(ctl.says(&["ls", "/a/"]), format!("       -  /a/0\n{prefixes}       -  \"/a/\\x7f\"\n"));
-        assert_eq!(ctl.says(&["ls", "/a/3"]), "       1  /a/3/0/\n");
-        let top = json!([{ "prefix": "L2Ev", "is_key": false, "keys": 301 }, { "prefix": "Yg==", "is_key": true, "keys": 1 }]);
+        assert_eq!(ctl.says(&["ls", "/a/2"]), "       1  /a/2/0/\n");
+        assert_eq!(ctl.says(&["ls", "/a/3/"]).lines().count(), 1000);
+        let top = json!([{ "prefix": "L2Ev", "is_key": false, "keys": 1516 }, { "prefix": "Yg==", "is_key": true, "keys": 1 }]);
         assert_eq!(ctl.says(&["ls", "-w", "json"]), format!("{top}\n"));
         assert_eq!(ctl.says(&["ls", "none", "-w", "json"]), "[]\n");
+    }
+
+    /// Regression: `ls` sent two requests for each prefix, and etcd counted all later keys for one of them.
+    async fn ls_reads_many_prefixes_in_few_pages(member) {
+        let keys = (0..2000).map(|key| (format!("{:02}/{key}", key % 50), String::new()));
+        Shell::ours(&member).says(&["import", &input(&member, keys)]);
+        let expected = String::from_iter((0..50).map(|prefix| format!("      40  {prefix:02}/\n")));
+        assert_eq!(ranges(&member, &["ls"]).await, (3, expected));
+    }
+
+    /// Regression: `export --dir` refused the keys with which APISIX marks its collections.
+    async fn keys_that_name_directories_survive_as_files(member) {
+        let (ctl, dir) = (Shell::ours(&member), &member.scratch().join("out").display().to_string());
+        for key in ["", "plugins", "plugins/", "routes/", "routes/1", "ssls/"] {
+            member.put(&format!("/apisix/{key}"), &format!("of {key}")).await;
+        }
+        let (before, import) = (stored(&member).await, ["import", dir, "--prefix=/apisix", "--prune"]);
+        ctl.says(&["export", "/apisix", "--dir", dir]);
+        assert!(ctl.says(&import).contains("0 deleted, 6 unchanged"));
+        member.delete_with(e2e::delete("\0", "\0")).await;
+        ctl.says(&import);
+        assert_eq!(stored(&member).await, before);
+        assert_eq!(fs::read_to_string(format!("{dir}/plugins/..value")).unwrap(), "of plugins");
+        fs::remove_file(format!("{dir}/ssls/..marker")).unwrap();
+        assert!(ctl.says(&import).contains("1 deleted, 5 unchanged"));
+    }
+
+    /// Regression: a truncated file emptied its key without a word.
+    async fn an_empty_file_that_empties_a_key_is_reported(member) {
+        let (ctl, dir) = (Shell::ours(&member), &member.scratch().join("out").display().to_string());
+        member.put("k/full", "value").await;
+        member.put("k/empty", "").await;
+        for name in ["out/full", "out/empty", "out/new"] {
+            file(&member, name, "");
+        }
+        for mode in ["--dry-run", "--dry-run=false"] {
+            let said = ctl.run(&["import", dir, "--prefix=k/", mode]);
+            assert_eq!((said.code, &*said.err), (Some(0), "Warning: an empty file empties \"k/full\"\n"));
+        }
+        assert_eq!(stored(&member).await, ["k/empty=", "k/full=", "k/new="]);
     }
 
     /// A leased key is in neither format, and a second import writes nothing.
@@ -85,7 +138,7 @@ each_target! {
         }
         put_leased(&member, "/app/lock").await;
         let refused = ctl.run(&["export", "/app", "--dir", dir]).err;
-        assert!(["/apple", "/app/../x", "/app/a/b"].iter().all(|key| refused.contains(&format!("{key:?} cannot"))), "{refused}");
+        assert!(["/apple", "/app/../x"].iter().all(|key| refused.contains(&format!("{key:?} cannot"))), "{refused}");
         assert!(!fs::exists(dir).unwrap());
         ctl.says(&["export", "/app/", "--dir", dir, "--rev=5"]);
         fails(&ctl, &["export", "/app/", "--dir", dir], "must name a new directory");
@@ -151,6 +204,17 @@ each_target! {
         assert!(ctl.says(&["import", &path]).contains("7 created, 1 updated, 0 deleted, 4992 unchanged"));
         assert_eq!(ctl.says(&["export", "k/"]).lines().count(), 5002);
     }
+}
+
+/// Regression: `du` read pages of 100 keys, and etcd counted all later keys for each.
+#[test]
+fn du_reads_an_etcd_without_streams_in_growing_pages() {
+    e2e::run_alone(async {
+        let member = Member::start_with(Target::Real, e2e::Settings::default()).await;
+        Shell::ours(&member).says(&["import", &input(&member, numbered(2000, "v"))]);
+        let (requests, output) = ranges(&member, &["du", "k/"]).await;
+        assert!(requests < 10 && output == "16 kB  2000  k/\n", "{requests} {output}");
+    });
 }
 
 #[test]

@@ -5,10 +5,13 @@ import { readStandby } from "./standby.js";
 
 /**
  * `build` is the version of etcd-rs, or empty if the member does not tell it. A new member that is not a learner
- * `awaitsVote` until raft counts it.
+ * `awaitsVote` until raft counts it. `fsync` is in seconds and `lag` in entries; both are null if they are unknown.
+ * `findings` are those that name the member, worst first.
  * @typedef {{id: string, name: string, urls: string[], build: string, role: string, responds: boolean,
- *     isBehind: boolean, awaitsVote: boolean, isThis: boolean}} Member
+ *     isBehind: boolean, awaitsVote: boolean, isThis: boolean, fsync: number | null, lag: number | null,
+ *     findings: Finding[]}} Member
  */
+/** @typedef {import("./findings.js").Finding} Finding */
 /** @typedef {{memberID: string, alarm: string}} Alarm */
 /** @typedef {Awaited<ReturnType<typeof readCluster>>} Cluster */
 
@@ -26,6 +29,7 @@ export async function readCluster(signal) {
     const members = list.map((/** @type {any} */ member) => {
         const response = responding.find((/** @type {any} */ { ID }) => ID === member.ID);
         const isThis = member.ID === status.header.member_id;
+        const label = member.name || hex(member.ID);
         return {
             id: hex(member.ID),
             name: member.name ?? "",
@@ -36,6 +40,9 @@ export async function readCluster(signal) {
             isBehind: response?.behind ?? false,
             awaitsVote: !member.isLearner && !voters.includes(member.ID),
             isThis,
+            fsync: response?.fsync_seconds ?? null,
+            lag: response?.lag_entries ?? null,
+            findings: check.findings.filter((/** @type {Finding} */ { members }) => members.includes(label)),
         };
     });
     return {

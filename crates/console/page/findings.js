@@ -6,7 +6,8 @@ import { h } from "./dom.js";
 /** @typedef {Unchecked & {severity: "critical" | "warning" | "advice", action: string}} Finding */
 /** @typedef {{ok: boolean, findings: Finding[], unchecked: Unchecked[]}} Report */
 
-const LEVELS = { critical: "bad", warning: "warning", advice: "" };
+/** The class of each severity. */
+export const LEVELS = { critical: "bad", warning: "warning", advice: "" };
 
 /** @param {Report} report */
 export function showFindings({ findings, unchecked }) {

@@ -11,6 +11,16 @@ use super::browser::Browser;
 use super::start;
 use etcd_rs_e2e as e2e;
 
+/// Whether this member has a finding and a lag, and the rows with a problem are the coloured ones. A member without
+/// recent writes has no fsync time.
+const STANDS_OUT: &str = r#"
+    const rows = Array.from(document.querySelectorAll('[aria-label="Members"] tbody tr'));
+    const isColoured = (row) => getComputedStyle(row).backgroundColor !== 'rgba(0, 0, 0, 0)';
+    const behind = rows.find((row) => row.cells[0].innerText === arguments[0]);
+    return isColoured(behind) && Number(behind.cells[4].innerText) > 0
+        && rows.every((row) => isColoured(row) === /^(warning|critical): /.test(row.cells[2].innerText))
+        && rows.some((row) => /^[\d.]+ m?s$/.test(row.cells[3].innerText));"#;
+
 /// Regression: the overview said "healthy" for as long as its member hung.
 #[test]
 fn each_view_that_refreshes_warns_while_its_member_hangs() {
@@ -69,6 +79,7 @@ fn a_member_that_is_behind_or_has_no_vote_does_not_count() {
         page.sees(&format!("{}: is more than 3 s behind", cluster[third].name())).await;
         page.sees("Health\ndegraded\nSurvives\nno failure").await;
         page.sees("follower, behind").await;
+        page.becomes("a member that stands out", STANDS_OUT, cluster[third].name()).await;
         cluster.network().heal();
 
         let new = cluster.prepare().await;

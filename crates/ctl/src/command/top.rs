@@ -1,6 +1,6 @@
 //! `top`: which keys and prefixes are read, written and watched most, and by which clients.
 
-mod tables;
+mod screen;
 
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use api::etcdrs::v1::top_request::Order;
 use api::etcdrs::v1::{ClusterLoadResponse, KeyLoad, TopRequest, TopResponse, UsageRequest};
 use client::{Client, Code, Error};
 
-use self::tables::{Screen, shorten};
+use self::screen::{Screen, shorten};
 use super::du::{SEPARATOR, is_json, number, request};
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};

@@ -2,7 +2,7 @@
 
 mod check_files;
 mod environment;
-pub(crate) mod memory_limit;
+mod memory_limit;
 mod peer_log;
 mod ports;
 mod program;

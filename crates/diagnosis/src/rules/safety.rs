@@ -128,5 +128,5 @@ pub(super) fn clocks(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
 
 /// A green report must not suggest that the cluster has a backup or alerts.
 pub(super) fn outside(_: &ClusterFacts) -> Vec<Finding> {
-    vec![unchecked("members cannot see them; run `backup verify`, and test an alert")]
+    vec![unchecked("members cannot see backups or alerts")]
 }

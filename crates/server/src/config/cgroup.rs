@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// Lists the cgroups of this process.
 pub(crate) const OWN: &str = "/proc/self/cgroup";
+pub(crate) const MEMINFO: &str = "/proc/meminfo";
 
 /// The directories of a group in the text of [`OWN`] and of its parents, innermost first. The `controller` is empty for
 /// cgroup v2. In a container, the mount itself may be the group.
@@ -18,6 +19,11 @@ pub(crate) fn dirs<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<It
 /// The number that follows `name`.
 pub(crate) fn field(text: &str, name: &str) -> Option<usize> {
     text.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
+}
+
+/// The memory of the machine, from the text of [`MEMINFO`].
+pub(crate) fn machine_memory(meminfo: &str) -> Option<usize> {
+    field(meminfo, "MemTotal:")?.checked_mul(1024)
 }
 
 /// For each group: in how many scheduler periods it was throttled, and in how many it ran under a CPU limit.

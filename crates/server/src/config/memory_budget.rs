@@ -100,6 +100,11 @@ impl MemoryBudget {
         }
     }
 
+    /// Whether no limit is below this size.
+    pub(crate) const fn has_all_of(&self, bytes: usize) -> bool {
+        self.total >= bytes
+    }
+
     /// The budget of a running member under new limits; `None` if they are the same. Its buffers keep their sizes.
     pub(crate) fn resized(self, settings: &Settings, limits: ProcessLimits) -> Option<Self> {
         let Self { limit, total, apply, requests, responses, .. } = Self::new(settings, Some(limits), 0);

@@ -19,9 +19,9 @@ use tokio::time::timeout;
 
 use super::{GrpcServer, standby, top};
 use crate::cluster::http_client::fetch;
+use crate::config::cgroup;
 use crate::config::url::Url;
 use crate::net::serve;
-use crate::startup::memory_limit;
 use crate::state::MemberState;
 
 /// The member that asks waits for two seconds.
@@ -39,7 +39,8 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
     let counting = member.host.blocking(move || {
-        let lacks_memory_limit = memory_limit::is_whole_machine(memory.budget.limit);
+        let machine = cgroup::machine_memory(&std::fs::read_to_string(cgroup::MEMINFO).unwrap_or_default());
+        let lacks_memory_limit = machine.is_some_and(|bytes| memory.budget.has_all_of(bytes));
         (serve::open_files(), Some(clients(&shared)), lacks_memory_limit, shared.host.cores() as f64)
     });
     let (open_files, clients, lacks_memory_limit, cores) = counting.await.unwrap_or_default();

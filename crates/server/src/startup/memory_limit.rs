@@ -19,16 +19,6 @@ pub fn of_process() -> Option<usize> {
     read().map(|limits| limits.high)
 }
 
-/// Whether a member with this limit budgets for all memory of the machine.
-pub(crate) fn is_whole_machine(limit: Option<usize>) -> bool {
-    let total = machine(&|path| std::fs::read_to_string(path).unwrap_or_default());
-    total.is_some() && total == limit && total == of_process()
-}
-
-fn machine(read: &impl Fn(&Path) -> String) -> Option<usize> {
-    cgroup::field(&read("/proc/meminfo".as_ref()), "MemTotal:")?.checked_mul(1024)
-}
-
 pub(super) fn read() -> Option<ProcessLimits> {
     // A lack of file descriptors must not look like a removed limit.
     let is_complete = Cell::new(true);
@@ -59,8 +49,8 @@ pub(super) async fn follow(settings: Arc<Settings>, member: Arc<MemberState>, ad
 fn lowest(read: impl Fn(&Path) -> String) -> Option<ProcessLimits> {
     let number = |path: &Path| read(path).trim().parse::<usize>().ok();
     let field = |path: &Path, name: &str| cgroup::field(&read(path), name);
-    let (mut max, mut high, groups) =
-        (Vec::from_iter(machine(&read)), Vec::new(), read(cgroup::OWN.as_ref()));
+    let machine = cgroup::machine_memory(&read(cgroup::MEMINFO.as_ref()));
+    let (mut max, mut high, groups) = (Vec::from_iter(machine), Vec::new(), read(cgroup::OWN.as_ref()));
     for dir in cgroup::dirs(&groups, "") {
         max.extend(number(&dir.join("memory.max")));
         high.extend(number(&dir.join("memory.high")));

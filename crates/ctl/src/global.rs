@@ -217,15 +217,18 @@ impl Globals {
 
     /// The options of a client for these endpoints, with the user's credentials.
     pub(crate) fn own_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
-        let tls = self.tls()?;
-        let token = self.value("auth-jwt-token");
+        let (options, token) = (self.anonymous_options(endpoints)?, self.value("auth-jwt-token"));
         let credentials = if token.is_empty() { self.credentials()? } else { None };
-        let options = self.options(endpoints, tls)?;
         Ok(match credentials {
             Some((name, password)) => options.user(name, password),
             None if token.is_empty() => options,
             None => options.token(token),
         })
+    }
+
+    /// The options of a client that does not log in.
+    pub(crate) fn anonymous_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
+        self.options(endpoints, self.tls()?)
     }
 
     /// Connects to the given endpoints as another user, with the same timeouts and limits.

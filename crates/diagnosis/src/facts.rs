@@ -59,7 +59,7 @@ pub enum Check {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterFacts {
     pub members: Vec<SurveyedMember>,
-    /// Whether a login has timed out, so that `members` has only the given endpoints.
+    /// Whether the member list is unavailable: a proxy hides it, or, if there is no `read`, a login has timed out.
     pub is_partial: bool,
     /// The result of a linearizable read.
     pub read: Option<Result<(), String>>,
@@ -217,6 +217,8 @@ pub struct CpuTime {
 pub struct Watchers {
     pub count: f64,
     pub streams: f64,
+    /// Those that were recently cancelled for a compacted revision.
+    pub compacted: Option<f64>,
 }
 
 /// The default describes a cluster that is no standby.

@@ -164,7 +164,8 @@ impl Scrape {
         });
         let [count, streams] =
             ["watcher", "watch_stream"].map(|what| self.get(&format!("etcd_debugging_mvcc_{what}_total")));
-        facts.watchers = count.zip(streams).map(|(count, streams)| Watchers { count, streams });
+        facts.watchers =
+            count.zip(streams).map(|(count, streams)| Watchers { count, streams, compacted: None });
         let [granted, revoked] =
             ["granted", "revoked"].map(|how| self.get(&format!("etcd_debugging_lease_{how}_total")));
         facts.leases = granted.zip(revoked).map(|(granted, revoked)| granted - revoked);

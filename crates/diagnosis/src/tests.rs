@@ -78,6 +78,7 @@ const CASES: &str = r#"
     cpu={"running":0.04,"waiting":1,"cores":1} -> Warning cpu b
     cpu={"running":0.04,"waiting":1,"cores":1} fsyncs/latency/seconds=80 -> Warning cpu b; Unchecked fsync b
     cpu={"running":0.04,"waiting":1,"cores":1} fsyncs/latency/seconds=2000 -> Critical fsync b; Warning cpu b
+    cpu={"running":0.1,"waiting":1.5,"cores":1} -> Advice cpu b
     cpu={"running":0.15,"waiting":1.2,"cores":1} ->
     cpu={"running":0.004,"waiting":0.2,"cores":1} ->
     cpu/running=1.9 -> Advice cpu b
@@ -97,6 +98,9 @@ const CASES: &str = r#"
     watchers/count=50000 -> Advice watchers b
     watchers/count=50000 writes/seconds=450 -> Warning writes b; Warning watchers b
     watchers/count=5000 ->
+    watchers/compacted=50 -> Advice watchers b
+    watchers/compacted=2 ->
+    watchers/compacted=null history/compact_revision=5 -> Unchecked watchers b
     leases=50000 -> Advice leases b
     leases=50000 history/keys=50000 ->
     reads={"count":50,"seconds":5} -> Advice reads b

@@ -25,6 +25,8 @@ pub struct Visit {
 pub enum Obstacle {
     /// One side has rejected the other's certificate.
     Handshake(String),
+    /// A learner has refused the request.
+    Learner,
     Other(String),
 }
 
@@ -33,12 +35,16 @@ pub enum Obstacle {
 pub struct Responder {
     pub cluster_id: u64,
     pub member_id: u64,
-    /// Its member list; empty from a learner or a proxy.
+    /// Its member list; empty from a proxy.
     pub members: Vec<Member>,
     /// The start of its process, in seconds since 1970.
     pub started: Option<f64>,
     /// Why a linearizable read has failed.
     pub read_error: Option<String>,
+    /// Whether it rejects a token that another member has issued.
+    pub rejects_token: bool,
+    /// Whether its metrics, which take many packets, have timed out.
+    pub is_stalling: bool,
     pub alarms: Vec<AlarmMember>,
     /// The URLs of the cluster that it follows as a standby.
     pub source: Vec<String>,

@@ -300,6 +300,7 @@ impl Hub {
     fn cancel_with_room(&mut self, at: usize, next: i64, compacted: i64) {
         let stream = self.watcher(at).stream;
         if Stream::at(&mut self.streams, stream).outbox.has_room() {
+            self.compacted_total += 1;
             self.cancel_as_compacted(at, compacted);
         } else {
             self.wait_for_room(at, next);

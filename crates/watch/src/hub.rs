@@ -61,6 +61,8 @@ pub struct Stats {
     pub events_total: u64,
     /// Watchers that were cancelled because of the [limit of responses](Hub::limit_responses).
     pub oversized_total: u64,
+    /// Watchers that were cancelled because they needed a compacted revision.
+    pub compacted_total: u64,
 }
 
 /// All watch streams of a member.
@@ -107,6 +109,7 @@ pub struct Hub {
     /// See [`limit_responses`](Self::limit_responses).
     pub(crate) response_bytes_max: usize,
     pub(crate) oversized: u64,
+    pub(crate) compacted_total: u64,
 }
 
 impl Hub {
@@ -136,6 +139,7 @@ impl Hub {
             delivered: 0,
             response_bytes_max: usize::MAX,
             oversized: 0,
+            compacted_total: 0,
         }
     }
 
@@ -294,6 +298,7 @@ impl Hub {
             slow,
             events_total: self.delivered,
             oversized_total: self.oversized,
+            compacted_total: self.compacted_total,
         }
     }
 

@@ -18,12 +18,12 @@ pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
         (voters(cluster).count(), voters(cluster).filter(|voter| voter.responds()).count());
     let see_others = "Fix the other findings first. The members' logs say what they wait for.";
     vec![match (cluster.is_partial, &cluster.read) {
-        (true, _) => {
+        (true, None) => {
             let action = "A login is a write, so the cluster is slow or has no quorum. Raise --dial-timeout, or use a client certificate.";
             finding(Warning, "the login took too long, so only the metrics of --endpoints were read", action)
         }
         // The leader may reach voters that the asked member does not reach.
-        (_, None | Some(Err(_))) if responding <= all / 2 => {
+        (false, None | Some(Err(_))) if responding <= all / 2 => {
             let text = format!(
                 "only {responding} of {all} voters can be reached, and a quorum needs {}",
                 all / 2 + 1
@@ -80,7 +80,7 @@ pub(super) fn reachability(cluster: &ClusterFacts, member: &SurveyedMember) -> F
             return found(
                 severity,
                 "has not started",
-                "Start the member, or undo its addition with `member remove`.",
+                "Start the member at its peer URL. While a quorum runs, `member remove` undoes its addition.",
             );
         }
         Presence::Unreachable(how) => {
@@ -153,8 +153,14 @@ pub(super) fn errors(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     let results = member.facts.results.as_ref()?;
     let all: f64 = results.values().sum();
     let of_server = "The member is overloaded, full or without a leader. Its log has the errors. See docs/troubleshooting.md.";
-    let of_client =
-        "A client is locked out, gives up early or sends invalid requests. See `top` and the member's log.";
+    let of_client = match member.is_learner {
+        true => {
+            "A learner refuses most requests. Promote it, or remove it from the load balancer and the clients' endpoints."
+        }
+        false => {
+            "Look in the member's log for a client with an old password, missing permissions or invalid requests."
+        }
+    };
     let kinds = [(true, 0.05, Warning, of_server), (false, 0.25, Advice, of_client)];
     let findings = kinds.into_iter().filter_map(|(is_server, share, severity, action)| {
         let errors = results

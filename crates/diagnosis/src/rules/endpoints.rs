@@ -59,11 +59,38 @@ impl View<'_> {
         }
         let is_explained = self.report.findings.iter().filter(|old| is_problem(old)).any(|old| {
             old.check == "reachability" && old.members.iter().any(|name| members.contains(name))
-                || old.check == "quorum" && visit.result.is_ok()
+                || old.check == "quorum" && visit.result.is_ok() && !self.serves_reads()
         });
         let (check, mut finding) = match &visit.result {
             Ok(other) if !other.shares_cluster(self.home.1) => (NAME, self.foreign(visit, other)),
             _ if is_explained => return None,
+            Ok(Responder { rejects_token: true, .. }) => {
+                let text = format!("{} rejects the tokens that {} issues", visit.url, self.home.0);
+                (NAME, finding(Warning, text, "Give all members the same --auth-token, keys and time."))
+            }
+            Ok(Responder { read_error: None, is_stalling: true, .. }) => {
+                let text = format!("{} serves small responses, but /metrics times out", visit.url);
+                (
+                    NAME,
+                    finding(
+                        Warning,
+                        text,
+                        "Check the MTU between this host and the member, and the member's load.",
+                    ),
+                )
+            }
+            Err(Obstacle::Learner) if !visit.is_given => return None,
+            Err(Obstacle::Learner) => {
+                let text = format!("{} leads to a learner, which refuses most requests", visit.url);
+                (
+                    NAME,
+                    finding(
+                        Advice,
+                        text,
+                        "Promote it, or remove it from the load balancer and the clients' endpoints.",
+                    ),
+                )
+            }
             Ok(Responder { read_error, .. }) => {
                 let text = format!("a linearizable read at {} fails: {}", visit.url, read_error.as_ref()?);
                 (
@@ -80,7 +107,7 @@ impl View<'_> {
                 )
             }
             Err(Obstacle::Other(error)) if visit.is_given => {
-                let action = "Check the member's client port and the firewall, or remove the URL from the clients' endpoints.";
+                let action = "Check the member's log, its load and the firewall, or remove the URL from the clients' endpoints.";
                 (NAME, finding(Warning, format!("{} is unusable: {error}", visit.url), action))
             }
             Err(Obstacle::Handshake(error) | Obstacle::Other(error)) => {
@@ -89,6 +116,12 @@ impl View<'_> {
         };
         finding.members = members;
         Some((check, finding))
+    }
+
+    fn serves_reads(&self) -> bool {
+        self.visits
+            .iter()
+            .any(|visit| visit.result.as_ref().is_ok_and(|responder| responder.read_error.is_none()))
     }
 
     /// The names of the members that advertise a URL.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::etcdrs::v1::finding::Severity::Warning;
+use api::etcdrs::v1::finding::Severity::{Advice, Warning};
 
 use super::speed::by_harm;
 use super::{FINE, Found, finding, found, unchecked};
@@ -22,14 +22,24 @@ pub(super) fn watchers(cluster: &ClusterFacts, member: &SurveyedMember) -> Found
         let action = "Look for a paused or overloaded client. A compaction cancels watchers that are behind.";
         findings.push(finding(Warning, text, action));
     }
-    match member.facts.watchers {
-        Some(Watchers { count: all, streams }) if all >= LEAK => findings.push(finding(
-            by_harm(cluster),
-            format!("has {all:.0} watchers on {}", count(streams, "stream", "streams")),
-            "Each gets its own copy of an event. Look for a client that never cancels them; `top` shows their keys.",
+    let Some(Watchers { count: all, streams, compacted }) = member.facts.watchers else {
+        findings.push(unchecked(&member.why_unknown));
+        return Some(findings);
+    };
+    if all >= LEAK {
+        let text = format!("has {all:.0} watchers on {}", count(streams, "stream", "streams"));
+        let action = "Look for a client that never cancels them. On etcd-rs, `top` shows their keys.";
+        findings.push(finding(by_harm(cluster), text, action));
+    }
+    match compacted {
+        Some(..10.0) => {}
+        Some(cancelled) => findings.push(finding(
+            Advice,
+            format!("cancelled {cancelled:.0} watchers within seconds, because their revision is compacted"),
+            "If this goes on, a client retries the same revision. It must read the keys again, and watch from there.",
         )),
-        Some(_) => {}
-        None => findings.push(unchecked(&member.why_unknown)),
+        None if member.facts.history.is_some_and(|history| history.compact_revision <= 0.0) => {}
+        None => findings.push(unchecked("the member does not count watchers that a compaction has cancelled")),
     }
     Some(findings)
 }

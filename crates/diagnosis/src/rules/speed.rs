@@ -14,6 +14,7 @@ const ROUND_TRIP_SECONDS: f64 = 0.1;
 const WRITE_SECONDS: f64 = 0.3;
 /// On a busy host, threads wait a few times as long as they run.
 const WAIT_PER_RUN: f64 = 12.0;
+const STARVED_WAIT_PER_RUN: f64 = 20.0;
 /// An idle member waits less than this, in seconds per second, however busy its host is.
 const WAIT_MIN: f64 = 0.5;
 
@@ -66,12 +67,17 @@ pub(super) fn cpu(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
     }
     if let Some(times) = starvation(member) {
         let action = "Move other work off its host, or raise its CPU request, weight or priority.";
-        return found(Warning, format!("waits for a core {times:.0} times as long as it runs"), action);
+        let severity = if times >= STARVED_WAIT_PER_RUN { Warning } else { by_harm(cluster) };
+        return found(severity, format!("waits for a core {times:.0} times as long as it runs"), action);
     }
     let CpuTime { running, waiting, cores } = member.facts.cpu?;
     if cores > 0.0 && running >= 0.8 * cores {
         let text = format!("uses {running:.1} of {}", count(cores, "core", "cores"));
-        return found(by_harm(cluster), text, "Reduce the load that `top` shows, or add cores.");
+        return found(
+            by_harm(cluster),
+            text,
+            "Add cores, or reduce the load. On etcd-rs, `top` shows the busiest clients.",
+        );
     }
     waiting.map_or_else(|| Some(vec![unchecked("the member does not report its wait for a core")]), |_| FINE)
 }
@@ -124,7 +130,7 @@ pub(super) fn by_harm(cluster: &ClusterFacts) -> Severity {
 
 pub(super) fn writes(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     member.facts.writes?;
-    let action = "If no other finding explains it, look for large requests in `top` and under `request stats` in the log.";
+    let action = "If no other finding explains it, look for large requests under `request stats` in the log.";
     slow_writes(member)
         .map_or(FINE, |mean| found(Warning, format!("a write takes {} on average", time(mean)), action))
 }
@@ -138,6 +144,6 @@ pub(super) fn reads(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         ..1.0 => by_harm(cluster),
         _ => Warning,
     };
-    let action = "If no other finding explains it, look for large ranges in `top` and under `request stats` in the log.";
+    let action = "If no other finding explains it, look for large ranges under `request stats` in the log.";
     found(severity, format!("a read takes {} on average", time(reads.seconds / reads.count)), action)
 }

@@ -43,6 +43,9 @@ fn findings(line: &str) -> String {
             }
             "misnamed" => Err(Obstacle::Handshake(WRONG_HOST.to_owned())),
             "stuck" => Ok(Responder { read_error: Some("timeout".to_owned()), ..member("b") }),
+            "rekeyed" => Ok(Responder { rejects_token: true, ..member("b") }),
+            "stalling" => Ok(Responder { is_stalling: true, ..member("b") }),
+            "learner" => Err(Obstacle::Learner),
             "other" => Ok(other()),
             "standby" => Ok(Responder { source: vec![url("b")], ..other() }),
             "twin" => Ok(Responder { started: Some(50.3), ..member("a") }),
@@ -70,6 +73,10 @@ const CASES: &str = "
     +a=a +gone=closed -> Warning endpoints
     +localhost=a a=closed b=closed -> Unchecked endpoints a; Unchecked endpoints b
     +a=a b=stuck -> Warning endpoints b
+    +a=a b=rekeyed -> Warning endpoints b
+    +a=a +b=stalling -> Warning endpoints b
+    +a=a +b=learner -> Advice endpoints b
+    +a=a b=learner ->
     +a=a +b=untrusted -> Warning certificates b
     +a=a b=untrusted -> Warning certificates b
     +balancer=a a=untrusted b=untrusted -> Unchecked endpoints a; Unchecked endpoints b

@@ -181,9 +181,13 @@ fn recent(samples: &[TrendSample], now: &TrendSample, syncing: Duration) -> Memb
             now.rejections.0.saturating_sub(oldest.rejections.0) as f64,
             now.rejections.1.clone(),
         )),
-        watchers: now
-            .watches
-            .map(|stats| Watchers { count: stats.watchers as f64, streams: stats.streams as f64 }),
+        watchers: now.watches.map(|stats| Watchers {
+            count: stats.watchers as f64,
+            streams: stats.streams as f64,
+            compacted: previous
+                .watches
+                .map(|before| stats.compacted_total.saturating_sub(before.compacted_total) as f64),
+        }),
         round_trips: now.round_trips.keys().filter_map(round_trip).collect(),
         elections: Some(now.elections.saturating_sub(first.elections) as f64),
         throttling: throttled.map(|[throttled, all]| Share { used: throttled as f64, limit: all as f64 }),

@@ -91,7 +91,7 @@ impl Comparison {
         }
     }
 
-    /// Reads from each voter before and after each other one, and returns the last revision.
+    /// Reads from each voter before and after each other one, and returns a revision that all have reached.
     async fn compare_revisions(&mut self, voters: &[Voter]) -> Result<i64, Error> {
         let mut reads: Vec<ResponseHeader> = Vec::new();
         for voter in voters.iter().chain(voters.iter().rev()).cycle().take(4 * voters.len()) {
@@ -112,7 +112,7 @@ impl Comparison {
         for read in &reads {
             self.differences.entry(read.member_id).or_default();
         }
-        Ok(reads.last().map_or(0, |read| read.revision))
+        Ok(reads.first().map_or(0, |read| read.revision))
     }
 
     async fn compare_hashes(&mut self, voters: &[Voter], revision: i64) -> Result<(), String> {

@@ -9,7 +9,7 @@ use client::{Client, Code, Error};
 use diagnosis::{
     Certificate, Check, ClusterFacts, ELECTIONS_WINDOW, Listeners, Presence, Scrape, Share, SurveyedMember,
 };
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join3, join4};
 use tls::Validity;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -21,6 +21,8 @@ use crate::global::Globals;
 /// The time between the two readings of a member.
 const WINDOW: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A load balancer may need this many connections to return to a member.
+const BACKENDS_MAX: usize = 7;
 /// Enough to tell a slow disk from an outlier.
 const LOG_REQUESTS: usize = 5;
 
@@ -46,6 +48,8 @@ pub(super) async fn members(
     list: MemberListResponse,
 ) -> Outcome<ClusterFacts> {
     let mut urls = BTreeSet::from_iter(globals.endpoints().await?);
+    let list = if is_of_proxy(&list) { real_list(client, &urls).await } else { Some(list) };
+    let Some(list) = list else { return Ok(behind_proxy(client).await) };
     urls.extend(list.members.iter().flat_map(|member| member.client_ur_ls.clone()));
     let probing = join_all(urls.iter().map(|url| Probe::run(globals, Some(client), url.clone())));
     let comparing = Box::pin(agreement::compare(client, &urls, &list));
@@ -71,6 +75,10 @@ pub(super) async fn members(
             describe_restarts(member, known().filter_map(|probe| Some(&probe.scrapes.as_ref().ok()?[1])));
         }
     }
+    let is_inside = list
+        .members
+        .iter()
+        .any(|member| of(member).is_some_and(|probe| member.client_ur_ls.contains(&probe.url)));
     for (at, listed) in list.members.iter().enumerate().filter(|(_, listed)| of(listed).is_none()) {
         let tried = probes.iter().find(|probe| listed.client_ur_ls.contains(&probe.url));
         let why = tried.map_or_else(|| "has no client URL".to_owned(), Probe::failure);
@@ -85,6 +93,8 @@ pub(super) async fn members(
             || only_followers && members.iter().any(|peer| peer.facts.links.get(&listed.id) == Some(&true))
         {
             members[at].why_unknown = format!("its peers are connected to it, but it {why}");
+        } else if scraped().next().is_none() && !is_inside && read == Some(Ok(())) {
+            members[at].why_unknown = format!("no metrics of its peers are readable, and it {why}");
         } else {
             members[at].presence = Presence::Unreachable(why);
         }
@@ -99,6 +109,31 @@ pub(super) async fn members(
         has_auth: has_auth.clone().ok().flatten(),
         write_error: has_auth.err(),
     })
+}
+
+/// A gRPC proxy may list itself instead of the members.
+pub(super) fn is_of_proxy(list: &MemberListResponse) -> bool {
+    list.header.is_none()
+}
+
+async fn real_list(client: &Client, endpoints: &BTreeSet<String>) -> Option<MemberListResponse> {
+    let lists = endpoints
+        .iter()
+        .map(|url| in_time(async move { client.only(url).await?.members_serializable().await }));
+    join_all(lists).await.into_iter().flatten().find(|list| !is_of_proxy(list))
+}
+
+/// What a proxy passes on about the cluster.
+async fn behind_proxy(client: &Client) -> ClusterFacts {
+    let (read, has_auth, status) =
+        join3(read(client, WINDOW), has_auth(client), in_time(client.status())).await;
+    ClusterFacts {
+        is_partial: true,
+        read: read.or(Some(Ok(()))),
+        write_error: has_auth.err(),
+        alarms: status.ok().map(|status| status.errors.iter().filter_map(|error| alarm(error)).collect()),
+        ..ClusterFacts::default()
+    }
 }
 
 /// Reads only the metrics of the endpoints. `None` if no endpoint has any.
@@ -141,7 +176,7 @@ fn describe_listeners(listed: &Member, member: &mut SurveyedMember, is_open: boo
     if client_urls.iter().chain(&peer_urls).any(|url| url.contains("s://")) {
         member.gaps.insert(
             Check::Certificates,
-            "a client cannot see its peer certificates and trusted CAs".to_owned(),
+            "it hides its peer certificates, CAs and rejected clients".to_owned(),
         );
     }
     for check in [Check::Auth, Check::Tls] {
@@ -213,10 +248,16 @@ impl Probe {
         let scrapes = async {
             let before = in_time(metrics_page::read(globals, &url, &mut details)).await?;
             sleep_until(second).await;
-            let after = in_time(metrics_page::read(globals, &url, &mut details)).await?;
-            if after.member_id().is_none() || after.member_id() != before.member_id() {
-                return Err("the URL leads to a proxy or load balancer".to_owned());
-            }
+            let same_member = async {
+                for _ in 0..if before.member_id().is_some() { BACKENDS_MAX } else { 0 } {
+                    let after = metrics_page::read(globals, &url, &mut details).await?;
+                    if after.member_id() == before.member_id() {
+                        return Ok(after);
+                    }
+                }
+                Err(Box::<dyn std::error::Error>::from("the URL leads to a proxy or load balancer"))
+            };
+            let after = in_time(same_member).await?;
             Ok([before, after])
         };
         let (statuses, scrapes) = join(Box::pin(statuses), Box::pin(scrapes)).await;

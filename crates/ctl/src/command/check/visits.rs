@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{StandbyStatusRequest, StandbyStatusResponse};
+use api::etcdserverpb::AuthenticateRequest;
+use api::etcdserverpb::auth_client::AuthClient;
+use api::status;
 use client::{Client, ConnectOptions, Error};
 use diagnosis::{Certificate, Obstacle, Responder, Visit};
 use futures_util::future::{join, join_all, join3};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::metrics_page::{self, ServerDetails};
 use super::probe;
@@ -39,8 +42,37 @@ pub(super) async fn all(globals: &Globals) -> Outcome<Vec<Visit>> {
         }
     }
     urls.retain(|url| !given.contains(url));
-    visits.extend(visit_all(globals, urls.into_iter().collect(), false).await?);
+    let issuer = visits.iter().find(|visit| visit.result.is_ok()).map(|visit| visit.url.clone());
+    let rejecting = timeout(TIMEOUT, rejecting_tokens(globals, issuer, given.iter().chain(&urls)));
+    let (advertised, rejecting) =
+        join(visit_all(globals, Vec::from_iter(urls.clone()), false), Box::pin(rejecting)).await;
+    visits.extend(advertised?);
+    let rejecting = rejecting.ok().flatten().unwrap_or_default();
+    for visit in &mut visits {
+        if let Ok(responder) = &mut visit.result {
+            responder.rejects_token = rejecting.contains(&visit.url);
+        }
+    }
     Ok(visits)
+}
+
+/// A client logs in once, and sends that token to all its endpoints. Returns the URLs that reject it.
+async fn rejecting_tokens(
+    globals: &Globals,
+    issuer: Option<String>,
+    urls: impl Iterator<Item = &String>,
+) -> Option<Vec<String>> {
+    let ((name, password), options) =
+        (globals.credentials().ok()??, globals.anonymous_options(vec![issuer?]).ok()?);
+    let mut auth = AuthClient::new(Client::connect(options.clone()).await.ok()?.transport());
+    let token = auth.authenticate(AuthenticateRequest { name, password }).await.ok()?.into_inner().token;
+    let rejects = async |url: &String| {
+        let client = Client::connect(options.clone().with_endpoints([url]).token(&token)).await.ok()?;
+        let error =
+            timeout(TIMEOUT / 2, client.get("health").count_only().into_future()).await.ok()?.err()?;
+        error.is(status::INVALID_AUTH_TOKEN).then(|| url.clone())
+    };
+    Some(join_all(urls.map(rejects)).await.into_iter().flatten().collect())
 }
 
 /// Writes an endpoint as a member would advertise it.
@@ -72,6 +104,7 @@ async fn visit(globals: &Globals, options: &ConnectOptions, url: String, is_give
             Some(reason) = trouble => return Err(Obstacle::Other(reason)),
             connected = connecting => connected.map_err(|error| match error {
                 Error::Unreachable { reason } => Obstacle::Handshake(reason),
+                error if error.is(status::NOT_SUPPORTED_FOR_LEARNER) => Obstacle::Learner,
                 error => Obstacle::Other(error.to_string()),
             })?,
         };
@@ -79,14 +112,17 @@ async fn visit(globals: &Globals, options: &ConnectOptions, url: String, is_give
     };
     let scraping = async {
         if is_given {
-            probe::in_time(metrics_page::read(globals, &url, &mut details)).await.ok()
+            Some(timeout_at(deadline, metrics_page::read(globals, &url, &mut details)).await)
         } else {
             None
         }
     };
-    let (mut result, scrape) = join(Box::pin(asking), scraping).await;
-    if let (Ok(responder), Some(scrape)) = (&mut result, scrape) {
-        responder.started = scrape.started().filter(|_| scrape.member_id() == Some(responder.member_id));
+    let (mut result, scraped) = join(Box::pin(asking), Box::pin(scraping)).await;
+    if let (Ok(responder), Some(scraped)) = (&mut result, scraped) {
+        responder.is_stalling = scraped.is_err();
+        let own =
+            scraped.into_iter().flatten().find(|scrape| scrape.member_id() == Some(responder.member_id));
+        responder.started = own.and_then(|scrape| scrape.started());
     }
     Visit { certificates: Certificate::list(details.certificates, &url, ""), url, is_given, result }
 }
@@ -94,11 +130,9 @@ async fn visit(globals: &Globals, options: &ConnectOptions, url: String, is_give
 async fn identify(options: ConnectOptions, deadline: Instant) -> Result<(Client, Responder), Error> {
     let identifying = async {
         let client = Client::connect(options).await?;
-        // A learner lists no members, and a proxy may list itself, without a header.
-        let (header, members) = match client.members_serializable().await {
-            Ok(list) if list.header.is_some() => (list.header, list.members),
-            Err(error) if !error.is(api::status::NOT_SUPPORTED_FOR_LEARNER) => return Err(error),
-            _ => (client.status().await?.header, Vec::new()),
+        let (header, members) = match client.members_serializable().await? {
+            list if probe::is_of_proxy(&list) => (client.status().await?.header, Vec::new()),
+            list => (list.header, list.members),
         };
         let header = header.unwrap_or_default();
         let responder = Responder {

@@ -273,6 +273,23 @@ faults! {
         report(member, |report| passes(report, "cpu")).await;
     }
 
+    /// Regression: a client that retried a compacted revision passed.
+    async fn watchers_of_a_compacted_revision_are_named(cluster, Shape { members: 1, ..Shape::calm() }) {
+        let member = &cluster[0];
+        member.put("key", "old").await;
+        member.put("key", "new").await;
+        member.kv().compact(pb::CompactionRequest { revision: 3, physical: true }).await.unwrap();
+        report(member, |report| passes(report, "watchers")).await;
+        let create = pb::WatchCreateRequest { key: "key".into(), start_revision: 2, ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+        let retry = async || {
+            let requests = stream::iter([request.clone()]).chain(stream::pending());
+            let mut responses = member.watch().watch(requests).await.unwrap().into_inner();
+            while !responses.message().await.unwrap().unwrap().canceled {}
+        };
+        repeating(retry, blames(member, &["watchers"], member)).await;
+    }
+
     /// Consensus does not depend on the clocks, so nothing else shows it.
     async fn a_wrong_clock_is_named(cluster, Shape { clocks: true, ..Shape::calm() }) {
         cluster.set_clocks(&[0, 600, 2]);

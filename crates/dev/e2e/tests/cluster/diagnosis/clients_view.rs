@@ -7,7 +7,9 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{blames, named, passes, repeating, report, shown};
-use crate::e2e::{self, Cluster, Member, Running, Shell, Target, eventually, free_port, programs, run_alone};
+use crate::e2e::{
+    self, Cluster, Member, Running, Session, Shape, Shell, Target, eventually, free_port, programs, run_alone,
+};
 
 fn both(members: [&Member; 2]) -> Shell {
     Shell::ours(members[0]).to(&members.map(Member::client_url).join(","))
@@ -117,6 +119,58 @@ fn a_diverged_member_of_etcd_is_named() {
                 "{found}"
             );
             assert!(has_text(&found, evidence.unwrap_or_default()), "{found}");
+        }
+    });
+}
+
+/// Regression: the proxy's list of itself was taken for a cluster with one dead member.
+#[test]
+fn a_proxy_that_lists_itself_passes() {
+    run_alone(async {
+        for target in [Target::Binary, Target::Real] {
+            let (member, address) = (Member::start(target).await, format!("127.0.0.1:{}", free_port()));
+            let flags = [
+                ("endpoints", member.client_url()),
+                ("listen-addr", &address),
+                ("advertise-client-url", &address),
+            ];
+            let mut command = Command::new(&programs().server);
+            let _proxy = Running::new(
+                command
+                    .args(["grpc-proxy", "start"])
+                    .args(flags.map(|(flag, value)| format!("--{flag}={value}"))),
+            );
+            let ctl = Shell::ours(&member).to(&address);
+            eventually("the proxy", async || (ctl.run(&["get", "key"]).code == Some(0)).then_some(())).await;
+            for ctl in [ctl.to(&format!("{address},{}", member.client_url())), ctl] {
+                let found = shown(&ctl, &["check", "cluster"], |report| report["ok"] == true).await;
+                assert!(
+                    !passes(&found, "backup") && named(&found["findings"], "reachability").is_none(),
+                    "{found}"
+                );
+            }
+        }
+    });
+}
+
+/// Regression: a member with another signing key passed, because each endpoint was tried with its own token.
+#[test]
+fn a_member_that_rejects_the_tokens_of_others_is_named() {
+    run_alone(async {
+        for target in [Target::Binary, Target::Real] {
+            let mut cluster = Cluster::stopped(target, Shape::calm()).await;
+            for (number, secret) in ["same", "same", "other"].into_iter().enumerate() {
+                let file = cluster[number].scratch().join("secret");
+                fs::write(&file, secret).unwrap();
+                cluster[number]
+                    .add_flags([format!("--auth-token=jwt,priv-key={},sign-method=HS256", file.display())]);
+            }
+            cluster.launch_all().await;
+            Session::anonymous(&cluster[0]).enable("secret").await;
+            let root = Shell::ours(&cluster[0]).with(&["--user=root:secret"]);
+            let is_named =
+                |report: &Value| named(&report["findings"], "endpoints") == Some(vec![cluster[2].name()]);
+            assert!(has_text(&shown(&root, &["check", "cluster"], is_named).await, "rejects the tokens"));
         }
     });
 }

@@ -89,6 +89,8 @@ impl Flag {
 pub(crate) struct Parsed {
     /// The given flags with their last value; lists have all values.
     values: BTreeMap<&'static str, String>,
+    /// Each value of a long flag as it was typed, because a key may have commas and any bytes.
+    typed: Vec<(&'static str, Vec<u8>)>,
     pub(crate) positionals: Vec<Vec<u8>>,
     /// The number of positional arguments before `--`, if it was given.
     pub(crate) before_dashes: Option<usize>,
@@ -104,7 +106,7 @@ pub(crate) fn parse(flags: &[&'static Flag], args: &[Vec<u8>]) -> Result<Parsed,
                 parsed.before_dashes = Some(parsed.positionals.len());
                 parsed.positionals.extend(args.by_ref().cloned());
             }
-            [b'-', b'-', long @ ..] => parsed.long(flags, &text(long), &mut args)?,
+            [b'-', b'-', long @ ..] => parsed.long(flags, long, &mut args)?,
             [b'-', shorts @ ..] if !shorts.is_empty() => parsed.shorts(flags, &text(shorts), &mut args)?,
             _ => parsed.positionals.push(arg.clone()),
         }
@@ -119,25 +121,21 @@ fn text(bytes: &[u8]) -> String {
 type Rest<'a> = std::slice::Iter<'a, Vec<u8>>;
 
 impl Parsed {
-    fn long(&mut self, flags: &[&'static Flag], arg: &str, rest: &mut Rest<'_>) -> Result<(), String> {
-        if arg.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: --{arg}"));
+    fn long(&mut self, flags: &[&'static Flag], arg: &[u8], rest: &mut Rest<'_>) -> Result<(), String> {
+        if let [b'-' | b'=', ..] = arg {
+            return Err(format!("bad flag syntax: --{}", text(arg)));
         }
-        let (name, value) = match arg.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (arg, None),
-        };
+        let mut parts = arg.splitn(2, |byte| *byte == b'=');
+        let (name, value) = (text(parts.next().unwrap_or_default()), parts.next());
         let flag =
             flags.iter().find(|flag| flag.name == name).ok_or_else(|| format!("unknown flag: --{name}"))?;
         let value = match value {
             Some(value) => value,
-            None if flag.kind == Kind::Bool => "true".to_owned(),
-            None => match rest.next() {
-                Some(value) => text(value),
-                None => return Err(format!("flag needs an argument: --{name}")),
-            },
+            None if flag.kind == Kind::Bool => b"true",
+            None => rest.next().ok_or_else(|| format!("flag needs an argument: --{name}"))?,
         };
-        self.set(flag, value)
+        self.typed.push((flag.name, value.to_vec()));
+        self.set(flag, text(value))
     }
 
     /// Parses `-abc`: several booleans, or a flag with its value.
@@ -197,6 +195,11 @@ impl Parsed {
     /// The value of the flag, if it was given.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
+    }
+
+    /// The values of a flag that may be repeated.
+    pub(crate) fn all(&self, name: &str) -> Vec<Vec<u8>> {
+        self.typed.iter().filter(|(flag, _)| *flag == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// Whether a boolean flag is true; false if it was not given.

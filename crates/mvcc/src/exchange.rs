@@ -27,6 +27,7 @@ pub struct Export<'a> {
     pub scheduled: i64,
     /// The last finished compaction, −1 for none.
     pub finished: i64,
+    revision: i64,
 }
 
 impl std::fmt::Debug for Export<'_> {
@@ -45,7 +46,19 @@ impl<'a> Export<'a> {
             (State::load_from(view)?, Saved::load_from(view)?.finished);
         // The tombstones of an unfinished commit may follow.
         let end = Revision::new(revision.saturating_add(1), 0).to_bytes();
-        Ok(Self { records: view.scan(Table::Rev, &[], Some(&end))?, key: Vec::new(), scheduled, finished })
+        Ok(Self {
+            records: view.scan(Table::Rev, &[], Some(&end))?,
+            key: Vec::new(),
+            scheduled,
+            finished,
+            revision,
+        })
+    }
+
+    /// The revision of the store. It may be above that of the last record, as after an import of some keys.
+    #[must_use]
+    pub const fn revision(&self) -> i64 {
+        self.revision
     }
 
     /// Returns the next record: etcd's key for the revision, and the encoded `mvccpb.KeyValue`.
@@ -114,6 +127,20 @@ impl<'a> Import<'a> {
     /// The record is invalid, or its revision is not greater than the previous record's; or the backend
     /// failed.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.add_if(key, value, |_, _| true)
+    }
+
+    /// Like [`add`](Self::add), if `keeps` accepts the record's key and lease. It must accept all records of a key or none.
+    /// The store's revision is the same either way.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub fn add_if(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        keeps: impl FnOnce(&[u8], LeaseId) -> bool,
+    ) -> Result<()> {
         let (revision, tombstone) =
             parse_key(key).ok_or_else(|| corrupt(key, "the key is not a revision"))?;
         if revision <= self.last {
@@ -126,6 +153,9 @@ impl<'a> Import<'a> {
         }
         let kv = KeyValue::decode(value).filter(|kv| kv.encoded_len() == value.len());
         let kv = kv.ok_or_else(|| corrupt(key, "the value is not a KeyValue message"))?;
+        if !keeps(kv.key, LeaseId::new(kv.lease)) {
+            return Ok(());
+        }
         let (mut entry, mut place) = (Vec::new(), Vec::new());
         index_entry::encode_entry(kv.key, revision, &mut place);
         if tombstone {

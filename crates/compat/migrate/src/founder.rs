@@ -72,10 +72,11 @@ impl Founder {
                 created.iter().flatten().for_each(|dir| owner.give(dir));
             }
         };
-        if let missing @ Some(_) = first_missing(data_dir) {
+        let missing = first_missing(data_dir);
+        if missing.is_some() {
             data_dir::private_dir(data_dir)?;
             // The next attempt takes the owner of this directory.
-            give(&[missing]);
+            give(std::slice::from_ref(&missing));
         }
         let _lock = unfinished::lock(data_dir)?;
         unfinished::remove(data_dir, wal_dir)?;
@@ -95,6 +96,12 @@ impl Founder {
         let made = made.await;
         if made.is_err() {
             drop(unfinished::remove(data_dir, wal_dir));
+            // Only the directories that this call has created, and only if they are empty.
+            let path = std::path::absolute(data_dir).unwrap_or_default();
+            let own = path
+                .ancestors()
+                .take_while(|dir| missing.as_ref().is_some_and(|first| dir.starts_with(first)));
+            own.for_each(|dir| drop(std::fs::remove_dir(dir)));
         }
         made
     }

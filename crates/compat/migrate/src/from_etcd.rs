@@ -147,7 +147,7 @@ async fn replay(
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<i64> {
     let identity = founder.identity;
-    let (disk, _) = import::create(state, &source.database, None)?;
+    let (disk, _) = import::create(state, &source.database, None, &[])?;
     let backend = Arc::clone(&disk) as Arc<dyn Backend>;
     let machine = open_for_replay(Arc::clone(&backend), identity)?;
     let applied = apply_log(source, machine, progress).await?;

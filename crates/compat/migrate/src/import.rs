@@ -16,6 +16,7 @@ use state::alarms::{self, alarm_key};
 use state::{Alarms, PrefixQuotas, prefix_quotas};
 
 use crate::error::{Error, Result};
+use crate::selection::Selection;
 
 /// The size at which a batch is committed.
 const BATCH_BYTES: usize = 4 << 20;
@@ -24,24 +25,43 @@ const BATCH_BYTES: usize = 4 << 20;
 const CHECKED_BYTES: usize = 1 << 20;
 
 /// Creates the state of a member at `path` from a database, and checks that a member can open it. It is not
-/// flushed yet.
+/// flushed yet. With `prefixes`, it has only their keys and leases.
 pub(crate) fn create(
     path: &Path,
     reader: &Reader<File>,
     bump: Option<i64>,
+    prefixes: &[Vec<u8>],
 ) -> Result<(Arc<DiskBackend>, Imported)> {
     let disk = Arc::new(DiskBackend::open(path, backend::Options::default())?);
-    let imported = fill(&*disk, reader, bump)?;
+    let imported = fill_selected(&*disk, reader, bump, Selection::new(prefixes))?;
     Ok((disk, imported))
 }
 
 /// Like [`create`], for an empty backend.
 pub(crate) fn fill(backend: &dyn Backend, reader: &Reader<File>, bump: Option<i64>) -> Result<Imported> {
+    fill_selected(backend, reader, bump, Selection::new(&[]))
+}
+
+fn fill_selected(
+    backend: &dyn Backend,
+    reader: &Reader<File>,
+    bump: Option<i64>,
+    mut selection: Selection<'_>,
+) -> Result<Imported> {
     let (scheduled, finished) = compactions(reader)?;
+    if !selection.is_everything() {
+        each(reader, LEASE, |record| {
+            selection.add_lease(record.key);
+            Ok(())
+        })?;
+    }
     let mut import = Import::new(backend, scheduled, finished);
-    each(reader, KEY, |record| Ok(import.add(record.key, record.value)?))?;
+    each(reader, KEY, |record| {
+        Ok(import.add_if(record.key, record.value, |key, lease| selection.keeps_record(key, lease))?)
+    })?;
+    selection.check_found()?;
     let imported = import.finish(bump)?;
-    small_tables(reader, backend)?;
+    small_tables(reader, backend, &selection)?;
     Ok(imported)
 }
 
@@ -77,7 +97,7 @@ pub(crate) fn check(reader: &Reader<File>) -> Result<()> {
         }
         import.finish(None)?;
     }
-    small_tables(reader, &MemBackend::new())
+    small_tables(reader, &MemBackend::new(), &Selection::new(&[]))
 }
 
 /// Lets the NOSPACE alarms of the old cluster's `members` end when the new cluster has space. An alarm with
@@ -93,7 +113,7 @@ pub(crate) fn adopt_quota_alarms(backend: &dyn Backend, members: &BTreeSet<u64>)
 }
 
 /// Imports users, leases, alarms and quotas, and checks that a member can load them.
-fn small_tables(reader: &Reader<File>, backend: &dyn Backend) -> Result<()> {
+fn small_tables(reader: &Reader<File>, backend: &dyn Backend, selection: &Selection<'_>) -> Result<()> {
     let mut tx = backend.begin();
     for (bucket, table) in [
         (AUTH, Table::Auth),
@@ -102,7 +122,9 @@ fn small_tables(reader: &Reader<File>, backend: &dyn Backend) -> Result<()> {
         (LEASE, Table::Lease),
     ] {
         each(reader, bucket, |record| {
-            tx.put(table, record.key, record.value);
+            if table != Table::Lease || selection.keeps_lease(record.key) {
+                tx.put(table, record.key, record.value);
+            }
             commit_if_large(backend, &mut tx)
         })?;
     }

@@ -48,6 +48,7 @@ mod log_types;
 mod member_record;
 mod owner;
 mod restore;
+mod selection;
 pub mod standby;
 mod stopped;
 mod unfinished;

@@ -39,13 +39,23 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// The number by which the revision is increased. All earlier revisions are then compacted.
     pub bump_revision: Option<i64>,
+    /// Unless this is empty, only the keys with these prefixes are restored, with their history and leases. The revision,
+    /// users and roles are those of the whole snapshot.
+    pub prefixes: Vec<Vec<u8>>,
 }
 
 impl RestoreOptions {
     /// Creates options that check the hash and keep the revision.
     #[must_use]
     pub const fn new(snapshot: PathBuf, data_dir: PathBuf) -> Self {
-        Self { snapshot, data_dir, wal_dir: None, skip_hash_check: false, bump_revision: None }
+        Self {
+            snapshot,
+            data_dir,
+            wal_dir: None,
+            skip_hash_check: false,
+            bump_revision: None,
+            prefixes: Vec::new(),
+        }
     }
 }
 
@@ -67,7 +77,7 @@ pub struct Restored {
 /// process is killed, the next call deletes them.
 ///
 /// # Errors
-/// A directory exists already, or the file is damaged or not a snapshot.
+/// A directory exists already, the file is damaged or not a snapshot, or a prefix matches no key.
 pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Restored> {
     unfinished::check_free(&options.data_dir, options.wal_dir.as_deref())?;
     if options.skip_hash_check {
@@ -83,10 +93,11 @@ pub async fn restore(options: &RestoreOptions, founder: &Founder) -> Result<Rest
             // The hash takes about as long as the import.
             let (backend, Imported { revision, keys }) = thread::scope(|scope| {
                 let checking = scope.spawn(check_hash);
-                let created = import::create(state, &reader, options.bump_revision);
+                let created = import::create(state, &reader, options.bump_revision, &options.prefixes);
                 checking.join().unwrap_or_else(|panic| panic::resume_unwind(panic)).and(created)
             })?;
-            let (v2_store, v2_error) = v2_store(&options.snapshot);
+            let (v2_store, v2_error) =
+                if options.prefixes.is_empty() { v2_store(&options.snapshot) } else { (None, None) };
             let (revision, keys) = match &v2_store {
                 Some(store) => v2_keys::add(store, founder.identity, Arc::clone(&backend) as _)?,
                 None => (revision, keys as u64),

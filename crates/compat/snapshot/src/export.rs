@@ -88,8 +88,8 @@ pub fn write<W: Write>(
     }
     // etcd takes its revision from the last record or the last finished compaction. So a raised revision needs
     // the empty record that etcd's `--bump-revision` writes.
-    if export.scheduled > reached.max(1) {
-        writer.put(&Revision::new(export.scheduled, 0).etcd_key(), &[])?;
+    if export.revision() > reached.max(1) {
+        writer.put(&Revision::new(export.revision(), 0).etcd_key(), &[])?;
     }
     leases(&mut writer, view)?;
     sorted(&mut writer, MEMBERS, &cluster.members)?;
@@ -99,7 +99,7 @@ pub fn write<W: Write>(
         sorted(&mut writer, PREFIX_QUOTAS, &cluster.quotas)?;
     }
     let (sink, shape) = writer.finish()?;
-    Ok(Written { sink, shape, revision: reached.max(export.scheduled).max(1) })
+    Ok(Written { sink, shape, revision: reached.max(export.revision()) })
 }
 
 fn sorted<W: Write>(writer: &mut Writer<W>, bucket: &[u8], records: &SortedRecords) -> Result<()> {

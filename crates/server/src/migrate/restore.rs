@@ -92,10 +92,20 @@ impl Restore {
     /// # Errors
     /// The settings are inconsistent, a directory exists already, or the file is damaged or not a snapshot.
     pub async fn restore(&self) -> Result<Restored> {
+        self.restore_prefixes(Vec::new()).await
+    }
+
+    /// Like [`restore`](Self::restore), for only the keys with these prefixes, or for all if there are none. The keys keep
+    /// their revisions, history and leases. The store's revision, users and roles are those of the whole snapshot.
+    ///
+    /// # Errors
+    /// As [`restore`](Self::restore), or a prefix matches no key.
+    pub async fn restore_prefixes(&self, prefixes: Vec<Vec<u8>>) -> Result<Restored> {
         let mut options = RestoreOptions::new(self.snapshot.clone(), self.data_dir.clone());
         options.wal_dir.clone_from(&self.wal_dir);
         options.skip_hash_check = self.skip_hash_check;
         options.bump_revision = self.bump_revision;
+        options.prefixes = prefixes;
         let ::migrate::Restored { revision, keys, v2_index, v2_error, .. } =
             ::migrate::restore(&options, &founder(&self.config()).await?).await?;
         Ok(Restored { revision, keys, v2_index, v2_error: v2_error.map(Error::from) })

@@ -25,6 +25,7 @@ pub(crate) static COMMAND: Command = Command {
     long: "The snapshot is of etcd-rs or etcd 3. With --skip-hash-check it can also be member/snap/db of a stopped etcd.\n\
            The keys of the v2 API are then restored from the other files of that data directory.\n\
            The data directory of a stopped etcd-rs is also accepted, as is its member/snap/db. It is not changed.\n\
+           With --prefix, the keys keep their revisions, history and leases. The store keeps its revision, users and roles.\n\
            Run by root, the command gives the new files to the owner of the new directory, or of its parent.",
     flags: &[
         Flag::uint("bump-revision", "0", "raise the latest revision by this number"),
@@ -47,6 +48,7 @@ pub(crate) static COMMAND: Command = Command {
         ),
         Flag::bool("mark-compacted", "mark all revisions as compacted; required with --bump-revision"),
         Flag::string("name", "default", "name of the member"),
+        Flag::string("prefix", "", "restore only the keys with this prefix; may be repeated"),
         Flag::bool(
             "skip-hash-check",
             "do not check the hash of the snapshot (required for a file copied from a data directory)",
@@ -81,7 +83,7 @@ async fn run(invocation: Invocation) -> Outcome {
         false => None,
     };
     let (cluster, members) = restore.cluster().await.map_err(Failure::error)?;
-    let restored = watched(restore.clone()).await?;
+    let restored = watched(restore.clone(), parsed.all("prefix")).await?;
     log_members(cluster, members);
     log_v2_keys(&restored);
     let fields = [
@@ -122,10 +124,11 @@ fn log_v2_keys(restored: &Restored) {
 }
 
 /// Restores the snapshot on another thread, while this one shows the progress.
-async fn watched(restore: Restore) -> Outcome<Restored> {
+async fn watched(restore: Restore, prefixes: Vec<Vec<u8>>) -> Outcome<Restored> {
     let data_dir = restore.data_dir.clone();
     let runtime = Handle::current();
-    let mut working = tokio::task::spawn_blocking(move || runtime.block_on(restore.restore()));
+    let mut working =
+        tokio::task::spawn_blocking(move || runtime.block_on(restore.restore_prefixes(prefixes)));
     let mut progress = Progress::logged("restoring the snapshot");
     let words = || format!("{} written", si(size_of(&data_dir)));
     loop {

@@ -15,6 +15,7 @@ mod mirror;
 mod own_output;
 mod quota;
 mod released;
+mod restore_prefix;
 mod same;
 mod snapshot;
 mod terminal;

@@ -67,6 +67,8 @@ pub struct ClusterFacts {
     pub write_error: Option<String>,
     pub alarms: Option<Vec<AlarmMember>>,
     pub has_auth: Option<bool>,
+    /// The prefix that takes the most space, if the caller may see it.
+    pub largest_prefix: Option<(String, f64)>,
 }
 
 /// A member as seen from outside, and its own facts.
@@ -164,6 +166,8 @@ pub struct MemberFacts {
     pub leases: Option<f64>,
     pub clients: Option<Vec<ClientRate>>,
     pub quota: Option<Share>,
+    /// The part of the used quota that a compaction frees.
+    pub history_bytes: Option<f64>,
     /// The part of the used quota that a defragmentation frees.
     pub fragmented: f64,
     /// The used share of the fullest quota of a prefix.

@@ -26,7 +26,7 @@ pub use facts::{
 #[doc(hidden)]
 pub use report::{add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems};
 #[doc(hidden)]
-pub use rules::OUTSIDE;
+pub use rules::{OUTSIDE, is_filling};
 #[doc(hidden)]
 pub use scrape::Scrape;
 #[doc(hidden)]

@@ -15,6 +15,8 @@ use api::etcdrs::v1::finding::Severity;
 
 use crate::facts::{Check, ClusterFacts, SurveyedMember};
 
+pub use self::resources::is_filling;
+
 /// `None` if the facts are missing.
 type Found = Option<Vec<Finding>>;
 

@@ -38,6 +38,7 @@ fn cluster(changes: &str) -> ClusterFacts {
         is_partial: false,
         read: Some(Ok(())),
         write_error: None,
+        largest_prefix: None,
         alarms: Some(Vec::new()),
         has_auth: Some(false),
     }

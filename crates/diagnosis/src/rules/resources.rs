@@ -3,22 +3,52 @@
 use api::etcdrs::v1::finding::Severity::{Advice, Critical, Warning};
 
 use super::{FINE, Found, finding, found, grade, peers, unchecked};
-use crate::facts::{ClusterFacts, DiskSpace, Share, SurveyedMember};
+use crate::facts::{ClusterFacts, DiskSpace, MemberFacts, Share, SurveyedMember};
 use crate::units::{DAY, about, size, time};
+
+const QUOTA_PERCENT: f64 = 80.0;
 
 fn of_limit(share: Share) -> String {
     format!("{} of {} ({} %)", size(share.used), size(share.limit), share.percent())
 }
 
-pub(super) fn quota(_: &ClusterFacts, member: &SurveyedMember) -> Found {
-    let (quota, mut findings) = (member.facts.quota?, Vec::new());
-    if let Some(severity) = grade(quota.percent(), 80.0, 95.0) {
-        let action = if member.facts.fragmented > quota.used / 4.0 {
-            &format!("Run `defrag` on this member, which frees {}.", size(member.facts.fragmented))
-        } else {
-            "Compact the history, delete keys (`du` shows the largest), or raise --quota-backend-bytes."
+/// Whether the store gets a finding.
+#[must_use]
+pub fn is_filling(facts: &MemberFacts) -> bool {
+    facts.quota.is_some_and(|quota| quota.percent() >= QUOTA_PERCENT)
+}
+
+pub(super) fn quota(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
+    let (facts, quota, mut findings) = (&member.facts, member.facts.quota?, Vec::new());
+    if let Some(severity) = grade(quota.percent(), QUOTA_PERCENT, 95.0) {
+        let defragment = format!("Run `defrag` on this member, which frees {}.", size(facts.fragmented));
+        let (cause, action) = match facts
+            .history_bytes
+            .map(|bytes| Share { used: bytes, limit: quota.used }.percent())
+        {
+            _ if facts.fragmented > quota.used / 4.0 => (String::new(), &*defragment),
+            Some(percent @ 50.0..) => (
+                format!(", of which {percent} % is history"),
+                "Compact more often, slow down the writer that `top` shows, or raise --quota-backend-bytes.",
+            ),
+            Some(percent) => (
+                format!(", of which {} % is live keys", 100.0 - percent),
+                "Delete keys and compact, cap their prefix with `quota set --keys`, or raise --quota-backend-bytes.",
+            ),
+            None => (
+                facts.history.map_or_else(String::new, |history| {
+                    let revisions = history.revision - history.compact_revision.max(0.0);
+                    format!(", with {} live keys and {} revisions of history", history.keys, revisions)
+                }),
+                "Compact the history, delete keys (`du` shows the largest), or raise --quota-backend-bytes.",
+            ),
         };
-        findings.push(finding(severity, format!("the store takes {}", of_limit(quota)), action));
+        let largest = cluster
+            .largest_prefix
+            .as_ref()
+            .map(|(prefix, bytes)| format!("; {prefix:?} takes {}", size(*bytes)));
+        let text = format!("the store takes {}{cause}{}", of_limit(quota), largest.unwrap_or_default());
+        findings.push(finding(severity, text, action));
     }
     if member.facts.fullest_prefix >= 0.8 {
         let text = format!("a prefix uses {:.0} % of its quota", 100.0 * member.facts.fullest_prefix);

@@ -63,6 +63,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
         leases: Some(member.lessor.len() as f64),
         lacks_memory_limit,
         quota: Some(Share { used: member.reader.live_bytes() as f64, limit: quota }),
+        history_bytes: Some(history_bytes(member) as f64),
         fullest_prefix: fullest_prefix(member),
         disk: (config.disk_reserve_bytes > 0).then(|| DiskSpace {
             free: disk.free() as f64,
@@ -132,6 +133,12 @@ fn clients(member: &MemberState) -> Vec<ClientRate> {
     let (calls, window) = member.client_sampler.recent();
     let all = TopRequest { limit: i64::MAX, ..TopRequest::default() };
     top::clients(&all, &calls, window.as_secs_f64()).into_iter().map(ClientRate::from).collect()
+}
+
+/// An estimate that reads no history: a live key takes about 30 bytes besides its name and value.
+fn history_bytes(member: &MemberState) -> u64 {
+    let live = member.reader.usage(b"\0", b"\0");
+    member.reader.live_bytes().saturating_sub(live.bytes + 30 * live.keys)
 }
 
 /// The used share of the fullest quota of a prefix.

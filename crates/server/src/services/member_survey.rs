@@ -11,15 +11,17 @@ use diagnosis::{CATCH_UP, Check, ClusterFacts, MemberFacts, Presence, SurveyedMe
 use futures_util::future::{join, join_all};
 use http::request::Parts;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::caller::Caller;
 use super::methods::Needs;
-use super::{GrpcServer, ReadScope, decode, encode};
+use super::{GrpcServer, ReadScope, decode, encode, space};
 use crate::grpc::{Failure, Framed};
 use crate::maintenance::member_reports::{self, TIMEOUT};
 
 const POLL: Duration = Duration::from_millis(100);
+/// From the start of a survey, which takes at most five seconds.
+const SCAN_TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// What a member has responded.
 struct SurveyResponse {
@@ -36,7 +38,7 @@ type Responses = Vec<(Member, Result<SurveyResponse, String>)>;
 
 pub(super) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<CheckClusterRequest>(raw)?;
-    encode::response(&server.member, &Box::pin(survey(server, caller)).await.0)
+    encode::response(&server.member, &Box::pin(survey(server, caller, true)).await.0)
 }
 
 /// Returns the findings, raft's committed voters and the members that respond. Ids are strings, as in the gateway.
@@ -46,7 +48,8 @@ pub(super) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &By
 pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<Value, Failure> {
     let caller = server.caller(head);
     server.authorize_method(Needs::User, &caller).await?;
-    let (check, responses) = Box::pin(survey(server, &caller)).await;
+    // The console polls, and has a view of the prefixes.
+    let (check, responses) = Box::pin(survey(server, &caller, false)).await;
     let responding = responses.into_iter().filter_map(|(member, response)| {
         let SurveyResponse { status, disk, facts, lag } = response.ok()?;
         Some(json!({
@@ -67,10 +70,21 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
     )
 }
 
-async fn survey(server: &GrpcServer, caller: &Caller) -> (CheckClusterResponse, Responses) {
+/// With `names_prefix`, a store that is filling up is scanned for its largest prefix.
+async fn survey(
+    server: &GrpcServer,
+    caller: &Caller,
+    names_prefix: bool,
+) -> (CheckClusterResponse, Responses) {
     let _turn = server.surveys.acquire().await;
+    let deadline = Instant::now() + SCAN_TIMEOUT;
     let (responses, read) = join(ask_all(server), timeout(CATCH_UP, server.read(ReadScope::Keys))).await;
     let is_root = server.root(caller).await.is_ok();
+    let mut facts = responses.iter().filter_map(|(_, response)| response.as_ref().ok()?.facts.as_ref());
+    let mut largest = None;
+    if names_prefix && facts.any(diagnosis::is_filling) {
+        largest = timeout_at(deadline, Box::pin(space::largest_prefix(server, caller))).await.ok().flatten();
+    }
     let members = responses.iter().map(|(member, response)| SurveyedMember {
         differences: response.as_ref().ok().map(|own| differences(&own.status, &responses)),
         ..surveyed(server, member, response, is_root)
@@ -83,6 +97,8 @@ async fn survey(server: &GrpcServer, caller: &Caller) -> (CheckClusterResponse, 
         )),
         alarms: Some(server.standby.alarms()),
         has_auth: Some(server.member.users.enabled()),
+        largest_prefix: largest
+            .map(|(prefix, bytes)| (String::from_utf8_lossy(&prefix).into_owned(), bytes as f64)),
         ..ClusterFacts::default()
     };
     let mut check = diagnosis::diagnose(&cluster);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::etcdrs::v1::{Space, SpaceResponse, UsageRequest};
 use bytes::Bytes;
-use mvcc::{KeySpace, ReadTxn, SpaceCursor};
+use mvcc::{KeySpace, RangeOptions, ReadTxn, SpaceCursor};
 
 use super::caller::Caller;
 use super::usage::{CHILDREN_MAX, PREFIX_BYTES_MAX, authorize, limit};
@@ -81,6 +81,18 @@ async fn largest(server: &GrpcServer, caller: &Caller, request: &UsageRequest) -
             return Ok(all);
         }
     }
+}
+
+/// The prefix with the most keys and history, and their size. It is as deep as it must be to tell a resource of Kubernetes.
+pub(super) async fn largest_prefix(server: &GrpcServer, caller: &Caller) -> Option<(Bytes, i64)> {
+    let request = UsageRequest { separator: "/".into(), depth: 2, limit: 1, ..UsageRequest::default() };
+    let child = largest(server, caller, &request).await.ok()?.children.pop()?;
+    let (keys, end) = match RangeOptions::prefix(child.prefix.clone()) {
+        range if child.is_key => (range.key, Bytes::new()),
+        range => (range.key, range.range_end),
+    };
+    server.authorize(caller, |permit| permit.watch(&keys, &end)).await.ok()?;
+    Some((child.prefix, child.bytes + child.history_bytes))
 }
 
 fn keep_largest(children: &mut Vec<Space>, limit: usize) {

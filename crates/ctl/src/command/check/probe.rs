@@ -108,6 +108,7 @@ pub(super) async fn members(
         alarms: (!statuses.is_empty()).then(|| alarms.collect()),
         has_auth: has_auth.clone().ok().flatten(),
         write_error: has_auth.err(),
+        largest_prefix: None,
     })
 }
 

@@ -106,6 +106,8 @@ pub(crate) struct GrpcServer {
     pub(crate) trends: Arc<trends::Trends>,
     /// Any user may start a survey, which takes work on all members. So only a few run at once.
     pub(crate) surveys: tokio::sync::Semaphore,
+    /// Held during an [exempt put](route::compaction_key).
+    pub(crate) exempt_put: tokio::sync::Mutex<()>,
     pub(crate) security: Security,
     /// The maximum number of connections for each client listener.
     pub(crate) connections_max: usize,

@@ -37,6 +37,8 @@ pub(crate) struct Context<'a> {
     /// The start of the lifetime of new leases and tokens. No stored record depends on it.
     pub(crate) now: &'a dyn Fn() -> Duration,
     pub(crate) causes: Option<&'a Causes>,
+    /// Whether the request is [exempt](crate::compaction_key) from the quotas.
+    pub(crate) is_exempt: bool,
 }
 
 /// Applies one request of the entry at `position`. Permissions are checked again, by the rules at this entry, so
@@ -58,7 +60,7 @@ pub(crate) fn request(
         return Err(status::LEADER_CHANGED.into());
     }
     state.standby.admit(&command)?;
-    state.alarms.admit(&command)?;
+    state.alarms.admit_unless(&command, cx.is_exempt)?;
     let (username, revision) = (request.username, request.auth_revision);
     let identity = (!username.is_empty()).then(|| Identity { username: username.into(), revision });
     let rules = state.users.rules();
@@ -67,7 +69,7 @@ pub(crate) fn request(
         Command::Put(request) => {
             let request = decode(request)?;
             permit.put(&request)?;
-            kv::put(state, txn, &request, awaited)?
+            kv::put(cx, txn, &request, awaited)?
         }
         Command::DeleteRange(request) => {
             let request = decode(request)?;
@@ -78,7 +80,7 @@ pub(crate) fn request(
             let request = nested_txn::decode(&request).map_err(|error| mvcc::Error::undecodable(&error))?;
             permit.txn(&request)?;
             cx.observer.notify(Event::TxnStarted);
-            txn::apply(state, txn, &request, awaited)?
+            txn::apply(cx, txn, &request, awaited)?
         }
         Command::Compaction(request) => kv::compact(txn, &request)?,
         Command::LeaseGrant(request) => lease::grant(cx, txn, &request)?,

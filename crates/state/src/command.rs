@@ -108,6 +108,17 @@ impl Command {
         Self::new(12, body)
     }
 
+    /// Makes a put or a transaction [exempt](crate::compaction_key) from the quotas. Other commands stay as they are.
+    #[doc(hidden)]
+    pub fn exempt(self) -> Self {
+        let field = match self.field {
+            10 => 45,
+            12 => 46,
+            other => other,
+        };
+        Self { field, ..self }
+    }
+
     /// A change of users or roles, or the assignment of a token.
     pub fn auth_change(change: Change) -> Self {
         let alone = !matches!(change, Change::TokenAssign(_));

@@ -121,6 +121,21 @@ pub struct RequestAuthor {
     #[prost(message, optional, tag = "5")]
     pub author: ::core::option::Option<Author>,
 }
+/// Decodes the exempt commands from the bytes of a Batch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[non_exhaustive]
+pub struct BatchExemptions {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: ::prost::alloc::vec::Vec<RequestExemption>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[non_exhaustive]
+pub struct RequestExemption {
+    #[prost(bytes = "bytes", optional, tag = "45")]
+    pub exempt_put: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "46")]
+    pub exempt_txn: ::core::option::Option<::prost::bytes::Bytes>,
+}
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthChange {

@@ -22,8 +22,12 @@ const PUBLIC: [&str; 8] = [
 const INTERNAL: [&str; 1] = ["internal.proto"];
 /// Fields that were added to a message after a release: file, message and field. They are in the descriptors
 /// but not in the structs, because a new field would break the struct literals of released programs.
-const WIRE_ONLY: [(&str, &str, &str); 2] =
-    [("rpc.proto", "ResponseHeader", "leader_id"), ("internal.proto", "Request", "author")];
+const WIRE_ONLY: [(&str, &str, &str); 4] = [
+    ("rpc.proto", "ResponseHeader", "leader_id"),
+    ("internal.proto", "Request", "author"),
+    ("internal.proto", "Request", "exempt_put"),
+    ("internal.proto", "Request", "exempt_txn"),
+];
 
 /// Generates the code; with `check`, only compares it with the committed code. Unchanged files are not
 /// written, so that cargo does not rebuild their dependents.

@@ -5,13 +5,20 @@
 //! of a state says which features it has, and versions that do not know them refuse it. A learner
 //! that does not respond is treated like a member that joins later, so that a dead observer blocks nothing.
 
+use std::time::Duration;
+
 use api::MemberId;
 use api::etcdserverpb::Member;
 use api::internal::MemberStatus;
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::timeout;
 
 use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
 use crate::state::MemberState;
+
+/// Shorter than the timeout of a client.
+const SILENCE: Duration = Duration::from_secs(1);
 
 /// Checks that every member knows these features, which the error calls `what`.
 ///
@@ -26,7 +33,24 @@ pub(crate) async fn require(
     let members = member.members.list();
     let asked =
         members.iter().map(async |peer| check(peer, peer_client.status(peer).await.as_ref(), features, what));
-    futures_util::future::try_join_all(asked).await.map(drop)
+    try_join_all(asked).await.map(drop)
+}
+
+/// Whether every member knows these features, for a command that must also work while a voter is down.
+///
+/// A silent member counts with its last response. If it returns with an older version, it stops at the command, as a
+/// member that joins later does.
+pub(crate) async fn are_known(member: &MemberState, peer_client: &PeerClient, features: u64) -> bool {
+    let members = member.members.list();
+    join_all(members.iter().map(|peer| timeout(SILENCE, peer_client.status(peer)))).await;
+    members.iter().all(|peer| peer_client.had_features(peer, features).unwrap_or(peer.is_learner))
+}
+
+/// Asks the members that have not shown all features of this version yet, so that [`are_known`] has their last response.
+pub(crate) async fn learn(member: &MemberState, peer_client: &PeerClient) {
+    let mut members = member.members.list();
+    members.retain(|peer| peer_client.had_features(peer, ::state::FEATURES) != Some(true));
+    join_all(members.iter().map(|peer| timeout(SILENCE, peer_client.status(peer)))).await;
 }
 
 fn check(member: &Member, status: Option<&MemberStatus>, features: u64, what: &str) -> Result<(), Failure> {

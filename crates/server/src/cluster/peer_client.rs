@@ -3,6 +3,8 @@
 //! Only the leader changes members and measures the TTL of leases. Other members forward such requests
 //! unchanged, and the leader responds as it would to its own client.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::etcdserverpb::{HashKvRequest, HashKvResponse, Member};
@@ -28,11 +30,22 @@ const HASHED_BYTES_PER_SECOND: u64 = 4 << 20;
 pub(crate) struct PeerClient {
     node: Node,
     timeout: Duration,
+    /// The features in the last status of each member.
+    features: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
 impl PeerClient {
     pub(crate) fn new(node: Node, timeout: Duration) -> Self {
-        Self { node, timeout }
+        Self { node, timeout, features: Arc::default() }
+    }
+
+    fn features(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.features.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a member had these features in its last [status](Self::status); `None` if it has never responded.
+    pub(crate) fn had_features(&self, member: &Member, features: u64) -> Option<bool> {
+        self.features().get(&member.id).map(|known| known & features == features)
     }
 
     /// A client whose calls have the time to hash a history of this size. Keepalive pings end a call to a dead member earlier.
@@ -56,7 +69,10 @@ impl PeerClient {
         let timeout = if member.is_learner { LEARNER_TIMEOUT } else { self.timeout };
         let asked = self.ask(member.id, Request::MemberStatus(MemberStatusRequest {}));
         match tokio::time::timeout(timeout, asked).await {
-            Ok(Ok(Response::MemberStatus(status))) => Some(status),
+            Ok(Ok(Response::MemberStatus(status))) => {
+                self.features().insert(member.id, status.features);
+                Some(status)
+            }
             _ => None,
         }
     }

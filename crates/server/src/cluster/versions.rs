@@ -8,6 +8,7 @@ use ::state::Command;
 use api::internal::ClusterVersionSet;
 use raftlog::Node;
 
+use crate::cluster::features;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
@@ -17,12 +18,15 @@ use crate::state::MemberState;
 /// (`monitorVersionInterval`).
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// Polls the members' versions while this member is the leader.
+/// Polls the members' versions while this member is the leader. A follower asks only until it knows their features.
 pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: PeerClient) {
     let mut leadership = node.leadership();
     loop {
-        if leadership.borrow_and_update().is_leader {
+        let is_leader = leadership.borrow_and_update().is_leader;
+        if is_leader {
             poll_versions(&member, &peer_client).await;
+        } else {
+            features::learn(&member, &peer_client).await;
         }
         // A new leader polls at once.
         tokio::select! {

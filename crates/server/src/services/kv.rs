@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::state::{Command, OpOutput, Output, Permit, TxnOutput, nested_txn, range_options};
+use ::state::{Command, OpOutput, Output, Permit, TxnOutput, compaction_key, nested_txn, range_options};
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
@@ -231,17 +231,26 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
 pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: &PutRequest = &decode(&raw)?;
     let cost = ::state::put_cost(&request.key, &request.value);
-    route::admit(server, cost).await?;
+    let may_be_exempt = compaction_key::is_put(request);
+    if !may_be_exempt {
+        route::admit(server, cost).await?;
+    }
     check::put(request)?;
     let ask = |permit: Permit<'_>| permit.put(request);
     let command = server.authorize_write(caller, Command::put(raw.clone()), ask).await?;
-    memory::admit_write(server, |reader| memory::put_grows(reader, request))?;
+    memory::admit_write(server, |reader| !may_be_exempt && memory::put_grows(reader, request))?;
     let mut share = Share::default();
     if request.prev_kv {
         server.audit_read(caller, Method::Put, &request.key, b"");
         share = server.reserve(caller, weigh(&server.member.reader, &replaced(request), 0)).await;
     }
-    match server.write(caller, (Method::Put, &raw), cost, command, ask).await? {
+    let call = (Method::Put, &raw);
+    let written = match may_be_exempt {
+        // This is rare. The box keeps the future of each call small.
+        true => Box::pin(route::compaction_key::write(server, caller, call, cost, command, ask)).await?,
+        false => server.write(caller, call, cost, command, ask).await?,
+    };
+    match written {
         Forwarded(response) => Ok(share.hold(response)),
         Applied(Output::Put { revision, prev }) => {
             let header = Some(server.member.header(revision));
@@ -282,7 +291,10 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
 pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
     let cost = ::state::txn_cost(&request);
-    route::admit(server, cost).await?;
+    let may_be_exempt = compaction_key::is_txn(&request);
+    if !may_be_exempt {
+        route::admit(server, cost).await?;
+    }
     check::txn(&request, server.limits.txn_ops)?;
     let (answer, share) = if check::read_only(&request) {
         let (output, share) = read_txn(server, caller, Arc::clone(&request)).await?;
@@ -290,9 +302,14 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
     } else {
         let ask = |permit: Permit<'_>| permit.txn(&request);
         let command = server.authorize_write(caller, Command::txn(raw.clone()), ask).await?;
-        memory::admit_write(server, |reader| memory::txn_grows(reader, &request))?;
+        memory::admit_write(server, |reader| !may_be_exempt && memory::txn_grows(reader, &request))?;
         let (share, _) = reserve(server, caller, &request).await?;
-        (server.write(caller, (Method::Txn, &raw), cost, command, ask).await?, share)
+        let call = (Method::Txn, &raw);
+        let written = match may_be_exempt {
+            true => Box::pin(route::compaction_key::write(server, caller, call, cost, command, ask)).await?,
+            false => server.write(caller, call, cost, command, ask).await?,
+        };
+        (written, share)
     };
     match answer {
         Forwarded(response) => {

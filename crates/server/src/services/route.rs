@@ -9,6 +9,7 @@
 //!
 //! On a primary, each role costs the check of one flag.
 
+pub(super) mod compaction_key;
 pub(super) mod leases;
 mod source;
 

@@ -292,6 +292,7 @@ impl Joined {
             activity,
             trends,
             surveys: tokio::sync::Semaphore::new(SURVEYS_MAX),
+            exempt_put: tokio::sync::Mutex::default(),
             security: self.security.clone(),
             connections_max: self.connections_max,
             tracer: server.tracer.clone(),

@@ -6,24 +6,25 @@ use api::status;
 use bytes::Bytes;
 use mvcc::WriteTxn;
 
+use super::Context;
 use super::prefix_quotas::{self, Write};
 use super::reads::Awaited;
 use crate::{Error, Output, ReplicatedState};
 
 pub(super) fn put(
-    state: &ReplicatedState,
+    Context { state, is_exempt, .. }: Context<'_>,
     txn: &mut WriteTxn<'_>,
     request: &PutRequest,
     awaited: Awaited<'_>,
 ) -> Result<Output, Error> {
     let put = Put::resolve(state, txn, request)?;
-    if let Some(excess) = prefix_quotas::check(state, txn, || vec![Write::Put(request)]) {
+    if !is_exempt && let Some(excess) = prefix_quotas::check(state, txn, || vec![Write::Put(request)]) {
         return Ok(Output::OverQuota(excess));
     }
     let prev = put.write(state, txn, request, request.prev_kv && awaited())?;
     let revision = txn.end_request();
     // As in etcd, the put takes effect although the client gets this error.
-    if state.quota.exceeded() {
+    if !is_exempt && state.quota.exceeded() {
         return Err(status::NO_SPACE.into());
     }
     Ok(Output::Put { revision, prev })

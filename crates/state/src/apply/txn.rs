@@ -16,6 +16,7 @@ use mvcc::{KeyMeta, RangeOptions, RangeResult, ReadTxn, Reader, WriteTxn};
 
 pub use self::compare::compared;
 use self::compare::holds;
+use super::Context;
 use super::kv::{self, Put};
 use super::prefix_quotas::{self, Write};
 use super::reads::{Awaited, Reads};
@@ -192,7 +193,7 @@ fn check_taken_away(path: &Path<'_>) -> Result<(), Status> {
 }
 
 pub(super) fn apply(
-    state: &ReplicatedState,
+    Context { state, is_exempt, .. }: Context<'_>,
     txn: &mut WriteTxn<'_>,
     request: &TxnRequest,
     awaited: Awaited<'_>,
@@ -200,13 +201,13 @@ pub(super) fn apply(
     let path = Path::choose(txn, request)?;
     check(txn, &path, &|request| check_put(state, txn, request))?;
     check_taken_away(&path)?;
-    if let Some(excess) = prefix_quotas::check(state, txn, || writes(&path)) {
+    if !is_exempt && let Some(excess) = prefix_quotas::check(state, txn, || writes(&path)) {
         return Ok(Output::OverQuota(excess));
     }
     let mut reads = Reads::new(&state.reader, awaited);
     let mut output = execute(state, txn, &path, &mut reads)?;
     output.revision = txn.end_request();
-    if puts(&path) && state.quota.exceeded() {
+    if !is_exempt && puts(&path) && state.quota.exceeded() {
         return Err(status::NO_SPACE.into());
     }
     Ok(reads.finish(output))

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
 mod auth;
+mod compaction_key;
 mod diagnosis;
 mod disks;
 mod headers;

@@ -7,8 +7,8 @@ use std::{env, fs};
 use api::etcdserverpb::MoveLeaderRequest;
 
 use crate::e2e::load::Load;
-use crate::e2e::{Cluster, Shape, Target, eventually, programs, run_alone};
-use crate::{SOME, under_load};
+use crate::e2e::{Cluster, Member, Shape, Target, eventually, programs, run_alone};
+use crate::{SOME, compaction_key, under_load};
 
 #[test]
 fn two_rolling_restarts_lose_no_write() {
@@ -27,6 +27,38 @@ fn two_rolling_restarts_lose_no_write() {
             roll(cluster, load, &old).await;
         }))
         .await;
+    });
+}
+
+/// An older member would refuse the put of the compaction key, and diverge. So it is refused while that member runs or is down.
+#[test]
+fn a_full_store_accepts_the_compaction_key_once_all_members_know_it() {
+    let new = &programs().server;
+    let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
+    let version = String::from_utf8(Command::new(&old).arg("--version").output().unwrap().stdout).unwrap();
+    let is_older = ["82f4f7b", "c6dea21", "7c17a6f", "decc391", "37470bf", "f8427ee"]
+        .iter()
+        .any(|commit| version.contains(commit));
+    run_alone(async {
+        let mut cluster = Cluster::stopped(Target::Binary, compaction_key::small(3)).await;
+        cluster[2].set_program(&old);
+        cluster.launch_all().await;
+        compaction_key::fill(&cluster).await;
+        let is_refused = async |member: &Member| {
+            compaction_key::announce(member, 0).await.is_err_and(compaction_key::is_full)
+        };
+        for number in cluster.numbers() {
+            assert_eq!(is_refused(&cluster[number]).await, is_older);
+        }
+        cluster[2].stop("TERM").await;
+        cluster.leader_other_than(2).await;
+        assert_eq!(is_refused(&cluster[0]).await, is_older);
+        cluster.launch(2).await;
+        assert_eq!(cluster[2].get("compact_rev_key").await, cluster[0].get("compact_rev_key").await);
+        cluster[2].stop("TERM").await;
+        cluster[2].set_program(new);
+        cluster.launch(2).await;
+        compaction_key::recover(&cluster[0]).await;
     });
 }
 

@@ -53,7 +53,7 @@ pub(super) fn alarms(cluster: &ClusterFacts) -> Vec<Finding> {
         let (text, action) = match alarm.alarm() {
             AlarmType::Nospace => (
                 "the alarm NOSPACE blocks puts",
-                "Free quota or disk space, then run `alarm disarm`. See docs/space.md.",
+                "Free quota or disk space. Then etcd-rs clears its own alarm; any other needs `alarm disarm`. See docs/space.md.",
             ),
             AlarmType::Corrupt if state::standby::Fence::of(alarm).is_some() => (
                 "the cluster is fenced, and refuses writes",

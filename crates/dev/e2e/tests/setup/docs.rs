@@ -171,7 +171,8 @@ fn run_page(name: &str) {
     if page.contains("$DIST") {
         shell.env("DIST", packages::packages());
     }
-    for (variable, tool) in [("HELM", "helm"), ("KUBEADM", "kubeadm"), ("MINIO", "minio")] {
+    for tool in ["helm", "kube-apiserver", "kubeadm", "kubectl", "minio"] {
+        let variable = tool.to_uppercase().replace('-', "_");
         if page.contains(&format!("${variable}")) {
             shell.env(variable, e2e::tool(tool));
         }
@@ -247,6 +248,7 @@ pages! {
     history_commands_work: "docs/history.md"
     installation_commands_work: "docs/installation.md"
     kubeadm_commands_work: "docs/kubeadm.md"
+    kubernetes_commands_work: "docs/kubernetes.md"
     limits_commands_work: "docs/limits.md"
     migration_commands_work: "docs/migration.md"
     monitoring_commands_work: "docs/monitoring.md"

@@ -163,7 +163,8 @@ impl Config {
             enable_elect: self.early_election,
             enable_leader_restore: Some(false),
             // A member that returns with an older copy of its directory gets the entries again. Until then the
-            // cluster has one copy too few of them.
+            // cluster has one copy too few of them. Stopping the member would not help: it may have voted without
+            // them before the leader noticed, and the cluster would stay one copy short.
             allow_log_reversion: Some(true),
             // A leader without responses stops sending heartbeats for this time, so that another can be
             // elected. Its last heartbeat may be repeated for one election timeout, and an election takes at

@@ -181,6 +181,7 @@ impl LogStore {
     /// entries up to the commit position for equal, and would append the entries of that leader after them.
     ///
     /// A leader of this member's term or a newer one has all committed entries, and terms never decrease along a log.
+    /// This check compares only terms. In the server, the rolling hash finds other losses.
     pub(crate) fn check_leader(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<()> {
         let log = self.shared.log();
         // After a crash the state may be ahead of the stored commit position. Entry 0 of a restored state comes from no

@@ -171,6 +171,9 @@ async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Statu
 ///
 /// A member applies only what it has synced. If the others committed an entry earlier, reads at the leader would wait for its
 /// disk. This is safe, because Raft allows any delay of a response.
+///
+/// In return, the leader's disk delays writes through followers. A read at the leader still waits for a sync that takes
+/// longer than a heartbeat interval, and a read at a follower may wait for that follower's sync.
 async fn after_own_sync(
     response: Result<AppendResponse, Status>,
     durable: Arc<Durable>,

@@ -166,6 +166,7 @@ pub(crate) const fn begins_batch(step: &Step) -> bool {
 }
 
 /// A CORRUPT alarm that stops the writes of a cluster, etcd or etcd-rs, so that another cluster can take them over.
+/// NOSPACE would not do, because it lets deletes, compactions and the expiry of leases continue.
 ///
 /// An alarm has a member id, which may be any number. That of a fence is `fe4ced` or `fe4cee`, six digits of the tag and
 /// four of the number.

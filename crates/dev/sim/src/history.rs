@@ -341,7 +341,7 @@ impl History {
     }
 }
 
-/// Decodes a record of the table `rev`, as docs/formats.md describes it.
+/// Decodes a record of the table `rev`, as docs/internals/formats.md describes it.
 fn decode_record(mut record: &[u8]) -> KeyValue {
     const HAS_PREDECESSOR: u8 = 2;
     if record.get_u8() & HAS_PREDECESSOR != 0 {

@@ -1,7 +1,7 @@
 //! Runs whole clusters from a seed, on one thread in virtual time, and checks their guarantees.
 //!
 //! The members are real from their gRPC ports to their state. Only disks, network, clocks and chance are
-//! simulated. docs/testing.md describes the faults and the checks.
+//! simulated. The crate's README describes the faults and the checks.
 //!
 //! ```text
 //! search ──one process for each seed──► run ──► clients, faults, operator

@@ -1,4 +1,4 @@
-//! A few seeds for `make test`. `make sim` runs many, in an optimised build.
+//! A few seeds for `make test-all`. `make sim` runs many, in an optimised build.
 
 use std::process::Command;
 

@@ -6,7 +6,8 @@
 //!
 //! openraft 0.10.0-alpha.37 also counts the responses on a stream of entries, and may credit one of them to a later
 //! request. So no guarantee rests on its read index or on its time of the last acknowledgement. openraft 0.10.2
-//! corrects this.
+//! corrects this. It also needs neither `wire::known_to`, nor the longer timeouts of `types::runtime`, nor our crate
+//! `histogram`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -48,7 +48,10 @@ pub(super) static COMMAND: Command = Command {
            \n\
            If there is history, a column before the prefix shows its size: the values\n\
            that were replaced or deleted since the last compaction. To count it, the\n\
-           member visits every revision; with --current the response is immediate.",
+           member visits every revision; with --current the response is immediate.\n\
+           \n\
+           Each old value counts with its key and about 25 bytes of overhead. In JSON,\n\
+           prefixes are base64.",
     flags: &[
         Flag::bool("all", "show keys, too").short('a'),
         Flag::bool("current", "count only current values, not the history"),

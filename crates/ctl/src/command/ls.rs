@@ -21,7 +21,7 @@ pub(super) static COMMAND: Command =
     Command::new("ls", "[options] [prefix]", "Lists one level of keys", run!(run))
         .long(
             "Lists the keys and prefixes one level below a prefix such as /app/. A prefix\n\
-         shows the number of its keys, and a key shows a dash.",
+         shows the number of its keys, and a key shows a dash. In JSON, names are base64.",
         )
         .flags(&[Flag::string("separator", SEPARATOR, "the text that ends a level")]);
 

@@ -30,6 +30,10 @@ static SET: Command = Command {
            \n\
            With --history, puts are rejected while the values that were replaced or\n\
            deleted since the last compaction have at least that size.\n\
+           Each of these values takes 16 bytes of a member's memory.\n\
+           \n\
+           Requires the role root. Other users see a quota only if they may read its\n\
+           prefix. etcd ignores the quotas in a snapshot.\n\
            \n\
            Example: etcd-rs-ctl quota set /registry/events/ 512MiB --keys=100000",
     flags: &[

@@ -41,6 +41,7 @@ pub(super) static COMMAND: Command = Command {
            KEY/PREFIX  the key, or the prefix, which includes the keys below it\n\
            \n\
            For a client, every call counts. Logins and lease changes count as writes.\n\
+           Watch events do not count. Clients behind a proxy have the proxy's address.\n\
            \n\
            Rates are averages of the last 10 seconds. Above 800 reads and writes per\n\
            second on a member they are estimated from a sample, and keys that are seldom\n\

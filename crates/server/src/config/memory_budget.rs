@@ -1,4 +1,4 @@
-//! Divides the memory limit of a member. `docs/limits.md` describes the parts.
+//! Divides the memory limit of a member. The crate's README describes the parts.
 //!
 //! Buffers get their sizes at the start. The keys take what they need of the rest, and caches a share of what the keys leave:
 //!

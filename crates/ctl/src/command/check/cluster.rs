@@ -37,7 +37,62 @@ pub(super) static COMMAND: Command =
          \n\
          The exit status is 1 with a warning or critical finding, 2 if no endpoint can\n\
          be used, and higher after a mistake in the command line. Advice and unchecked\n\
-         items do not fail the command.",
+         items do not fail the command.\n\
+         \n\
+         These are the thresholds of the checks that have one:\n\
+         \n\
+         reachability  no response within 2 s; lost over 3 times in 15 minutes\n\
+         standby       over 5 s behind its source\n\
+         fsync         50 ms on average, or one over 1 s in the last minute; critical\n\
+         \x20             from 1 s on average\n\
+         cpu           throttled in 25 % of the scheduler periods; waits for a core 20\n\
+         \x20             times as long as it runs, or 12 times (*); uses 80 % of its\n\
+         \x20             cores (*)\n\
+         round-trip    longer than both 100 ms and the heartbeat interval\n\
+         lag           over 3 s behind another member\n\
+         elections     over 3 in 15 minutes, and more than one per voter\n\
+         clients       over 60 % of the calls or traffic, from 100 calls/s or 1 MB/s (*)\n\
+         writes        300 ms on average\n\
+         reads         1 s on average; 50 ms for half of the time (*)\n\
+         errors        at least 10 requests, and 5 % fail because of the server; advice\n\
+         \x20             if 25 % fail because of their client\n\
+         watchers      behind for 5 s; 10,000 on a member (*); advice if a compacted\n\
+         \x20             revision cancels 10 within seconds\n\
+         leases        10,000 more leases than keys (*)\n\
+         quota         80 % for the store or a prefix; critical from 95 % for the store\n\
+         memory        60 % of the keys' budget; critical from 95 %; advice if there is\n\
+         \x20             no memory limit\n\
+         descriptors   80 % of the connection limit; critical at the limit\n\
+         certificates  21 days before expiry, critical from 3; 10 client certificates\n\
+         \x20             rejected in a minute\n\
+         compaction    none for a day: advice, and a warning from half the quota\n\
+         clocks        1 minute off; advice from 10 s\n\
+         \n\
+         (*) A heavy load may be intended, so this is advice unless writes are slow.\n\
+         \n\
+         Latencies are averages of the last 5 to 10 seconds, or of up to a minute on a\n\
+         quiet member. The expiry of a spare CA in a bundle is only advice. So is the\n\
+         expiry of a short-lived certificate, until the last fifth of its lifetime.\n\
+         \n\
+         Against etcd, clients, disk and memory are unchecked, and these are partial:\n\
+         \n\
+         reachability  losses only within 15 minutes of the peers' start\n\
+         agreement     values only up to 256 MiB, and for the role root\n\
+         cpu           only the use\n\
+         round-trip    seldom, because etcd samples it every 30 s\n\
+         elections     only if few, or within 15 minutes of the start\n\
+         writes        from etcd 3.7, or with --metrics=extensive\n\
+         reads         from etcd 3.6, or with --metrics=extensive\n\
+         watchers      not the cancelled ones\n\
+         leases        only those granted since the start\n\
+         quota         without the largest prefix\n\
+         certificates  only the server certificate\n\
+         compaction    only from 10,000 old revisions\n\
+         auth, tls     only the advertised URLs\n\
+         limits        only the quota\n\
+         \n\
+         A member of etcd-rs before 0.1.3 is checked like etcd. An upgraded member lists\n\
+         such members as unchecked, so ask one of them too.",
     );
 
 /// The exit status 1 means a finding, so a mistake in the command line gets another one.

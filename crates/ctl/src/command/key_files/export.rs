@@ -32,7 +32,11 @@ pub(crate) static COMMAND: Command = Command::new(
              all keys. `import` reads both formats.\n\
              \n\
              In a directory, the key a/ is the file a/..marker. The key a is the file\n\
-             a/..value if there are keys below it.",
+             a/..value if there are keys below it.\n\
+             \n\
+             No file is overwritten. To refresh a git checkout, run `git rm -r` on the\n\
+             directory and export again. Some keys, such as /app//a, cannot be files, and\n\
+             need JSON. There, binary data appears as key_base64 or value_base64.",
 )
 .flags(&[
     Flag::string("dir", "", "create this directory, with a file for each key"),

@@ -27,7 +27,17 @@ pub(crate) static COMMAND: Command = Command::new(
              \n\
              The import stops instead of overwriting a key that changes while it runs. It is\n\
              atomic if its changes fit one transaction. Otherwise it says so, and continues\n\
-             when it is run again after an interruption.",
+             when it is run again after an interruption.\n\
+             \n\
+             Files are imported byte for byte. The files of git, editors and ConfigMap\n\
+             mounts, such as .git, a~, .a.swp and ..data, are ignored, and keys with such\n\
+             names are not pruned. Symbolic links are followed only inside the directory.\n\
+             \n\
+             The prefix of a directory always ends with a slash. For JSON, /app also matches\n\
+             /apple.\n\
+             \n\
+             An import that is not atomic deletes last. A large import needs up to twice its\n\
+             size in TMPDIR.",
 )
 .flags(&[
     Flag::bool("dry-run", "show the changes as a diff, and write nothing"),

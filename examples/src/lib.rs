@@ -6,9 +6,5 @@
 struct Embedding;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/db.md")]
-struct Db;
-
-#[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;

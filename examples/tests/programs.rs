@@ -1,7 +1,6 @@
-//! Runs the examples, and compares the pieces of code in docs/recipes.md with them.
+//! Runs the examples, and checks what they print.
 
 use std::env;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -92,28 +91,4 @@ fn every_example_that_needs_a_member_does_what_it_says() {
     }
     assert_eq!(printed("embed_server", &[], ""), "hello\n");
     runtime.block_on(member.shutdown()).expect("the member stops");
-}
-
-/// Readers copy from the page, so its code must be that of the program to which it links.
-#[test]
-fn the_code_in_the_recipes_is_from_the_examples() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/recipes.md")).expect("the page is readable");
-    let mut program = String::new();
-    let mut blocks = 0;
-    for (number, part) in page.split("```").enumerate() {
-        if number % 2 == 0 {
-            if let Some((_, link)) = part.rsplit_once("](../examples/examples/") {
-                let name = link.split(')').next().unwrap_or_default();
-                let text = fs::read_to_string(root.join("examples/examples").join(name));
-                program = text.unwrap_or_else(|error| panic!("{name}: {error}"));
-            }
-        } else if let Some(code) = part.strip_prefix("rust\n") {
-            let lines: Vec<&str> = program.lines().map(str::trim_start).collect();
-            let wanted: Vec<&str> = code.lines().map(str::trim_start).collect();
-            assert!(lines.windows(wanted.len()).any(|lines| lines == wanted), "not in the example:\n{code}");
-            blocks += 1;
-        }
-    }
-    assert!(blocks > 5, "the page has code");
 }

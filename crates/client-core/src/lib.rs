@@ -1,7 +1,7 @@
 //! The code of `etcd-rs-client`, which has the overview. Start with [`Client`].
 //!
 //! A program that depends on this crate instead gets the same API from fewer crates. Its TLS then lacks the curve P-521,
-//! which etcd uses for `--auto-tls`.
+//! which etcd uses for `--auto-tls`. Both crates support RSA, Ed25519, P-256 and P-384, and use the system's resolver.
 
 mod auth;
 mod channel;

@@ -23,9 +23,26 @@
 //! | change several keys depending on what they contain | [`Client::stm`](crate::Client::stm) |
 //! | have the current values of keys at hand | [`Client::mirror`](crate::Client::mirror) |
 //!
-//! Locks for one owner and elections are at [`Session`](crate::Session). All but the mirror use the keys of
-//! Go's `client/v3/experimental/recipes` and `client/v3/concurrency`, so that programs in Go and Rust can
-//! take part in the same queue, lock or barrier.
+//! Locks for one owner and elections are at [`Session`](crate::Session).
+//!
+//! # Interoperability with Go
+//!
+//! All recipes but the mirror use the keys of Go's `client/v3/experimental/recipes` and `client/v3/concurrency`. So
+//! applications in Go and Rust can share a queue, lock or barrier.
+//!
+//! | in Rust | in Go | keys |
+//! |---|---|---|
+//! | `session.lock`, `session.campaign` | `concurrency.NewMutex`, `NewElection` | `NAME/LEASE` |
+//! | `client.service` | `naming/endpoints`, `naming/resolver` (`etcd:///NAME`) | `NAME/ADDRESS`, with JSON |
+//! | `client.queue` | `recipe.NewQueue` | `NAME/TIME` |
+//! | `client.priority_queue` | `recipe.NewPriorityQueue` | `NAME/PRIORITY/NUMBER`, `__NAME/PRIORITY` |
+//! | `client.barrier` | `recipe.NewBarrier` | `NAME` |
+//! | `session.double_barrier` | `recipe.NewDoubleBarrier` | `NAME/waiters/TIME`, `NAME/ready` |
+//! | `session.read_lock`, `write_lock` | `recipe.NewRWMutex` | `NAME/read/TIME`, `NAME/write/TIME` |
+//! | `client.stm` | `concurrency.NewSTM` | yours |
+//!
+//! If a worker is written in Go, avoid queue names such as `jobs` and `jobs2`. Go's queue also consumes from any queue
+//! whose name begins with its own.
 
 mod barrier;
 mod double_barrier;

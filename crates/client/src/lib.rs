@@ -32,6 +32,9 @@
 //!   [`Error`] describes what is known about them.
 //! - **Watches and keep-alives survive** broken connections and members. Each kind shares one stream per
 //!   client.
+//! - **You may stop polling** any future or stream, as `buffered` and `select!` do. That blocks no other caller, with
+//!   two limits. A parked wait for a lock keeps its place in the queue. A parked call buffers up to 1 MiB of its
+//!   response, and a connection stalls at 1 GiB of those.
 //! - **More than keys**: [`naming`] registers and finds services, [`recipes`] has queues, barriers, read-write
 //!   locks and transactional memory, and a [`Session`] holds locks and wins elections.
 //! - **Namespaces**: [`Client::namespace`] confines a client to a key prefix.

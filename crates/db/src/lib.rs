@@ -22,6 +22,8 @@
 //! One thread owns the keyspace of `etcd-rs-mvcc`, the leases of `etcd-rs-lease` and the hub of `etcd-rs-watch`. It runs
 //! all waiting transactions, and syncs their changes to a journal at once. Only then do readers, watchers and callers
 //! see them. Reads run on tokio's threads for blocking work, and do not wait for that thread.
+//!
+#![doc = include_str!("../GUIDE.md")]
 
 mod db;
 #[cfg(feature = "rocksdb")]

@@ -55,11 +55,9 @@ use crate::writes::proposal_queue::deadline_after;
 /// A member of a cluster that replicates a [`Machine`]. Clones are handles to the same member.
 ///
 /// The member runs until [`shutdown`](Self::shutdown) is called, its handles and the futures of its commands are dropped,
-/// or it [fails](Self::failed). It has its own threads, so it does not depend on the runtime that opened it. The example
-/// `replicated_counter` runs a cluster.
+/// or it [fails](Self::failed). It has its own threads, so it does not depend on the runtime that opened it.
 ///
-/// Limit your own connections, so that the process keeps free file descriptors. Without one, calls may time out, and the
-/// member logs the cause. It stops if its log has to wait for a minute.
+#[doc = include_str!("../REPLICA.md")]
 pub struct Replica<M: Machine> {
     parts: Arc<ReplicaParts<M>>,
     /// Dropping the sender ends the thread of the runtime. The handle on that thread has `None`.

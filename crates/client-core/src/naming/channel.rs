@@ -28,6 +28,9 @@ use crate::task::AbortOnDrop;
 
 /// A channel to a service, created by [`Service::channel`](super::Service::channel). Pass it to the client
 /// that tonic generates. Cloning is cheap; clones share the connections.
+///
+/// The channel sends requests round-robin to the registered addresses, and skips those that do not accept connections.
+/// It never retries a request that it has sent. With no address, a request fails with `Unavailable` after 5 seconds.
 #[derive(Clone)]
 pub struct Channel {
     name: Arc<str>,

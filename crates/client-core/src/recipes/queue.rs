@@ -24,6 +24,8 @@ impl Client {
 }
 
 /// A queue with any number of writers and workers, which lasts longer than all of them.
+///
+/// Delivery is at most once: `dequeue` removes the item, so it is lost if the worker crashes.
 #[derive(Clone, Debug)]
 pub struct Queue {
     client: Client,

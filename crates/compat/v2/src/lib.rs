@@ -11,6 +11,16 @@
 //!
 //! The layer speaks to a [`Member`] in gRPC messages, and holds only counters and the paths of the last
 //! changes.
+//!
+//! If a watch's next change is compacted before the client reads it, the response body ends. A retry at that index
+//! fails with error code 401.
+//!
+//! Each node with a TTL has its own lease. The member revokes the lease when the node is replaced or deleted, or when
+//! the write is rejected. An empty lease remains until it expires if:
+//!
+//! - the node was deleted with its directory;
+//! - the write timed out, or the client disconnected before the response;
+//! - the lease itself filled the store.
 
 mod accounts;
 mod auth;

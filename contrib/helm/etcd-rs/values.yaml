@@ -2,6 +2,8 @@
 
 # All names begin with NAME. That is the name of the release, or RELEASE-nameOverride unless the release's name contains
 # nameOverride, or fullnameOverride. Do not change NAME later: the volumes belong to it.
+# The service for clients is NAME, too. In a subchart without an override, it is RELEASE-etcd-rs if the release is named
+# after the parent chart.
 nameOverride: ""
 fullnameOverride: ""
 # Labels for all objects and pods.
@@ -17,7 +19,15 @@ image:
   pullSecrets: []
 
 # Each group is a StatefulSet with the pods NAME-GROUP-0 and so on. Add groups for members in different zones. A group
-# can override any setting under `member`.
+# can override any setting under `member`. These groups keep the leader in the east zone while a member there
+# is healthy:
+#
+#   voter: {replicas: 2, leaderPriority: 2, nodeSelector: {topology.kubernetes.io/zone: east}}
+#   west: {replicas: 2, leaderPriority: 1, nodeSelector: {topology.kubernetes.io/zone: west}}
+#   third: {replicas: 1, nodeSelector: {topology.kubernetes.io/zone: north}}
+#
+# With several groups of voters, an upgrade does not restart them; see docs/deployment.md. A restarted pod becomes ready
+# once its peers resolve its new address, which takes up to 30 s with the usual CoreDNS cache.
 groups:
   voter:
     replicas: 3
@@ -65,6 +75,7 @@ compaction:
 tls:
   enabled: true
   # Serves clients without TLS. Only peerSecret is used then.
+  # With authentication, members need peer TLS to join automatically.
   peersOnly: false
   # For *.NAME-members.DOMAIN, as a server and as a client. Its CA must sign nothing else, because the peer port
   # gives access to all data.
@@ -80,6 +91,8 @@ tls:
 
 auth:
   # A secret with the root password. Members enable authentication before they serve, and each upgrade sets the password.
+  # Without client TLS, the pods log in with this password. An upgrade then restarts the backup pod; with
+  # `helm template`, delete that pod yourself. In a member's pod, etcd-rs-ctl uses the old password until it restarts.
   rootPasswordSecret: ""
   rootPasswordKey: password
 

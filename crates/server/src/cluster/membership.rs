@@ -4,6 +4,9 @@
 //! change has followed them. So changes cannot conflict, even if their callers have given up. One entry changes both the member's record and the raft membership.
 //! These two may differ for a while: a new voter has to catch up first, and a removed one has to learn about
 //! its removal. The leader's [`reconciler`] then makes the remaining changes of the raft membership.
+//!
+//! An observer is a learner in raft. The leader retains its log for a slow observer as long as for a slow voter. Adding
+//! an observer to a single-member cluster slightly increases the latency.
 
 mod checks;
 pub(crate) mod joining;

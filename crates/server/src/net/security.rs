@@ -2,6 +2,11 @@
 //!
 //! The URLs decide which connections use TLS; certificates only make it possible. If URLs and certificates do
 //! not match, the member logs a warning or fails to start, with etcd's texts.
+//!
+//! A connection in either direction lets two members work together, so both ends check the CA, the allowed names and
+//! the revocation list. The accepting member presents its `--peer-cert-file`, so revoking only its
+//! `--peer-client-cert-file` does not lock it out. The accepting member is not verified if its URL is `http://`, or if
+//! the connecting member uses `--peer-auto-tls`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Gets the initial members of a new cluster from DNS SRV records.
+//!
+//! Each record gives one member's host and peer port. A member's `--initial-advertise-peer-urls` must resolve to one of
+//! the records.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -11,6 +11,16 @@
 //! | [`Backup::restore`] | rebuilds the state of one point, for a [snapshot](Restored::write) or [keys](Restored::restore_keys) |
 //! | [`Backup::verify`] | reads and replays everything |
 //!
+//! A chain survives restarts of the backup and failures of members. A new chain starts when:
+//!
+//! - The cluster was restored, wiped or replaced.
+//! - The last saved revision was compacted, an audit fails, or the clock jumps back more than a minute.
+//! - The backup falls more than 100,000 revisions behind an etcd, where catching up would delay writes.
+//!
+//! Times refer to the clock of the backup's host. A restore to a time never includes a later change, but may miss the
+//! last second. A lease that ended before the backup could read it is restored with the minimum TTL. Two processes
+//! may save one cluster to one location; the changes are then saved twice.
+//!
 //! # Why a restored state is right
 //!
 //! | fault | what reveals it |

@@ -22,6 +22,21 @@
 //! | `guard`, `key_sample` | recognizes the old source, and keeps it fenced |
 //! | `handover` | fences this cluster, and makes it a standby again |
 //!
+//! # Requests to a standby
+//!
+//! | request | the standby | if the source is unreachable |
+//! |---|---|---|
+//! | watch, serializable read | serves it locally | stale data; watches that require a leader end |
+//! | linearizable read | catches up to the source's revision, then serves it locally | fails |
+//! | write, compaction, lease request | checks permissions, then forwards it as its own user | fails |
+//! | login | issues a token that is valid only in this cluster | works |
+//! | `alarm list`, `alarm disarm` | includes the source's alarms, except fences | local alarms only |
+//! | defragmentation | does not forward it | works |
+//! | change of a user, role or quota | rejects it | fails |
+//!
+//! For a user other than root, the check of a write's permissions costs another round trip to the source. The check
+//! misses a key that is concurrently attached to the write's lease.
+//!
 //! # Why only one cluster takes writes
 //!
 //! The [role](::state::standby) is replicated state. A standby becomes primary only by the step `promote` of an attempt

@@ -39,7 +39,11 @@ pub(super) static UNDELETE: Command = Command {
            With --prefix, undoes the latest deletion of keys with that prefix. The keys\n\
            get their leases back. A key is left out if it exists again, was deleted again,\n\
            or its lease has ended. The keys are written one by one; an interrupted command\n\
-           can be retried.",
+           can be retried.\n\
+           \n\
+           --write-out=json reports the revision, the counts deleted and restored, and the\n\
+           keys that were left out, in base64: exists, deleted_again, other_deletions,\n\
+           lease_ended, no_value and too_large.",
     flags: &[
         Flag::bool("prefix", "undo a deletion of keys with this prefix"),
         Flag::int("rev", "with --prefix, the revision of the deletion (0: latest)"),

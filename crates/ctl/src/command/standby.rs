@@ -26,6 +26,24 @@ static STATUS: Command = Command::new(
     "",
     "Shows the role, the replication lag, and what would block a promotion",
     run!(status),
+)
+.long(
+    "The lag is how long this member takes to reach a revision of the source.\n\
+     \n\
+     Obstacles to a promotion, and what to do:\n\
+     - The lag exceeds a second, or the source is unreachable. Wait, reduce the\n\
+     \x20 workload, or repair the network.\n\
+     - The source rejects the credentials. Correct the --standby-* flags, and restart\n\
+     \x20 each member.\n\
+     - The standby has stale users. Check the log of its leader.\n\
+     - Other clients watch an etcd source, such as backups and standbys. Move them,\n\
+     \x20 or promote with --ignore-watchers.\n\
+     - An etcd member serves no /metrics on its client URLs. Start that member, or\n\
+     \x20 promote with --ignore-watchers.\n\
+     - A cluster has the alarm NOSPACE or CORRUPT. See docs/space.md or\n\
+     \x20 docs/recovery.md.\n\
+     - The source is a standby, or another cluster has fenced it. Run\n\
+     \x20 `standby follow` with the URLs of the current primary.",
 );
 
 static PROMOTE: Command =
@@ -47,7 +65,18 @@ static PROMOTE: Command =
 
 static FENCE: Command = Command::new("fence", "", "Makes this cluster reject writes", run!(fence)).long(
     "A snapshot then has all writes, and a cluster that is restored from it rejects\n\
-     writes, too, until `standby follow`. `alarm disarm` lifts the fence.",
+     writes, too, until `standby follow`. `alarm disarm` lifts the fence.\n\
+     \n\
+     To roll back to etcd while reads, watches and lease renewals continue:\n\
+     1. Suspend liveness probes and load balancer checks, which a fenced cluster fails.\n\
+     2. Run `standby fence` and `snapshot save` at the same member.\n\
+     3. Restore the file with etcdutl on each etcd host, and start etcd.\n\
+     4. As soon as etcd has a leader, run `standby follow` with its URLs. The members\n\
+     \x20  log in with their --standby-* flags, and lift both fences.\n\
+     \n\
+     This cluster is then a standby of etcd. No write is lost, but writes fail from\n\
+     step 2 to step 4, so script them. If a lease expires on etcd first, `follow` asks\n\
+     you to restart etcd. To cancel before step 4, stop etcd and run `alarm disarm` here.",
 );
 
 static FOLLOW: Command = Command::new(
@@ -59,7 +88,7 @@ static FOLLOW: Command = Command::new(
 .long(
     "The other cluster must have all data of this one. The command also gives a\n\
          standby new URLs for its source. The members log in there with their flags\n\
-         --standby-cert or --standby-user.",
+         --standby-cert or --standby-user. The source's users replace the local ones.",
 );
 
 static FORGET: Command =

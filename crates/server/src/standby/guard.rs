@@ -4,6 +4,8 @@
 //! fence again. The guard looks first, and then learns from a quorum that its own cluster still takes writes. A request
 //! that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a standby.
 //!
+//! An etcd drops its fence on `alarm disarm` and, before 3.6, whenever NOSPACE is raised or disarmed.
+//!
 //! Another cluster may get the URLs of the old source, and so its id, at any time. So each look must identify the old
 //! source again: by a fence of this cluster, by its life, or by its [keys](key_sample). In doubt the guard only alerts.
 

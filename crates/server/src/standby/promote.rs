@@ -100,6 +100,9 @@ impl Standby {
     }
 
     /// Makes this cluster take writes, whatever the source does.
+    ///
+    /// A reused lease ID may keep its old TTL: if that was longer, or if the lease has no keys and was granted on
+    /// the lost source.
     pub(crate) async fn force(&self) -> Result<RoleChange, Failure> {
         let record = self.learn_role().await?;
         if record.phase() == Phase::Primary {

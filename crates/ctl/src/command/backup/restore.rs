@@ -31,7 +31,8 @@ pub(super) static EXPORT: Command = Command::new(
 .long(
     "The file is an ordinary snapshot with keys, leases, users and quotas, which\n\
              etcd-rs-utl and etcdutl restore. Without --to-time or --to-revision it has the\n\
-             newest saved state.\n\
+             newest saved state. It has neither alarms nor the v2 store of etcd, and leases\n\
+             restart with their full TTL. The replay needs memory for a key index, as a member does.\n\
              \n\
              Example: etcd-rs-ctl backup export s3://bucket/prod --key-file backup.key --to-time 10m out.db",
 )

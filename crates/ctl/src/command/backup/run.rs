@@ -25,6 +25,11 @@ pub(super) static RUN: Command = Command::new(
              it needs a user with the role root. Give all members in --endpoints.\n\
              After SIGINT or SIGTERM it saves the last changes and exits.\n\
              \n\
+             A new snapshot is also taken when the changes outgrow the last one, and when users\n\
+             or roles change. Retention keeps the last snapshot before the window and everything\n\
+             after it. The last state of a cluster that was restored or replaced never expires.\n\
+             /readyz at --listen-metrics passes once this process has saved a restore point.\n\
+             \n\
              Example: etcd-rs-ctl backup run s3://bucket/prod --key-file backup.key",
 )
 .flags(&flags::RUN);

@@ -2,6 +2,9 @@
 //!
 //! [`policy`] decides each step, and [`Restorer`] carries it out.
 //!
+//! Users come from the restore point, but root gets the password of `--auth-root-password-file`. An unreachable backup
+//! delays a restore or a bootstrap, but not a restart or the replacement of a member.
+//!
 //! # Why this is safe
 //!
 //! **There is one cluster, with one point.** A restore is a bootstrap, which needs every listed member without data. So

@@ -76,6 +76,7 @@ pub(super) struct RestoreFacts<'a, 'p> {
 pub(crate) enum Beginning {
     Ordinary,
     Requested,
+    /// By the deprecated `--auto-restore`. It drops the last seconds of writes, even if the volumes were only detached.
     Automatic,
 }
 

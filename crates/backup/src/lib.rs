@@ -1,7 +1,7 @@
 //! Continuous backup of an etcd to a directory or an object store.
 //!
 //! A backup consists of *chains*. A chain is one history without gaps: snapshots, and *segments* with the records of
-//! the change stream (`changes`). Objects never change, and their names are the only index. `docs/formats.md` describes
+//! the change stream (`changes`). Objects never change, and their names are the only index. `docs/internals/formats.md` describes
 //! names and contents.
 //!
 //! | call | purpose |

@@ -189,7 +189,7 @@ mod tests {
         assert!(Sealer::new(&keys, "a").push(&vec![7; 1 << 20], true).len() < 20_000);
     }
 
-    /// Another program wrote this object by `docs/formats.md`.
+    /// Another program wrote this object by `docs/internals/formats.md`.
     #[test]
     fn an_object_of_format_1_is_read() {
         let object = include_bytes!("../../../fuzz/corpus/backup_object/format_1");

@@ -569,8 +569,8 @@ pub struct MemberStatus {
     /// Whether the member's disk is almost full.
     #[prost(bool, tag = "3")]
     pub disk_scarce: bool,
-    /// What the member can apply in addition to the commands of the first version, as bits: 1 for quotas by prefix,
-    /// 2 for quotas of history, 4 for the commands of a standby.
+    /// What the member can apply in addition to the commands of the first version, as bits. See
+    /// docs/internals/formats.md.
     #[prost(uint64, tag = "4")]
     pub features: u64,
     /// The version of etcd-rs and its commit; empty from older versions.

@@ -213,12 +213,11 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tested() {
-            for file in fs::read_dir(root().join("docs")).unwrap() {
-                let page = format!("docs/{}", file.unwrap().file_name().display());
-                if page == "docs/images" {
-                    continue;
+            for folder in ["docs", "docs/internals"] {
+                for file in fs::read_dir(root().join(folder)).unwrap() {
+                    let page = format!("{folder}/{}", file.unwrap().file_name().display());
+                    assert!(root().join(&page).is_dir() || [$($page),+].contains(&&*page), "add {page} to `pages!`");
                 }
-                assert!([$($page),+].contains(&&*page), "add {page} to `pages!`");
             }
         }
     };
@@ -226,7 +225,7 @@ macro_rules! pages {
 
 pages! {
     readme_commands_work: "README.md"
-    architecture_commands_work: "docs/architecture.md"
+    architecture_commands_work: "docs/internals/architecture.md"
     audit_commands_work: "docs/audit.md"
     backup_commands_work: "docs/backup.md"
     bench_readme_commands_work: "crates/dev/bench/README.md"
@@ -236,16 +235,13 @@ pages! {
     compatibility_commands_work: "docs/compatibility.md"
     configuration_commands_work: "docs/configuration.md"
     console_commands_work: "docs/console.md"
-    data_protection_commands_work: "docs/data-protection.md"
-    db_commands_work: "docs/db.md"
     deployment_commands_work: "docs/deployment.md"
     disaster_commands_work: "docs/disaster.md"
     embedding_commands_work: "docs/embedding.md"
     export_commands_work: "docs/export.md"
     extensions_commands_work: "docs/extensions.md"
-    formats_commands_work: "docs/formats.md"
+    formats_commands_work: "docs/internals/formats.md"
     glossary_commands_work: "docs/glossary.md"
-    history_commands_work: "docs/history.md"
     installation_commands_work: "docs/installation.md"
     kubeadm_commands_work: "docs/kubeadm.md"
     kubernetes_commands_work: "docs/kubernetes.md"
@@ -256,11 +252,10 @@ pages! {
     proxies_commands_work: "docs/proxies.md"
     recipes_commands_work: "docs/recipes.md"
     recovery_commands_work: "docs/recovery.md"
-    replica_commands_work: "docs/replica.md"
     security_commands_work: "docs/security.md"
     space_commands_work: "docs/space.md"
     standby_commands_work: "docs/standby.md"
-    testing_commands_work: "docs/testing.md"
+    testing_commands_work: "docs/internals/testing.md"
     troubleshooting_commands_work: "docs/troubleshooting.md"
     tutorial_commands_work: "docs/tutorial.md"
     upgrade_commands_work: "docs/upgrade.md"

@@ -150,7 +150,7 @@ fn walk(dir: &Path, prefix: &[u8], parents: &[&Path], add: &mut dyn FnMut(FileEn
             }
             _ if parents.contains(&&*real) => return invalid("is a link that forms a loop"),
             found if found.is_dir() && own_key.is_none() => {
-                walk(&path, &with_slash(&key), &[parents, &[&real]].concat(), add)?
+                walk(&path, &with_slash(&key), &[parents, &[&real]].concat(), add)?;
             }
             found if !found.is_file() => return invalid("is not a regular file"),
             found if found.len() > FILE_BYTES_MAX => return invalid("is too large for a value"),

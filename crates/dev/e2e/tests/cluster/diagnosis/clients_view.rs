@@ -191,7 +191,7 @@ fn each_botched_renewal_is_named_until_it_is_repaired() {
         issue(&dir.join("good"), "127.0.0.2");
         issue(&dir.join("untrusted"), "127.0.0.2");
         let copy = |from: &str, to: &str| {
-            assert!(Command::new("cp").current_dir(dir).args(["-rT", from, to]).status().unwrap().success())
+            assert!(Command::new("cp").current_dir(dir).args(["-rT", from, to]).status().unwrap().success());
         };
         for to in ["live", "misnamed", "renewed"] {
             copy("good", to);

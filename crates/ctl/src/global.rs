@@ -226,6 +226,11 @@ impl Globals {
         })
     }
 
+    /// Whether a client sends a password or a token.
+    pub(crate) fn has_secret(&self) -> Outcome<bool> {
+        Ok(!self.value("auth-jwt-token").is_empty() || self.credentials()?.is_some())
+    }
+
     /// The options of a client that does not log in.
     pub(crate) fn anonymous_options(&self, endpoints: Vec<String>) -> Outcome<ConnectOptions> {
         self.options(endpoints, self.tls()?)

@@ -42,6 +42,16 @@ pub(super) async fn all(globals: &Globals) -> Outcome<Vec<Visit>> {
         }
     }
     urls.retain(|url| !given.contains(url));
+    if globals.has_secret()? && given.iter().all(|url| url.starts_with("https://")) {
+        let plain: BTreeSet<_>;
+        (plain, urls) = urls.into_iter().partition(|url| url.starts_with("http://"));
+        visits.extend(plain.into_iter().map(|url| Visit {
+            url,
+            is_given: false,
+            result: Err(Obstacle::Other("it has no TLS, so it gets no password or token".to_owned())),
+            certificates: Vec::new(),
+        }));
+    }
     let issuer = visits.iter().find(|visit| visit.result.is_ok()).map(|visit| visit.url.clone());
     let rejecting = timeout(TIMEOUT, rejecting_tokens(globals, issuer, given.iter().chain(&urls)));
     let (advertised, rejecting) =

@@ -251,6 +251,24 @@ fn each_botched_renewal_is_named_until_it_is_repaired() {
     });
 }
 
+/// The user has chosen TLS, so a member's plain URL must not see the password.
+#[test]
+fn a_password_for_tls_endpoints_goes_to_no_plain_url() {
+    run_alone(async {
+        let (mut member, secure) =
+            (Member::stopped(Target::Binary), format!("https://127.0.0.1:{}", free_port()));
+        let urls = format!("--listen-client-urls={},{secure}", member.client_url());
+        member.add_flags([urls, "--auto-tls".to_owned()]);
+        member.launch().await;
+        Session::anonymous(&member).enable("secret").await;
+        let ctl = Shell::ours(&member).with(&["--user=root:secret"]);
+        let over_tls = ctl.to(&secure).with(&["--user=root:secret", "--insecure-skip-tls-verify"]);
+        let is_spared = |report: &Value| report["unchecked"].to_string().contains("gets no password");
+        shown(&over_tls, &["check", "cluster"], is_spared).await;
+        shown(&ctl, &["check", "cluster"], |report| passes(report, "endpoints")).await;
+    });
+}
+
 /// Regression: cron took a mistyped flag for a finding.
 #[test]
 fn a_mistake_in_the_command_line_does_not_exit_like_a_finding() {

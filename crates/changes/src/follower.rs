@@ -94,7 +94,10 @@ impl Follower {
             }
             // The stream includes the current revision if it can, so that the next follower has one to compare.
             None => {
-                let before = (revision - 1).max(compacted).max(1);
+                let mut before = (revision - 1).max(compacted).max(1);
+                if before < revision && !source.has_event(revision).await? {
+                    before = revision;
+                }
                 (Position::new(source.cluster, before, unix_millis()), before + 1)
             }
         };

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-use api::etcdserverpb::SnapshotResponse;
+use api::etcdserverpb::{SnapshotResponse, WatchResponse};
 use api::internal::{HistoryQuota, PrefixQuota};
 use api::{LeaseId, status};
 use client::{Client, Code};
@@ -15,6 +15,8 @@ use crate::{Discontinuity, Lease, QuotaList, Result, Snapshot, UsersVersion};
 
 /// The timeout of a short call.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time until a request for progress is repeated.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(200);
 /// The number of lease lookups in flight.
 const LOOKUPS_IN_FLIGHT: usize = 64;
 /// etcd sends a late watcher 1,000 revisions at a time, and each time reads the whole backlog under a lock that delays
@@ -118,6 +120,29 @@ impl Source {
             if self.is_compacted(middle).await? { gone = middle } else { kept = middle }
         }
         Ok(kept)
+    }
+
+    /// Whether a revision that is not compacted has an event. After a restore by prefix, the earlier ones may have none.
+    pub(super) async fn has_event(&self, revision: i64) -> Result<bool> {
+        if self.is_etcd {
+            return Ok(true);
+        }
+        let asking = async {
+            let mut watch =
+                self.client.watch("").prefix().start_revision(revision).fragment().direct().await?;
+            loop {
+                watch.request_progress();
+                if let Ok(response) = tokio::time::timeout(PROGRESS_PAUSE, watch.next()).await {
+                    let WatchResponse { header, events, .. } = response?;
+                    match events.first().and_then(|event| event.kv.as_ref()) {
+                        Some(first) => return Ok(first.mod_revision == revision),
+                        None if header.unwrap_or_default().revision >= revision => return Ok(false),
+                        None => tokio::time::sleep(PROGRESS_PAUSE).await,
+                    }
+                }
+            }
+        };
+        Ok(within(CALL_TIMEOUT, asking).await?)
     }
 
     /// Looks up the granted TTL of leases.

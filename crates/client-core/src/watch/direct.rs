@@ -1,7 +1,7 @@
 //! A watch with a gRPC stream of its own, which ends when that stream breaks.
 
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{WatchRequest, WatchResponse};
+use api::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchResponse};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
@@ -24,7 +24,7 @@ impl Watch<'_> {
         requests.send(create).map_err(|_| Error::Closed)?;
         let mut stub = core.pool.pick().stub().watch();
         let responses = stub.watch(core.sign_stream(UnboundedReceiverStream::new(outgoing))).await?;
-        let mut watch = DirectWatch { responses: responses.into_inner(), namespace, _requests: requests };
+        let mut watch = DirectWatch { responses: responses.into_inner(), namespace, requests };
         watch.next().await?;
         Ok(watch)
     }
@@ -36,10 +36,19 @@ pub struct DirectWatch {
     responses: Streaming<WatchResponse>,
     namespace: Namespace,
     /// Keeps the stream open.
-    _requests: mpsc::UnboundedSender<WatchRequest>,
+    requests: mpsc::UnboundedSender<WatchRequest>,
 }
 
 impl DirectWatch {
+    /// Asks for a response without events, which follows all events up to its revision. A server may ignore the request
+    /// while the watch is behind.
+    pub fn request_progress(&self) {
+        let request =
+            WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
+        // If the stream has ended, `next` has the error.
+        self.requests.send(request).unwrap_or(());
+    }
+
     /// The next response. Dropping the future loses none.
     ///
     /// # Errors

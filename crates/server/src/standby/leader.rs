@@ -295,8 +295,14 @@ fn position(reader: &mvcc::Reader, cluster: u64) -> Result<Position, Failure> {
             let kv = KeyValue::decode(change.kv).map_err(|error| Failure::internal(error.to_string()))?;
             Ok(Event { r#type: kind.into(), kv: Some(kv), prev_kv: None })
         });
-        let record = Record::Revision(Revision::new(revision, events.collect::<Result<_, Failure>>()?));
-        assert!(position.advance(&record), "the revisions are consecutive");
+        let events: Vec<_> = events.collect::<Result<_, Failure>>()?;
+        if events.is_empty() {
+            // The source was restored by prefix. Its watch skips this revision, so only later ones can be compared.
+            position = Position::new(cluster, revision, 0);
+        } else {
+            let record = Record::Revision(Revision::new(revision, events));
+            assert!(position.advance(&record), "the revisions are consecutive");
+        }
     }
     Ok(position)
 }

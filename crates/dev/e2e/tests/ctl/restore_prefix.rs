@@ -88,6 +88,23 @@ each_target! {
         }
     }
 
+    /// Regression: a standby took the revisions without events for a broken history, and stopped.
+    async fn a_standby_follows_the_restored_store(member) {
+        write(&member).await;
+        let snapshot = save(&member, &[]);
+        // The last revision has an event in one, and none in the other.
+        for prefix in ["/b/", "/a/"] {
+            let (part, mut standby) = (restore(Target::Binary, &snapshot, &["--prefix", prefix]).await, Member::stopped(Target::Binary));
+            standby.add_flags([format!("--standby-of={}", part.client_url())]);
+            for value in ["first", "after a restart"] {
+                standby.launch().await;
+                part.put("/new", value).await;
+                assert_eq!(standby.get("/new").await.unwrap().value, value);
+                standby.stop("TERM").await;
+            }
+        }
+    }
+
     /// A lease that both parts use is kept.
     async fn the_leases_of_the_keys_still_expire_and_the_users_stay(member) {
         for (lease, keys) in [(1, &["/a/own"][..]), (2, &["/a/shared", "/b/shared"]), (3, &["/b/other"]), (4, &[])] {

@@ -192,3 +192,25 @@ fn etcd_rs_is_restored_with_leases_users_and_quotas() {
 fn a_real_etcd_is_restored_by_its_own_tool() {
     run(Target::Real, async |member| a_restored_cluster_has_everything(member, Target::Real).await);
 }
+
+/// Regression: the backup waited for an event of the last revision, which belonged to another prefix, and saved nothing.
+#[test]
+fn a_store_that_was_restored_by_prefix_is_saved_before_its_first_write() {
+    run(Target::Binary, async |member: Member| {
+        for key in ["kept/1", "other", "kept/2", "other"] {
+            member.put(key, "").await;
+        }
+        let file = member.scratch().join("all.db");
+        Shell::ours(&member).says(&["snapshot", "save", file.to_str().unwrap()]);
+        let mut part = Member::restored(member.target(), &file, &["--prefix=kept/"]).0;
+        part.launch().await;
+        let backup = Backup::of(Shell::ours(&part));
+        let run = backup.start("");
+        logs(&run, "saved a snapshot");
+        backup.finish(run, &part).await;
+        let run = backup.start("");
+        part.put("kept/3", "").await;
+        backup.saved(&part).await;
+        backup.finish(run, &part).await;
+    });
+}

@@ -65,6 +65,7 @@ const CASES: &str = r#"
     results={"OK":100,"ResourceExhausted":10} -> Warning errors b
     results={"OK":1000,"Unavailable":40} ->
     results={"Unavailable":3} ->
+    results={"OK":12,"OutOfRange":30} ->
     results={"OK":10,"PermissionDenied":50} -> Advice errors b
     results={"OK":100,"Unauthenticated":20} ->
     *is_stuck=true -> Critical quorum

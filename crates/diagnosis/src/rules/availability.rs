@@ -11,6 +11,8 @@ use crate::units::{count, time};
 /// The gRPC codes for which the server is to blame.
 const SERVER_ERRORS: [&str; 6] =
     ["Unavailable", "ResourceExhausted", "DeadlineExceeded", "Internal", "DataLoss", "Unknown"];
+/// A backup finds the compacted revision by reads that fail with `OutOfRange`.
+const HARMLESS: [&str; 2] = ["OK", "OutOfRange"];
 const STANDBY_LAG_SECONDS: f64 = 5.0;
 
 pub(super) fn quorum(cluster: &ClusterFacts) -> Vec<Finding> {
@@ -163,9 +165,9 @@ pub(super) fn errors(_: &ClusterFacts, member: &SurveyedMember) -> Found {
     };
     let kinds = [(true, 0.05, Warning, of_server), (false, 0.25, Advice, of_client)];
     let findings = kinds.into_iter().filter_map(|(is_server, share, severity, action)| {
-        let errors = results
-            .iter()
-            .filter(|(code, _)| *code != "OK" && SERVER_ERRORS.contains(&code.as_str()) == is_server);
+        let errors = results.iter().filter(|(code, _)| {
+            !HARMLESS.contains(&code.as_str()) && SERVER_ERRORS.contains(&code.as_str()) == is_server
+        });
         let failed: f64 = errors.clone().map(|(_, calls)| calls).sum();
         let (code, _) = errors.max_by(|a, b| a.1.total_cmp(b.1))?;
         let text = format!("{failed:.0} of {all:.0} recent requests failed, mostly with {code}");

@@ -55,7 +55,7 @@ pub(super) fn quota(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         findings.push(finding(
             Warning,
             text,
-            "`quota list` names the prefix. Free space in it, or raise its quota.",
+            "`quota list` names the prefix and the limit. Delete keys, compact the history, or raise that limit.",
         ));
     }
     Some(findings)

@@ -86,13 +86,16 @@ async fn largest(server: &GrpcServer, caller: &Caller, request: &UsageRequest) -
 /// The prefix with the most keys and history, and their size. It is as deep as it must be to tell a resource of Kubernetes.
 pub(super) async fn largest_prefix(server: &GrpcServer, caller: &Caller) -> Option<(Bytes, i64)> {
     let request = UsageRequest { separator: "/".into(), depth: 2, limit: 1, ..UsageRequest::default() };
-    let child = largest(server, caller, &request).await.ok()?.children.pop()?;
+    let SpacePage { total, mut children, .. } = largest(server, caller, &request).await.ok()?;
+    let size = |space: &Space| space.bytes + space.history_bytes;
+    // One of many similar keys explains nothing.
+    let child = children.pop().filter(|child| !child.is_key || 4 * size(child) >= size(&total))?;
     let (keys, end) = match RangeOptions::prefix(child.prefix.clone()) {
         range if child.is_key => (range.key, Bytes::new()),
         range => (range.key, range.range_end),
     };
     server.authorize(caller, |permit| permit.watch(&keys, &end)).await.ok()?;
-    Some((child.prefix, child.bytes + child.history_bytes))
+    Some((child.prefix.clone(), size(&child)))
 }
 
 fn keep_largest(children: &mut Vec<Space>, limit: usize) {

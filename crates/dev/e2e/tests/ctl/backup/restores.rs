@@ -207,7 +207,11 @@ fn a_store_that_was_restored_by_prefix_is_saved_before_its_first_write() {
         let backup = Backup::of(Shell::ours(&part));
         let run = backup.start("");
         logs(&run, "saved a snapshot");
-        backup.finish(run, &part).await;
+        run.signal("TERM");
+        assert!(run.ended().await.0.success());
+        // As after `--bump-revision`, the file's hash includes the empty record of its revision.
+        assert_eq!(backup.export("").0, 5);
+        backup.says("verify @");
         let run = backup.start("");
         part.put("kept/3", "").await;
         backup.saved(&part).await;

@@ -263,7 +263,7 @@ faults! {
         let (core, process) = (cores.trim().split([',', '-']).next().unwrap(), member.process().unwrap().to_string());
         let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().map(|thread| thread.unwrap().file_name());
         // A thread may end meanwhile.
-        Command::new("renice").arg("19").args(threads).output().unwrap();
+        Command::new("renice").arg("13").args(threads).output().unwrap();
         Command::new("taskset").args(["--all-tasks", "--pid", "--cpu-list", core, &process]).output().unwrap();
         let rival = Running::new(Command::new("taskset").args(["--cpu-list", core, "sh", "-c", "while :; do :; done"]));
         let put = async || drop(member.kv().put(e2e::put("key", "")).await);

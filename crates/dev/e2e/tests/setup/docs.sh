@@ -62,7 +62,7 @@ etcd-rs-ctl() {
         *) command etcd-rs-ctl "$@" ;;
     esac
 }
-is_green() { command etcd-rs-ctl check cluster >logs/check 2>&1; }
+is_green() { command etcd-rs-ctl check cluster >logs/check 2>&1 && ! grep -qE "^ADVICE +.(cpu|reads)" logs/check; }
 # On a busy machine a standby lags, or the source has not yet dropped the watcher of a former leader.
 repeat_while_late() {
     local late='not compared yet|behind the source|cannot be reached|timed out|other clients watch'

@@ -42,7 +42,7 @@
 //! | `client.stm` | `concurrency.NewSTM` | yours |
 //!
 //! If a worker is written in Go, avoid queue names such as `jobs` and `jobs2`. Go's queue also consumes from any queue
-//! whose name begins with its own.
+//! that has its name as a prefix.
 
 mod barrier;
 mod double_barrier;

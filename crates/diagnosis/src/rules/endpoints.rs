@@ -29,8 +29,8 @@ pub(crate) fn findings(report: &CheckClusterResponse, visits: &[Visit]) -> Vec<(
     let home = responders.min_by_key(|(_, one)| {
         (one.cluster_id != header.cluster_id, one.members.is_empty(), one.entry(header.member_id).is_none())
     });
-    let nobody = Responder::default();
-    let view = View { report, visits, home: home.unwrap_or(("", &nobody)) };
+    let no_responder = Responder::default();
+    let view = View { report, visits, home: home.unwrap_or(("", &no_responder)) };
     let mut findings: Vec<_> = visits.iter().filter_map(|visit| view.judge(visit)).collect();
     findings.extend(view.home.1.members.iter().filter_map(useless_url).map(|finding| (NAME, finding)));
     if view.home.1.members.is_empty() {

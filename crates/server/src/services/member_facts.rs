@@ -103,7 +103,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     }
 }
 
-/// Connects anew to each peer that is connected, because the open connections hide a botched renewal.
+/// Opens a new connection to each active peer, because existing connections survive a bad certificate renewal.
 async fn handshake_errors(server: &GrpcServer) -> BTreeMap<u64, String> {
     let (mut peers, links) = (server.member.members.list(), server.node.metrics().peers);
     peers.retain(|peer| links.get(&peer.id).is_some_and(|link| link.is_active));

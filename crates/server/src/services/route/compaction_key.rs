@@ -3,8 +3,9 @@
 //! The put is exempt only if the ordinary command would be refused. So a cluster with room writes nothing that an older
 //! version lacks, and can be downgraded as before.
 //!
-//! The key's own history bounds the growth. Each member checks it for one request at a time, with all earlier ones
-//! applied. A compaction frees that history, so the apiserver never reaches the bound.
+//! The key's own history bounds the growth. Each member checks it for one request at a time, with all committed
+//! entries applied. Puts in flight, from other members or from clients that have left, may pass the bound once; they
+//! count as soon as they are committed. A compaction frees that history, so the apiserver never reaches the bound.
 
 use ::state::compaction_key::KEY;
 use ::state::{Command, EXEMPT_PUTS, Output, Permit};
@@ -47,7 +48,7 @@ pub(in crate::services) async fn write(
         .timeout(server.limits.request_timeout, server.exempt_put.lock())
         .await
         .ok_or(status::TIMEOUT)?;
-    // The client of an earlier put may have left before it was applied.
+    // The client of an earlier put may have left before this member applied it.
     server.read(ReadScope::Cluster).await?;
     let reader = member.reader.clone();
     if server.admission.compute(caller.connection, move || has_room(&reader)).await??

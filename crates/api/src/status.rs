@@ -154,6 +154,10 @@ statuses! {
     FENCED = Unavailable, "etcd-rs: the cluster is fenced, because another one takes over";
 }
 
+/// The start of the text with which a standby reports that its source refuses the standby's own user. The source's
+/// reason follows. The code is Unavailable, but a retry does not help.
+pub const SOURCE_REFUSES_STANDBY: &str = "etcd-rs: the source refuses the credentials of the standby";
+
 #[cfg(test)]
 mod tests {
     use super::*;

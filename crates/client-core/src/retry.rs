@@ -87,7 +87,7 @@ fn judge(status: &Status, repeat: Repeat) -> Verdict {
         return Verdict::NewToken;
     }
     // Only an operator ends this state, and a timeout would hide the reason.
-    let needs_operator = status.message().contains("the source refuses the credentials");
+    let needs_operator = status.message().contains(status::SOURCE_REFUSES_STANDBY);
     if repeat != Repeat::Unsafe && effective_code(status) == Code::Unavailable && !needs_operator {
         return Verdict::Again;
     }

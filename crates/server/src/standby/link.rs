@@ -267,8 +267,8 @@ pub(super) fn explained(failure: Failure) -> Failure {
         return failure;
     }
     Failure::unavailable(format!(
-        "etcd-rs: the source refuses the credentials of the standby ({}); check --standby-user, --standby-password and \
-         --standby-cert",
+        "{} ({}); check --standby-user, --standby-password and --standby-cert",
+        status::SOURCE_REFUSES_STANDBY,
         failure.text.trim_start_matches("etcdserver: ")
     ))
 }

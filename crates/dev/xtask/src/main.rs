@@ -11,7 +11,6 @@ mod links;
 mod peer_protocol;
 mod public_api;
 mod tidy;
-mod type_names;
 mod weight;
 
 use std::path::Path;

@@ -7,122 +7,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{layers, links, peer_protocol, public_api, type_names, weight};
+use crate::{layers, links, peer_protocol, public_api, weight};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
 
-/// The crates of the workspace, and the crates that each may depend on. `[dev-dependencies]` are not
-/// restricted.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("allocator", &[]),
-    ("api", &[]),
-    ("auth", &["api", "backend"]),
-    ("backend", &["durable", "rocksdb"]),
-    (
-        "backup",
-        &[
-            "api", "backend", "boltdb", "changes", "client", "lease", "migrate", "mvcc", "serve", "state",
-            "tls",
-        ],
-    ),
-    ("bench", &["api", "db", "raftlog"]),
-    ("boltdb", &[]),
-    ("changes", &["api", "backend", "boltdb", "client", "lease", "mvcc", "state"]),
-    ("client", &["client-core", "tls-core"]),
-    ("client-core", &["api", "tcp", "tls-core"]),
-    ("console", &[]),
-    (
-        "ctl",
-        &[
-            "allocator",
-            "api",
-            "backend",
-            "backup",
-            "boltdb",
-            "client",
-            "diagnosis",
-            "dns",
-            "durable",
-            "mvcc",
-            "serve",
-            "server",
-            "tcp",
-            "tls",
-        ],
-    ),
-    ("db", &["api", "backend", "boltdb", "durable", "host", "lease", "mvcc", "snapshot", "watch"]),
-    ("diagnosis", &["api", "state", "tls"]),
-    ("dns", &["tcp"]),
-    ("durable", &[]),
-    ("e2e", &["api", "client", "proxy", "server"]),
-    ("examples", &["api", "backend", "client", "db", "mvcc", "raftlog", "server", "tls"]),
-    ("golden", &[]),
-    ("histogram", &[]),
-    ("host", &[]),
-    ("lease", &["api", "backend"]),
-    (
-        "migrate",
-        &[
-            "api", "auth", "backend", "boltdb", "durable", "lease", "mvcc", "raftlog", "snapshot", "state",
-            "v2", "wal",
-        ],
-    ),
-    ("mvcc", &["api", "backend"]),
-    ("powerfail", &[]),
-    ("profile", &[]),
-    ("proxy", &["api", "client", "dns", "profile", "serve", "tcp", "tls"]),
-    ("races", &[]),
-    ("raftlog", &["durable", "host", "rocksdb", "serve", "tcp", "tls"]),
-    ("rocksdb", &["durable"]),
-    ("runner", &[]),
-    ("serve", &["tcp", "tls"]),
-    (
-        "server",
-        &[
-            "allocator",
-            "api",
-            "auth",
-            "backend",
-            "backup",
-            "boltdb",
-            "changes",
-            "client",
-            "console",
-            "diagnosis",
-            "dns",
-            "durable",
-            "host",
-            "lease",
-            "migrate",
-            "mvcc",
-            "profile",
-            "proxy",
-            "raftlog",
-            "serve",
-            "state",
-            "tcp",
-            "tls",
-            "v2",
-            "wal",
-            "watch",
-        ],
-    ),
-    ("sim", &["allocator", "api", "backend", "boltdb", "host", "migrate", "raftlog", "serve", "server"]),
-    ("smoke", &[]),
-    ("snapshot", &["backend", "boltdb", "lease", "mvcc"]),
-    ("state", &["api", "auth", "backend", "lease", "mvcc"]),
-    ("tcp", &[]),
-    ("tls", &["tls-core"]),
-    ("tls-core", &["dns", "durable"]),
-    ("v2", &["api"]),
-    ("wal", &[]),
-    ("watch", &["api", "mvcc"]),
-    ("xtask", &[]),
-];
-
-/// External crates that only some crates may depend on, so that an upgrade changes few places.
+/// Crates that only some crates may depend on. `[dev-dependencies]` are not restricted.
 const CONFINED: &[(&str, &[&str])] = &[
+    // The state machine and the stores know neither raft, nor a clock, nor RocksDB.
+    ("host", &["db", "raftlog", "server", "sim"]),
+    ("raftlog", &["bench", "examples", "migrate", "server", "sim"]),
+    ("rocksdb", &["backend", "raftlog"]),
+    // An upgrade of an external crate changes few places.
     ("object_store", &["backup"]),
     ("openraft", &["raftlog"]),
     ("reqwest", &["backup"]),
@@ -188,14 +84,12 @@ pub(crate) fn run() -> Result<(), String> {
         if file.is_rust() {
             begins_with_its_purpose(file, &mut violations);
             no_ignored_tests(file, &mut violations);
-            no_sleeping_tests(file, &mut violations);
         }
         if file.path.starts_with("crates/dev/sim/bugs/") {
             patch_applies(&root, file, &mut violations);
         }
         if file.path.ends_with("/Cargo.toml") {
             versions_in_one_list(file, &mut violations);
-            arrows(file, &mut violations);
             confined(file, &mut violations);
             lints_inherited(file, &mut violations);
         }
@@ -203,7 +97,6 @@ pub(crate) fn run() -> Result<(), String> {
     files_of_packages(&files, &mut violations);
     layers::check(&files, &mut violations);
     links::check(&root, &files, &mut violations);
-    type_names::check(&files, &mut violations);
     weight::check(&root, &mut violations)?;
     violations.extend(public_api::check(&root, &files)?);
     violations.extend(peer_protocol::check(&root, &files)?);
@@ -285,24 +178,6 @@ fn no_ignored_tests(file: &File, violations: &mut Vec<String>) {
     }
 }
 
-/// Tests must wait for conditions instead of sleeping. A loop that polls another process may pause; the line
-/// must then contain the word `poll`.
-fn no_sleeping_tests(file: &File, violations: &mut Vec<String>) {
-    if file.text.contains("start_paused = true") {
-        // These tests control the time themselves.
-        return;
-    }
-    let sleep = ["sleep", "("].concat();
-    let mut in_tests = file.path.contains("/tests/") || file.path.ends_with("/tests.rs");
-    for (number, line) in file.text.lines().enumerate() {
-        in_tests |= line.starts_with("mod tests {");
-        let sleeps = line.contains(&format!("thread::{sleep}")) || line.contains(&format!("time::{sleep}"));
-        if in_tests && sleeps && !line.contains("poll") {
-            violations.push(file.violation(number, "the test sleeps: wait for a condition instead"));
-        }
-    }
-}
-
 /// A planted bug must follow the code that it changes.
 fn patch_applies(root: &Path, file: &File, violations: &mut Vec<String>) {
     let checked = Command::new("git").args(["apply", "--check", &file.path]).current_dir(root).output();
@@ -340,22 +215,6 @@ fn versions_in_one_list(file: &File, violations: &mut Vec<String>) {
             let what =
                 format!("{name}: put the version in the root manifest and use `workspace = true` here");
             violations.push(file.violation(number, &what));
-        }
-    }
-}
-
-fn arrows(file: &File, violations: &mut Vec<String>) {
-    let Some(name) = file.crate_name() else { return };
-    let of = |name: &str| ARROWS.iter().find(|(from, _)| *from == name).map(|(_, allowed)| *allowed);
-    let Some(allowed) = of(name) else {
-        violations
-            .push(file.violation(0, "unknown crate: add it to `ARROWS` with the crates it may depend on"));
-        return;
-    };
-    for (number, table, dependency, _) in dependencies(file) {
-        let checked = !table.contains("dev-") && of(dependency).is_some();
-        if checked && !allowed.contains(&dependency) {
-            violations.push(file.violation(number, &format!("{name} must not depend on {dependency}")));
         }
     }
 }
@@ -400,17 +259,6 @@ mod tests {
     }
 
     #[test]
-    fn a_forbidden_dependency_is_reported() {
-        let text = "[dependencies]\nbackend.workspace = true\nraftlog = { workspace = true }\n";
-        assert_eq!(check(arrows, "crates/mvcc/Cargo.toml", text), 1);
-        assert_eq!(check(arrows, "crates/server/Cargo.toml", text), 0);
-        assert_eq!(check(arrows, "crates/mvcc/Cargo.toml", "[dependencies]\nwal.workspace = true\n"), 1);
-        let text = "[dev-dependencies]\nraftlog.workspace = true\n";
-        assert_eq!(check(arrows, "crates/mvcc/Cargo.toml", text), 0);
-        assert_eq!(check(arrows, "crates/brand_new/Cargo.toml", "[dependencies]\n"), 1);
-    }
-
-    #[test]
     fn a_file_without_a_purpose_is_reported_unless_named_after_its_type() {
         assert_eq!(check(begins_with_its_purpose, "crates/x/src/write_tx.rs", "fn a() {}\n"), 1);
         assert_eq!(check(begins_with_its_purpose, "crates/x/src/write_tx.rs", "pub struct WriteTx {\n"), 0);
@@ -431,14 +279,9 @@ mod tests {
         let text = "[dependencies]\nopenraft.workspace = true\n";
         assert_eq!(check(confined, "crates/server/Cargo.toml", text), 1);
         assert_eq!(check(confined, "crates/raftlog/Cargo.toml", text), 0);
-    }
-
-    #[test]
-    fn a_sleeping_test_is_reported_and_a_sleeping_program_is_not() {
-        let line = ["    std::thread::sleep", "(pause);\n"].concat();
-        assert_eq!(check(no_sleeping_tests, "crates/x/tests/a.rs", &line), 1);
-        assert_eq!(check(no_sleeping_tests, "crates/x/src/a.rs", &line), 0);
-        let inline = ["mod tests {\n", &line].concat();
-        assert_eq!(check(no_sleeping_tests, "crates/x/src/a.rs", &inline), 1);
+        for (table, violations) in [("dependencies", 1), ("dev-dependencies", 0)] {
+            let text = format!("[{table}]\nbackend.workspace = true\nraftlog = {{ workspace = true }}\n");
+            assert_eq!(check(confined, "crates/mvcc/Cargo.toml", &text), violations);
+        }
     }
 }

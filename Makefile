@@ -73,16 +73,11 @@ test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=CO
 test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT of the last release; both need `make dist`.
 	@$(CARGO) xtask hosts "$(or $(FROM),$(error set FROM to a checkout of the last release))" "$(or $(TO),.)"
 
-lint: ## Check formatting, lints, the console's types, generated code and house rules.
+lint: ## Check formatting, lints, documentation, generated code, house rules, dependencies and workflows.
 	@scripts/prepare lint
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	$(CARGO) clippy --locked --workspace --test '*' -- -D warnings
-	$(CARGO) check --locked --no-default-features $(addprefix --package etcd-rs-,mvcc lease watch auth state db client-core)
-	$(CARGO) check --locked --no-default-features --package etcd-rs-server
-	cd crates/console && npm ci --no-audit --no-fund && npm run check
-	$(CARGO) xtask codegen --check
-	$(CARGO) xtask tidy
+	$(CARGO) build --locked --package etcd-rs-xtask
+	CARGO="$(CARGO)" scripts/lint
 
 DENY = deny=$$(scripts/tool cargo-deny) && "$$deny" --locked --log-level error check --show-stats
 

@@ -1,0 +1,57 @@
+# Attaches the packages of `make dist` to the release of a tag. A new release is a draft; released/README.md has the steps.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  dist:
+    strategy:
+      matrix:
+        # Without ARCH, the build is for the runner's amd64, and uses profile-guided optimisation.
+        arch: ["", arm64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - run: make dist ARCH=${{ matrix.arch }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-${{ matrix.arch || 'amd64' }}
+          path: dist/${{ matrix.arch }}
+          if-no-files-found: error
+
+  attach:
+    needs: dist
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v4
+      # Both builds have a SHA256SUMS, and the Debian package with etcd's names.
+      - name: Merge the architectures
+        run: |
+          mkdir packages
+          for dist in dist-arm64 dist-amd64; do
+            (cd "$dist" && sha256sum --check SHA256SUMS && cp etcd-rs* ../packages)
+          done
+          cd packages
+          sha256sum etcd-rs* >SHA256SUMS
+      - name: Attach the packages
+        run: |
+          gh release view "$GITHUB_REF_NAME" ||
+            gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "CHANGELOG.md has the steps to upgrade."
+          gh release upload "$GITHUB_REF_NAME" --clobber packages/*

@@ -2,6 +2,7 @@
 //!
 //! An open that fails for this reason has changed nothing, so it is safe to retry. Its caller only sees a slow disk.
 
+use std::any::Any;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -12,8 +13,14 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// `ENFILE` and `EMFILE`, on Linux and macOS.
 const CODES: [i32; 2] = [23, 24];
 
-/// Whether an error says that the process or the system has no free descriptor. RocksDB tells this only in its message.
-pub fn are_exhausted(error: &dyn Display) -> bool {
+/// Whether an error says that the process or the system has no free descriptor.
+///
+/// An error of the system is judged by its number. RocksDB's errors have only a message, and so has an error to which
+/// an embedder's state machine has added a path.
+pub fn are_exhausted(error: &(impl Display + Any)) -> bool {
+    if let Some(code) = (error as &dyn Any).downcast_ref().and_then(io::Error::raw_os_error) {
+        return CODES.contains(&code);
+    }
     let message = error.to_string();
     CODES.into_iter().any(|code| {
         let known = io::Error::from_raw_os_error(code).to_string();
@@ -25,7 +32,7 @@ pub fn are_exhausted(error: &dyn Display) -> bool {
 ///
 /// # Errors
 /// The last error of `open`.
-pub fn retry<T, E: Display>(open: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub fn retry<T, E: Display + Any>(open: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     retry_for(TIMEOUT, open)
 }
 
@@ -33,7 +40,10 @@ pub fn retry<T, E: Display>(open: impl FnMut() -> Result<T, E>) -> Result<T, E> 
 ///
 /// # Errors
 /// The last error of `open`.
-pub fn retry_for<T, E: Display>(timeout: Duration, mut open: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub fn retry_for<T, E: Display + Any>(
+    timeout: Duration,
+    mut open: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let mut since = None;
     loop {
         let error = match open() {
@@ -62,6 +72,15 @@ mod tests {
             retry(|| error.take().map_or(Ok(()), Err)).is_ok()
         };
         assert_eq!((1..200).filter(is_retried).collect::<Vec<_>>(), [23, 24]);
+    }
+
+    #[test]
+    fn an_error_without_a_number_is_judged_by_its_message() {
+        let messages = |code| {
+            let message = format!("cannot open a: {}", io::Error::from_raw_os_error(code));
+            [are_exhausted(&message), are_exhausted(&io::Error::other(message))]
+        };
+        assert_eq!([23, 24, 28].map(messages), [[true; 2], [true; 2], [false; 2]]);
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub(crate) fn ambiguous(what: &str, chains: &[&Chain]) -> Error {
         format!("{} (cluster {:x}, until {})", chain.id, chain.id.cluster, times::format(chain.last_time()))
     };
     let list: Vec<String> = chains.iter().map(describe).collect();
-    Error::Invalid(format!("{what}; choose one with --chain: {}", list.join(", ")))
+    Error::Ambiguous { reason: what.to_owned(), chains: list.join(", ") }
 }
 
 /// Of the candidates for the newest state, which have one history, the chain with the highest revision.

@@ -11,6 +11,15 @@ pub enum Error {
     /// A location, a key file, a time or the point to restore is not valid. The text gives the reason.
     #[error("{0}")]
     Invalid(String),
+    /// The user must choose a chain. A restore returns this as [`Error::Invalid`], in the words of its caller.
+    #[doc(hidden)]
+    #[error("{reason}: {chains}")]
+    Ambiguous {
+        /// Why no chain is the obvious one.
+        reason: String,
+        /// The chains to choose from, in words.
+        chains: String,
+    },
     /// A request to the store failed.
     #[error("{0}")]
     Store(String),

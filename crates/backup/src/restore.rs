@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use tokio::sync::mpsc;
 
 use crate::catalog::{Chain, Route};
@@ -79,12 +79,24 @@ impl Backup {
     /// [`Error::Invalid`] if the backup does not have the point, [`Error::Broken`] if an object on the way to the point
     /// cannot be used, or the store or the temporary directory failed.
     pub async fn restore(&self, options: &RestoreOptions) -> Result<Restored> {
-        self.restore_boxed(options).await
+        self.restore_with_syntax(options, "--chain").await
     }
 
+    /// Like [`restore`](Self::restore), for a user who chooses a chain with `chain_syntax`.
+    ///
     /// The box lets this crate compile the restore, instead of each caller.
-    fn restore_boxed<'a>(&'a self, options: &'a RestoreOptions) -> BoxFuture<'a, Result<Restored>> {
-        Box::pin(self.restore_point(options))
+    #[doc(hidden)]
+    pub fn restore_with_syntax<'a>(
+        &'a self,
+        options: &'a RestoreOptions,
+        chain_syntax: &'a str,
+    ) -> BoxFuture<'a, Result<Restored>> {
+        Box::pin(self.restore_point(options).map_err(move |error| match error {
+            Error::Ambiguous { reason, chains } => {
+                Error::Invalid(format!("{reason}; choose one with {chain_syntax}: {chains}"))
+            }
+            error => error,
+        }))
     }
 
     async fn restore_point(&self, options: &RestoreOptions) -> Result<Restored> {
@@ -138,7 +150,7 @@ impl Backup {
             }
             let (pair, common) = ([first, *other], first.end().revision.min(other.end().revision));
             self.reach_revision(&pair, common, options).await.map_err(|error| match error {
-                Error::Invalid(_) | Error::Broken { .. } => {
+                Error::Invalid(_) | Error::Ambiguous { .. } | Error::Broken { .. } => {
                     ambiguous("two chains of this time may have different histories", &pair)
                 }
                 error => error,

@@ -310,9 +310,8 @@ async fn compactions_quotas_and_changed_users_count_from_their_observation_on() 
 fn a_time_that_two_clusters_have_needs_a_choice() {
     let names =
         |cluster| History::new(ChainId::random(cluster), 0).objects().into_iter().map(|(name, _)| name);
-    let is_ambiguous = |catalog: &Catalog, target| {
-        catalog.route_to(target).is_err_and(|error| error.to_string().contains("choose one with --chain"))
-    };
+    let is_ambiguous =
+        |catalog: &Catalog, target| matches!(catalog.route_to(target), Err(Error::Ambiguous { .. }));
     let (one_cluster, mut two) = (catalog(names(7).chain(names(7))), catalog(names(7).chain(names(8))));
     assert!(one_cluster.route_to(Target::Latest).is_ok());
     assert!(is_ambiguous(&two, Target::Latest) && is_ambiguous(&two, Target::Time(5000)));

@@ -37,8 +37,11 @@ async fn chains_that_differ_need_a_choice() {
     let (first, second) = (in_lineage(0, 0), in_lineage(1, 12));
     let saved = Saved::new(&[first.objects(), second.objects()].concat());
     for target in [Target::Revision(LAST), Target::Time(observed(12)), Target::Latest] {
-        let error = saved.restore(target).await.unwrap_err().to_string();
-        assert!(error.contains("choose one with --chain"), "{error}");
+        let error = saved.restore(target).await.unwrap_err();
+        assert!(
+            matches!(&error, Error::Invalid(text) if text.contains("; choose one with --chain: ")),
+            "{error}"
+        );
     }
     assert_eq!(saved.revision(&first, Target::Revision(11)).await.unwrap(), 11);
 }

@@ -44,7 +44,7 @@ pub(super) async fn export(
     let exported = write_snapshot(settings, plan, now, directory).await;
     #[cfg(not(feature = "program"))]
     let exported = Err(UNSUPPORTED);
-    exported.map_err(|error| error.to_string().replace("with --chain", "with @chain=CHAIN in the request"))
+    exported.map_err(|error| error.to_string())
 }
 
 #[cfg(feature = "program")]
@@ -70,7 +70,7 @@ async fn write_snapshot(
     };
     let keys = settings.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)?;
     let backup = Backup::new(Store::open(&plan.location)?, keys, directory.to_owned());
-    let restored = backup.restore(&options).await?;
+    let restored = backup.restore_with_syntax(&options, "@chain=CHAIN in the request").await?;
     let (point, mut highest) = (restored.point(), restored.highest_revision());
     if options.target == Target::Latest && options.chain.is_none() && highest > point.revision {
         check_newest(plan, point).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdrs::v1::finding::Severity;
 use api::etcdrs::v1::{CheckClusterResponse, Finding};
 use api::status;
-use client::{Code, Error};
+use client::{Client, Code, Error};
 use diagnosis::Certificate;
 use tls::Validity;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -133,19 +133,10 @@ async fn run(invocation: Invocation) -> Outcome {
 async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
     let (logs_in, endpoints) = (globals.credentials()?.is_some(), globals.endpoints().await?.join(","));
     let deadline = Instant::now() + TIMEOUT.max(globals.command_timeout());
-    let late = Failure::bad_connection(Error::DeadlineExceeded);
     let asking = async {
-        let asked = timeout_at(deadline, Box::pin(ask(globals))).await.unwrap_or_else(|_| Err(late.clone()));
-        let is_late = |text: &String| {
-            Some(text) == late.message.as_ref()
-                || [status::TIMEOUT, status::NO_LEADER].iter().any(|known| text.contains(known.text()))
-        };
-        // An error ends the wait for the metrics.
-        if asked.as_ref().is_err_and(|failure| failure.message.as_ref().is_some_and(is_late)) {
-            Ok(())
-        } else {
-            Err(asked)
-        }
+        // A report or an error ends the wait for the metrics.
+        let asked = timeout_at(deadline, Box::pin(ask(globals))).await.unwrap_or(Ok(None));
+        asked.transpose().map_or(Ok(()), Err)
     };
     let scraping = async {
         sleep(METRICS_DELAY).await;
@@ -163,28 +154,52 @@ async fn examine(globals: &Globals) -> Outcome<(CheckClusterResponse, bool)> {
     outcome
 }
 
-async fn ask(globals: &Globals) -> Outcome<CheckClusterResponse> {
-    let client = globals.connect().await?;
+/// Returns `None` if the cluster does not respond in time.
+async fn ask(globals: &Globals) -> Outcome<Option<CheckClusterResponse>> {
     let failed = |error: Error| match Failure::bad_connection(&error) {
-        failure if error.is(status::USER_EMPTY) => {
+        _ if is_late(&error) => Ok(None),
+        _ if matches!(error, Error::Tls(_)) => Err(Failure::bad_args(error)),
+        failure => Err(failure),
+    };
+    let client = match Client::connect(globals.own_options(globals.endpoints().await?)?).await {
+        Ok(client) => client,
+        Err(error) => return failed(error),
+    };
+    client.transport().skip_silent_endpoints().await;
+    let checked = timeout(globals.explicit_timeout().unwrap_or(CALL_TIMEOUT), client.check_cluster()).await;
+    let error = match checked.unwrap_or(Err(Error::DeadlineExceeded)) {
+        Ok(report) => return Ok(Some(report)),
+        Err(error) if error.code() != Some(Code::Unimplemented) => error,
+        Err(_) => match client.members_serializable().await {
+            Ok(list) => {
+                let header = list.header;
+                let mut report =
+                    diagnosis::diagnose(&Box::pin(probe::members(globals, &client, list)).await?);
+                report.header = header;
+                return Ok(Some(report));
+            }
+            Err(error) => error,
+        },
+    };
+    failed(error.clone()).map_err(|failure| match failure {
+        _ if error.is(status::USER_EMPTY) => {
             failure.with_hint("The cluster has authentication. Give --user.")
         }
-        failure if error.is(status::NOT_SUPPORTED_FOR_LEARNER) => {
-            failure.with_hint("Give a voter as --endpoints.")
-        }
-        failure => failure,
-    };
-    let checked = timeout(globals.explicit_timeout().unwrap_or(CALL_TIMEOUT), client.check_cluster()).await;
-    match checked.unwrap_or(Err(Error::DeadlineExceeded)) {
-        Err(error) if error.code() == Some(Code::Unimplemented) => {
-            let list = client.members_serializable().await.map_err(failed)?;
-            let header = list.header;
-            let mut report = diagnosis::diagnose(&Box::pin(probe::members(globals, &client, list)).await?);
-            report.header = header;
-            Ok(report)
-        }
-        checked => checked.map_err(failed),
-    }
+        _ if error.is(status::NOT_SUPPORTED_FOR_LEARNER) => failure.with_hint("Give a voter as --endpoints."),
+        _ => failure,
+    })
+}
+
+fn is_late(error: &Error) -> bool {
+    let statuses = [
+        status::NO_LEADER,
+        status::TIMEOUT,
+        status::TIMEOUT_DUE_TO_LEADER_FAIL,
+        status::TIMEOUT_DUE_TO_CONNECTION_LOST,
+        status::TIMEOUT_WAIT_APPLIED_INDEX,
+        status::CONTEXT_DEADLINE_EXCEEDED,
+    ];
+    matches!(error, Error::DeadlineExceeded) || statuses.into_iter().any(|known| error.is(known))
 }
 
 fn text(report: &CheckClusterResponse) -> String {

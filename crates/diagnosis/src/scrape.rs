@@ -1,6 +1,7 @@
 //! Derives the facts of an etcd, or of an older etcd-rs, from two scrapes of `/metrics`.
 
 use std::collections::BTreeMap;
+use std::num::ParseFloatError;
 
 use crate::facts::{
     Check, CpuTime, DiskSpace, ELECTIONS_WINDOW, Fsyncs, History, Latency, Replication, STALL_SECONDS, Share,
@@ -11,9 +12,14 @@ const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 const ROUND_TRIP: &str = "etcd_network_peer_round_trip_time_seconds";
 const START: &str = "process_start_time_seconds";
 
-/// A page in Prometheus' text format: for each name, the text of the labels and the value of its series.
+/// A page in Prometheus' text format.
 #[derive(Clone, Debug, Default)]
-pub struct Scrape(BTreeMap<String, Vec<(String, f64)>>);
+pub struct Scrape {
+    /// For each name, the text of the labels and the value of its series.
+    series: BTreeMap<String, Vec<(String, f64)>>,
+    /// The names with a value that is no number.
+    invalid: BTreeMap<String, ParseFloatError>,
+}
 
 impl Scrape {
     /// Skips each line that is not a sample.
@@ -23,12 +29,21 @@ impl Scrape {
         for (series, value) in
             page.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
         {
-            if let Ok(value) = value.parse() {
-                let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-                scrape.0.entry(name.to_owned()).or_default().push((labels.to_owned(), value));
+            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            match value.parse() {
+                Ok(value) => {
+                    scrape.series.entry(name.to_owned()).or_default().push((labels.to_owned(), value));
+                }
+                Err(error) => _ = scrape.invalid.insert(name.to_owned(), error),
             }
         }
         scrape
+    }
+
+    /// The first value of a metric, or why it is no number. Returns `None` if the page lacks the metric.
+    #[must_use]
+    pub fn value(&self, name: &str) -> Option<Result<f64, ParseFloatError>> {
+        self.get(name).map(Ok).or_else(|| self.invalid.get(name).cloned().map(Err))
     }
 
     /// The member that has served the page.
@@ -64,12 +79,12 @@ impl Scrape {
     }
 
     fn get(&self, name: &str) -> Option<f64> {
-        Some(self.0.get(name)?.first()?.1)
+        Some(self.series.get(name)?.first()?.1)
     }
 
     /// Each series with the value of one label.
     fn by<'a>(&'a self, name: &str, label: &'a str) -> impl Iterator<Item = (&'a str, f64)> + use<'a> {
-        let series = self.0.get(name).into_iter().flatten();
+        let series = self.series.get(name).into_iter().flatten();
         series.filter_map(move |(labels, value)| Some((label_value(labels, label)?, *value)))
     }
 
@@ -179,7 +194,7 @@ impl Scrape {
     /// The finished calls that count, by their code.
     fn results(&self) -> BTreeMap<String, f64> {
         let mut results = BTreeMap::new();
-        for (labels, calls) in self.0.get("grpc_server_handled_total").into_iter().flatten() {
+        for (labels, calls) in self.series.get("grpc_server_handled_total").into_iter().flatten() {
             if let Some(code) = label_value(labels, "grpc_code")
                 && label_value(labels, "grpc_method").is_some_and(is_counted)
             {

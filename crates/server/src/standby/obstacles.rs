@@ -11,6 +11,7 @@ use api::internal::StandbyRecord;
 use api::status::Code;
 use changes::Source;
 use client::Client;
+use diagnosis::Scrape;
 
 use super::{Standby, cause, within};
 use crate::grpc::Failure;
@@ -174,11 +175,9 @@ pub(super) fn refusal_of(
 
 /// The id of a member and the number of its watchers, from its metrics.
 fn watchers(metrics: &str) -> Option<(u64, u64)> {
-    let after = |start: &str| metrics.lines().find_map(|line| line.strip_prefix(start));
-    let (id, _) = after("etcd_server_id{server_id=\"")?.split_once('"')?;
-    // Go writes large numbers with an exponent.
-    let count: f64 = after("etcd_debugging_mvcc_watcher_total ")?.trim().parse().ok()?;
-    Some((u64::from_str_radix(id, 16).ok()?, format!("{count:.0}").parse::<u32>().ok()?.into()))
+    let scrape = Scrape::parse(metrics);
+    let count = scrape.value("etcd_debugging_mvcc_watcher_total")?.ok()?;
+    Some((scrape.member_id()?, format!("{count:.0}").parse::<u32>().ok()?.into()))
 }
 
 #[cfg(test)]

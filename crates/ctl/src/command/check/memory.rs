@@ -1,5 +1,6 @@
 //! The resident memory of a server, read from its metrics.
 
+use diagnosis::Scrape;
 use tls::{Connector, Settings};
 
 pub(super) const METRIC: &str = "process_resident_memory_bytes";
@@ -16,9 +17,8 @@ pub(super) async fn resident_bytes(host: &str, tls: Option<Settings>) -> Result<
 }
 
 fn parse(text: &str) -> Result<f64, String> {
-    let value = text.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '));
-    let value = value.ok_or_else(|| format!("could not find: {METRIC}"))?;
-    value.trim().parse().map_err(|error| format!("parse error: {error}"))
+    let value = Scrape::parse(text).value(METRIC).ok_or_else(|| format!("could not find: {METRIC}"))?;
+    value.map_err(|error| format!("parse error: {error}"))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Runs fuzz targets briefly in ordinary tests.
 //!
-//! A target is a function that takes bytes and panics if an invariant is broken. The programs in `fuzz/` run
+//! A target is a function that takes bytes and panics if an invariant is broken. The program in `fuzz/` runs
 //! targets under libFuzzer for as long as you like. This crate runs the same functions in every `cargo test`,
 //! on the committed seeds and on mutations of them, always the same ones. It finds simple bugs at once, needs
 //! nothing installed, and checks that each target has its seeds and its test.
@@ -29,11 +29,11 @@ pub type Target = fn(&[u8]);
 ///
 /// # Panics
 ///
-/// If the target panics, has no seeds, or has no program `fuzz/fuzz_targets/NAME.rs`.
+/// If the target panics, has no seeds, or is missing in `fuzz/src/main.rs`.
 pub fn run(name: &str, target: Target) {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz");
-    let program = fuzz.join("fuzz_targets").join(name).with_extension("rs");
-    assert!(program.exists(), "{} is missing", program.display());
+    let program = fs::read_to_string(fuzz.join("src/main.rs")).expect("the program is readable");
+    assert!(program.contains(&format!("\"{name}\" =>")), "fuzz/src/main.rs lacks {name}");
     let corpus = fuzz.join("corpus").join(name);
     let mut seeds: Vec<Vec<u8>> = fs::read_dir(&corpus)
         .unwrap_or_else(|error| panic!("{}: {error}", corpus.display()))
@@ -51,28 +51,26 @@ pub fn run(name: &str, target: Target) {
 mod tests {
     use super::*;
 
-    /// No test compiles the programs in `fuzz/`. So they must all have the same text: a call of the function
-    /// that an ordinary test of the crate runs under the same name.
+    /// No test compiles the program in `fuzz/`. So each of its targets must be the function that an ordinary test of the
+    /// crate runs under the same name.
     #[test]
-    fn every_fuzz_program_calls_a_function_that_a_test_runs() {
+    fn every_fuzz_target_is_a_function_that_a_test_runs() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-        for program in fs::read_dir(root.join("fuzz/fuzz_targets")).unwrap() {
-            let program = program.unwrap().path();
-            let name = program.file_stem().unwrap().to_str().unwrap();
+        let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
+        let corpora: Vec<_> = fs::read_dir(root.join("fuzz/corpus")).unwrap().collect();
+        assert_eq!(read("fuzz/src/main.rs").matches("::fuzzing::").count(), corpora.len());
+        for corpus in corpora {
+            let name = corpus.unwrap().file_name().into_string().unwrap();
             let (owner, function) = name.split_once('_').unwrap();
-            let call = format!("fuzz_target!(|bytes: &[u8]| {owner}::fuzzing::{function}(bytes));");
-            let text = fs::read_to_string(&program).unwrap();
-            assert_eq!(text, format!("#![no_main]\n\nlibfuzzer_sys::{call}\n"));
             let tests = ["crates", "crates/compat", "crates/support"]
                 .map(|group| ["", "-core"].map(|suffix| format!("{group}/{owner}{suffix}/src/fuzzing.rs")));
             let tests = tests.into_iter().flatten().find(|file| root.join(file).exists()).expect(owner);
             for (file, line) in [
-                ("fuzz/Cargo.toml", format!("name = \"{name}\"\npath = \"fuzz_targets/{name}.rs\"\n")),
+                ("fuzz/src/main.rs", format!("\"{name}\" => {owner}::fuzzing::{function},")),
                 ("fuzz/Cargo.toml", format!("\n{owner} = {{ package = \"etcd-rs-{owner}\", ")),
                 (tests.as_str(), format!("smoke::run(\"{name}\", {function});")),
             ] {
-                let text = fs::read_to_string(root.join(file)).unwrap();
-                assert!(text.contains(&line), "{file} lacks {line:?}");
+                assert!(read(file).contains(&line), "{file} lacks {line:?}");
             }
         }
     }

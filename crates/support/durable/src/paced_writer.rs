@@ -9,6 +9,22 @@ use std::os::unix::fs::FileExt as _;
 /// The file is synced and the free space is measured after this many bytes.
 const STEP_BYTES: u64 = 2 << 20;
 
+/// Why a [`PacedWriter`] has given up.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MissingSpace {
+    /// The space that the disk lacks, rounded up.
+    pub mib: u64,
+}
+
+impl fmt::Display for MissingSpace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no room: the disk lacks {} MiB", self.mib)
+    }
+}
+
+impl std::error::Error for MissingSpace {}
+
 /// Syncs a file in steps, so that a sync of the log waits for little other data. Gives up before the disk is full,
 /// because a failed write would stop the log.
 pub struct PacedWriter<'a> {
@@ -49,7 +65,7 @@ impl<'a> PacedWriter<'a> {
     /// Checks at once that this many further bytes fit. Without this call, a file of one step is never refused.
     ///
     /// # Errors
-    /// [`io::ErrorKind::StorageFull`], with the missing space.
+    /// [`io::ErrorKind::StorageFull`], with a [`MissingSpace`].
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         self.expected = self.written.saturating_add(bytes);
         let margin = self.expected.clamp(*self.margin.start(), *self.margin.end());
@@ -57,7 +73,7 @@ impl<'a> PacedWriter<'a> {
             0 => Ok(()),
             missing => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
-                format!("no room: the disk lacks {} MiB", missing.div_ceil(1 << 20)),
+                MissingSpace { mib: missing.div_ceil(1 << 20) },
             )),
         }
     }

@@ -12,6 +12,9 @@ use crate::{ConnectOptions, Namespace, Result};
 
 /// A client of one cluster. Cloning is cheap; clones share the connections, the watch stream and the
 /// keep-alive stream.
+///
+/// The client's tasks run on the tokio runtime on which it was created. After that runtime has shut down, calls
+/// fail with [`Error::Closed`](crate::Error::Closed).
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) core: Arc<Core>,

@@ -3,11 +3,13 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{PoisonError, RwLock};
 
-use tokio::sync::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, oneshot};
 use tonic::Request;
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 
 use crate::channel::Pool;
+use crate::writes::Writes;
 use crate::{ConnectOptions, Error, Result};
 
 /// The part of a client that its background tasks also hold. They must not hold the client itself: it would
@@ -22,13 +24,23 @@ pub(crate) struct Core {
     pub(crate) logging_in: Mutex<()>,
     /// The number of successful logins after a refused token.
     pub(crate) logins: AtomicUsize,
+    pub(crate) writes: Writes,
+    /// The runtime that drives the connections. Background tasks run on it, whichever thread starts them.
+    pub(crate) runtime: Handle,
+    /// A task on the runtime has the receiver, so the channel closes when the runtime shuts down.
+    runtime_alive: oneshot::Sender<()>,
 }
 
 impl Core {
     pub(crate) fn new(options: ConnectOptions) -> Result<Self> {
         let pool = Pool::new(&options)?;
+        let (runtime, (runtime_alive, receiver)) = (Handle::current(), oneshot::channel());
+        runtime.spawn(receiver);
         let core = Self {
             pool,
+            writes: Writes::default(),
+            runtime,
+            runtime_alive,
             token: RwLock::new(None),
             logging_in: Mutex::new(()),
             logins: AtomicUsize::new(0),
@@ -38,6 +50,11 @@ impl Core {
             core.set_token(&token)?;
         }
         Ok(core)
+    }
+
+    /// Fails if the runtime has shut down. The connections have ended with it, and cannot be opened again.
+    pub(crate) fn check_runtime(&self) -> Result<()> {
+        if self.runtime_alive.is_closed() { Err(Error::Closed) } else { Ok(()) }
     }
 
     pub(crate) fn set_token(&self, token: &str) -> Result<()> {

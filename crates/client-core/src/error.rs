@@ -81,7 +81,7 @@ pub enum Error {
     #[error("too many clients: the double barrier is full")]
     BarrierFull,
 
-    /// The task that serves watches or leases has ended, because its runtime is shutting down.
+    /// The tokio runtime on which the client was created has shut down. Connect again on a running one.
     #[error("the client's runtime has shut down")]
     Closed,
 }
@@ -131,6 +131,22 @@ impl From<Status> for Error {
         };
         Self::Rpc { code: effective_code(&status), message: message.to_owned() }
     }
+}
+
+/// Whether the same request may succeed later.
+pub(crate) fn is_transient(error: &Error) -> bool {
+    match error {
+        Error::Rpc { code, .. } => is_inconclusive(*code),
+        other => matches!(other, Error::Unreachable { .. } | Error::DeadlineExceeded),
+    }
+}
+
+/// Whether a request that failed with this code may have been applied, or may be applied later.
+pub(crate) fn is_inconclusive(code: Code) -> bool {
+    matches!(
+        code,
+        Code::Unavailable | Code::Internal | Code::Unknown | Code::DeadlineExceeded | Code::Cancelled
+    )
 }
 
 /// Whether the request was never sent, because the connection could not be opened.

@@ -128,6 +128,9 @@ impl LeaseKeeper {
 
     /// The next renewal. An error is the last item: [`Error::LeaseExpired`] if the lease has expired, or
     /// could not be renewed within its time to live and must be considered expired.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no renewal is lost.
     pub async fn next(&mut self) -> Option<Result<LeaseKeepAliveResponse>> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
@@ -138,8 +141,10 @@ impl LeaseKeeper {
         if std::mem::replace(&mut self.ended, last) {
             return Poll::Ready(None);
         }
-        // The last item is missing if the channel was full.
-        Poll::Ready(item.or(Some(Err(Error::LeaseExpired { id: self.id }))))
+        // The last item is missing if the task has ended, or if the channel was full.
+        let missing =
+            || if self.commands.is_closed() { Error::Closed } else { Error::LeaseExpired { id: self.id } };
+        Poll::Ready(Some(item.unwrap_or_else(|| Err(missing()))))
     }
 }
 

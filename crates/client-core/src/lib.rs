@@ -31,6 +31,7 @@ mod txn;
 mod usage;
 mod users;
 mod watch;
+mod writes;
 
 pub use api;
 pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -40,7 +41,7 @@ pub use tonic::Code;
 
 pub use crate::channel::dialed;
 pub use crate::client::Client;
-pub use crate::concurrency::{Leadership, Lock, Observer, Session};
+pub use crate::concurrency::{Leadership, Lock, LockGuard, Observer, Session};
 pub use crate::error::{Error, Result};
 pub use crate::kv::{Compact, Delete, Get, Pages, Put};
 pub use crate::lease::LeaseKeeper;

@@ -61,11 +61,19 @@ impl Service {
     ///
     /// Clients in Go and [`Channel`] expect `host:port`. Another address is fine for clients that read it
     /// through [`endpoints`](Self::endpoints).
+    ///
+    /// A second registration of the same address takes it over, and removes it when it ends.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: if the dropped call has registered the address, a background task removes it.
     pub fn register(&self, address: impl Into<String>) -> Register<'_> {
         Register::new(self, address.into())
     }
 
     /// The addresses that are registered now, and their changes.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     ///
     /// # Errors
     /// Any of [`Error`](crate::Error).
@@ -75,6 +83,9 @@ impl Service {
 
     /// A channel that distributes calls over the registered addresses.
     ///
+    /// # Cancel safety
+    /// Cancel safe.
+    ///
     /// # Errors
     /// As [`endpoints`](Self::endpoints).
     pub async fn channel(&self) -> Result<Channel> {
@@ -83,6 +94,9 @@ impl Service {
 
     /// Like [`channel`](Self::channel), with options for the connections to the service, such as TLS and
     /// timeouts. The endpoints, the user and the limits of the options are not used.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     ///
     /// # Errors
     /// As [`endpoints`](Self::endpoints).

@@ -23,7 +23,8 @@
 //! | change several keys depending on what they contain | [`Client::stm`](crate::Client::stm) |
 //! | have the current values of keys at hand | [`Client::mirror`](crate::Client::mirror) |
 //!
-//! Locks for one owner and elections are at [`Session`](crate::Session).
+//! For a lock with one owner, use [`Session::lock_guard`](crate::Session::lock_guard). Elections are at
+//! [`Session`](crate::Session).
 //!
 //! # Interoperability with Go
 //!
@@ -33,6 +34,7 @@
 //! | in Rust | in Go | keys |
 //! |---|---|---|
 //! | `session.lock`, `session.campaign` | `concurrency.NewMutex`, `NewElection` | `NAME/LEASE` |
+//! | `session.lock_guard`, `try_lock` | `concurrency.NewMutex` | `NAME/TIME` |
 //! | `client.service` | `naming/endpoints`, `naming/resolver` (`etcd:///NAME`) | `NAME/ADDRESS`, with JSON |
 //! | `client.queue` | `recipe.NewQueue` | `NAME/TIME` |
 //! | `client.priority_queue` | `recipe.NewPriorityQueue` | `NAME/PRIORITY/NUMBER`, `__NAME/PRIORITY` |

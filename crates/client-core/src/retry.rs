@@ -159,6 +159,7 @@ impl Core {
                 }
                 Err(failure) => failure,
             };
+            self.check_runtime()?;
             let failure = connection.failed(failure);
             let verdict = match self.pool.another_may_accept(&failure) {
                 true => Verdict::Again,

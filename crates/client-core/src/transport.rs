@@ -64,6 +64,9 @@ impl Transport {
         let waiting = connection.waiting();
         let answer = connection.channel().oneshot(request).await;
         drop(waiting);
+        if let (Err(_), Err(closed)) = (&answer, self.core.check_runtime()) {
+            return Err(status_of(closed));
+        }
         let response =
             answer.map_err(|error| unanswered(connection.failed(Status::from_error(error.into()))))?;
         match Status::from_header_map(response.headers()) {
@@ -78,10 +81,13 @@ impl Transport {
 /// The status of a call that was not answered. tonic would report any other error as `Unknown`, which clients do
 /// not retry.
 fn unanswered(failure: Status) -> Status {
-    let error = match never_sent(&failure) {
+    status_of(match never_sent(&failure) {
         true => Error::Unreachable { reason: failure.message().to_owned() },
         false => failure.into(),
-    };
+    })
+}
+
+fn status_of(error: Error) -> Status {
     let mut status = match &error {
         Error::Rpc { code, message } => Status::new(*code, message),
         other => Status::unavailable(other.to_string()),

@@ -13,6 +13,7 @@
 //! ```
 
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::LeaseId;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -20,6 +21,7 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare as CompareMessage, RequestOp, TxnRequest, TxnResponse};
 use bytes::Bytes;
 
+use crate::error::{effective_code, is_inconclusive, never_sent};
 use crate::kv::{from_key_range, prefix_range};
 use crate::retry::{Repeat, unary};
 use crate::{Client, Delete, Get, Put, Result};
@@ -39,6 +41,23 @@ impl Client {
     /// repetition harmless.
     pub(crate) async fn txn_as(&self, repeat: Repeat, txn: Txn) -> Result<TxnResponse> {
         unary!(self, repeat, kv.txn(txn.request)).await
+    }
+
+    /// Runs an idempotent transaction. `in_flight` counts the attempts that a member may still apply, even after a
+    /// later attempt has succeeded.
+    pub(crate) async fn txn_counting(&self, txn: Txn, in_flight: &AtomicUsize) -> Result<TxnResponse> {
+        let call = self.unary(Repeat::Harmless, txn.request, |stub, request| async move {
+            in_flight.fetch_add(1, Ordering::Relaxed);
+            let answer = stub.kv().txn(request).await;
+            if !answer
+                .as_ref()
+                .is_err_and(|status| !never_sent(status) && is_inconclusive(effective_code(status)))
+            {
+                in_flight.fetch_sub(1, Ordering::Relaxed);
+            }
+            answer
+        });
+        call.await
     }
 }
 

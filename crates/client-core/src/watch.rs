@@ -17,10 +17,10 @@
 //! Permanent errors are returned as [`Error::WatchCanceled`], most often because the next events were
 //! compacted.
 //!
-//! Unread events are buffered in memory without a limit. A reader that may fall far behind should drop its
-//! watch and read the keys again.
+//! The unread responses of each watch are bounded; see [`WatchStream`].
 
 pub(crate) mod direct;
+mod unread;
 pub(crate) mod worker;
 
 use std::future::IntoFuture;
@@ -35,12 +35,16 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 use crate::kv::{Call, from_key_range, prefix_range};
+use crate::watch::unread::ResponseReceiver;
 use crate::watch::worker::{WatchCommand, WatchKey};
 use crate::{Client, Error, Namespace, Result};
 
 impl Client {
     /// Watches a key; methods such as [`Watch::prefix`] select a range instead. Awaiting the builder waits
     /// until the server has confirmed the watch, which then reports every later change.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: dropping the future cancels the watch.
     pub fn watch(&self, key: impl Into<Bytes>) -> Watch<'_> {
         Watch { client: self, request: WatchCreateRequest { key: key.into(), ..Default::default() } }
     }
@@ -141,7 +145,7 @@ async fn create(mut watch: Watch<'_>) -> Result<WatchStream> {
     namespace.watch(&mut watch.request);
     let commands = watch.client.watch_commands().clone();
     let key = WatchKey(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
-    let (sender, events) = mpsc::unbounded_channel();
+    let (sender, events) = unread::channel();
     commands
         .send(WatchCommand::Create { key, request: watch.request, events: sender })
         .map_err(|_| Error::Closed)?;
@@ -158,10 +162,14 @@ async fn create(mut watch: Watch<'_>) -> Result<WatchStream> {
 }
 
 /// The responses of one watch, in order. Dropping it cancels the watch.
+///
+/// A watch buffers up to 8 MiB of unread responses, and one more response. The client then pauses the watch, and
+/// resumes it from its revision when the reader catches up. No event is lost or repeated, and other watches go on.
+/// If that revision was compacted meanwhile, an error with an [`Error::compact_revision`] follows the buffered events.
 #[derive(Debug)]
 pub struct WatchStream {
     key: WatchKey,
-    events: mpsc::UnboundedReceiver<Result<WatchResponse>>,
+    events: ResponseReceiver,
     commands: mpsc::UnboundedSender<WatchCommand>,
     namespace: Namespace,
     created: ResponseHeader,
@@ -170,6 +178,9 @@ pub struct WatchStream {
 impl WatchStream {
     /// The next response. It contains the events of one or more revisions, or none if it only reports
     /// progress. An error is always the last item; `None` follows it.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no response is lost.
     pub async fn next(&mut self) -> Option<Result<WatchResponse>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -183,7 +194,7 @@ impl WatchStream {
 
     /// Asks the server for the progress of this client's watches. All of them receive the answer, a response
     /// without events, once all have received everything up to its revision. A server that cannot tell yet
-    /// does not answer.
+    /// does not answer, and a watch that is paused gets no answer.
     pub fn request_progress(&self) {
         // If the worker has ended, this stream contains an error to be read.
         self.commands.send(WatchCommand::Progress).unwrap_or(());
@@ -194,8 +205,10 @@ impl Stream for WatchStream {
     type Item = Result<WatchResponse>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.events.poll_recv(cx).map_ok(|mut response| {
-            self.namespace.events(&mut response);
+        let Self { key, events, commands, namespace, .. } = &mut *self;
+        let resume = || commands.send(WatchCommand::Resume { key: *key }).unwrap_or(());
+        events.poll(cx, resume).map_ok(|mut response| {
+            namespace.events(&mut response);
             response
         })
     }

@@ -145,7 +145,8 @@ impl Kv for Fake {
             txns.send((request.into_inner(), holding)).unwrap_or(());
             let_go.await.unwrap_or(());
         }
-        self.answer()
+        let header = Some(ResponseHeader { revision: 5, ..Default::default() });
+        Ok(self.answer::<()>()?.map(|()| TxnResponse { header, succeeded: true, ..Default::default() }))
     }
 
     async fn compact(&self, _: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
@@ -480,4 +481,31 @@ async fn waiting_for_a_lock_ends_with_the_session() {
     let (waited, ()) = tokio::join!(tokio::time::timeout(TEST_TIMEOUT, session.lock("l")), end);
     let refused = waited.unwrap().unwrap_err();
     assert!(matches!(refused, Error::LeaseExpired { .. }), "{refused}");
+}
+
+/// Regression: calls reported a transport error, and a keeper reported an expired lease.
+#[test]
+fn a_client_whose_runtime_is_gone_says_so() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (client, session) = runtime().block_on(async {
+        let client = connect(&[Fake::default().start().await]).await;
+        client.get("k").await.unwrap();
+        (client.clone(), client.session_of(LeaseId::new(7)))
+    });
+    runtime().block_on(async {
+        let errors = [
+            client.get("k").await.unwrap_err(),
+            client.get("k").streamed().await.unwrap_err(),
+            client.put("k", "v").await.unwrap_err(),
+            client.snapshot().await.unwrap_err(),
+            client.watch("k").await.unwrap_err(),
+            client.watch("k").direct().await.unwrap_err(),
+            client.lease_keep_alive(session.lease()).next().await.unwrap().unwrap_err(),
+            session.lock_guard("l").await.unwrap_err(),
+            session.lost().await,
+        ];
+        assert!(errors.iter().all(|error| matches!(error, Error::Closed)), "{errors:?}");
+        let status = KvClient::new(client.transport()).range(RangeRequest::default()).await.unwrap_err();
+        assert_eq!(status.message(), Error::Closed.to_string());
+    });
 }

@@ -34,7 +34,10 @@
 //!   client.
 //! - **You may stop polling** any future or stream, as `buffered` and `select!` do. That blocks no other caller, with
 //!   two limits. A parked wait for a lock keeps its place in the queue. A parked call buffers up to 1 MiB of its
-//!   response, and a connection stalls at 1 GiB of those.
+//!   response, and a connection stalls at 1 GiB of those. A parked [`WatchStream`] pauses at 8 MiB.
+//! - **You may drop** any future. A dropped read has no effect. A dropped write may still be applied, even after a later
+//!   write. The methods of locks, elections, recipes and streams each say whether they are cancel safe. Their
+//!   cleanup runs in the background, so it needs a running runtime.
 //! - **More than keys**: [`naming`] registers and finds services, [`recipes`] has queues, barriers, read-write
 //!   locks and transactional memory, and a [`Session`] holds locks and wins elections.
 //! - **Namespaces**: [`Client::namespace`] confines a client to a key prefix.
@@ -45,3 +48,7 @@
 //! curve P-521.
 
 pub use client_core::*;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,6 +1,8 @@
 //! Leader election: the session with the oldest key leads and can proclaim a value.
 
-use api::etcdserverpb::{RangeResponse, ResponseHeader, TxnResponse};
+use std::collections::VecDeque;
+
+use api::etcdserverpb::{RangeResponse, ResponseHeader, TxnResponse, WatchResponse};
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
@@ -12,40 +14,26 @@ use crate::{Client, Error, Result, SortOrder, SortTarget, WatchStream};
 impl Session {
     /// Joins the election with this name, and waits until this session leads.
     ///
-    /// Dropping the future leaves the election.
+    /// The session leads, not the task: all its calls for this name share one candidacy. If the task that leads can
+    /// be cancelled, call [`Leadership::resign_on_drop`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: dropping the future leaves the election. A session that already leads keeps leading, with the
+    /// old or the new value.
     ///
     /// # Errors
     /// Any of [`Error`]; [`Error::LeaseExpired`] if the session ended while waiting.
     pub async fn campaign(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership<'_>> {
         let (name, value) = (name.into(), value.into());
-        let (mut candidate, found) = Candidate::create(self, &name, value.clone()).await?;
-        if let Err(error) = self.win(&mut candidate, &name, value, found).await {
-            candidate.leave().await;
-            return Err(error);
-        }
-        candidate.keep();
-        Ok(Leadership { session: self, candidate })
-    }
-
-    async fn win(
-        &self,
-        candidate: &mut Candidate,
-        name: &[u8],
-        value: Bytes,
-        found: Option<KeyValue>,
-    ) -> Result<()> {
-        let expired = || Error::LeaseExpired { id: self.lease() };
-        if found.is_some_and(|kv| kv.value != value) && !candidate.set_value(self, value).await? {
-            return Err(expired());
-        }
-        if candidate.wait(self, prefix(name)).await? && candidate.read().await?.is_none() {
-            return Err(expired());
-        }
-        Ok(())
+        Ok(Leadership {
+            session: self,
+            candidate: Candidate::acquire_shared(self, &name, Some(value)).await?,
+        })
     }
 }
 
-/// The leadership of a session. If it is dropped, the session keeps leading until it ends.
+/// The leadership of a session. If it is dropped, the session keeps leading until it ends, unless
+/// [`resign_on_drop`](Self::resign_on_drop) was called.
 #[derive(Debug)]
 pub struct Leadership<'s> {
     session: &'s Session,
@@ -71,12 +59,23 @@ impl Leadership<'_> {
         self.candidate.header
     }
 
+    /// Makes a drop [`resign`](Self::resign) in the background, as a [`LockGuard`](crate::LockGuard) releases its lock.
+    #[must_use = "dropping the leadership resigns"]
+    pub fn resign_on_drop(mut self) -> Self {
+        self.candidate.release_on_drop();
+        self
+    }
+
     /// Proclaims a new value to the observers.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the value may have been proclaimed. The next call waits for the dropped one, for up
+    /// to five seconds.
     ///
     /// # Errors
     /// Any of [`Error`]; [`Error::LeaseExpired`] if the session no longer leads.
     pub async fn proclaim(&mut self, value: impl Into<Bytes>) -> Result<()> {
-        match self.candidate.set_value(self.session, value.into()).await? {
+        match self.candidate.set_value(value.into()).await? {
             true => Ok(()),
             false => Err(Error::LeaseExpired { id: self.session.lease() }),
         }
@@ -84,17 +83,24 @@ impl Leadership<'_> {
 
     /// Gives up the leadership, so that the next session leads.
     ///
+    /// # Cancel safety
+    /// Cancel safe after the first poll: a background task resigns. Dropping the future earlier drops the
+    /// `Leadership`.
+    ///
     /// # Errors
-    /// Any of [`Error`]. If the request fails or the future is dropped, a background task retries it until
-    /// the leadership has ended.
+    /// Any of [`Error`]. If the cluster is unavailable, a background task retries until the leadership has
+    /// ended.
     pub async fn resign(self) -> Result<TxnResponse> {
-        self.candidate.delete().await
+        self.candidate.release().await
     }
 }
 
 impl Client {
     /// The leader of the election with this name, as one key-value pair with the proclaimed value; empty if
     /// there is no leader.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     ///
     /// # Errors
     /// Any of [`Error`].
@@ -106,7 +112,7 @@ impl Client {
     /// Observes the election with this name.
     #[must_use]
     pub fn observe(&self, name: impl Into<Bytes>) -> Observer {
-        Observer { client: self.clone(), name: name.into(), state: ElectionState::Reading }
+        Observer { client: self.clone(), name: name.into(), state: ElectionState::Reading, reported: None }
     }
 }
 
@@ -115,7 +121,10 @@ impl Client {
 pub struct Observer {
     client: Client,
     name: Bytes,
+    /// Changes only after a step has completed, so that a dropped call loses nothing.
     state: ElectionState,
+    /// The mod revision of the last reported value.
+    reported: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -132,7 +141,7 @@ enum ElectionState {
     },
     Following {
         events: WatchStream,
-        pending: std::collections::VecDeque<LeaderEvent>,
+        pending: VecDeque<LeaderEvent>,
         count: i64,
     },
 }
@@ -141,29 +150,61 @@ enum ElectionState {
 type LeaderEvent = Option<RangeResponse>;
 
 impl Observer {
-    /// Waits for the next leader or the next value. The response contains one key-value pair. Call it again
-    /// only after it has returned.
+    /// Waits for the next leader or the next value. The response contains one key-value pair.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no value is lost or repeated.
     ///
     /// # Errors
     /// Any of [`Error`].
     pub async fn next(&mut self) -> Result<RangeResponse> {
         loop {
-            let step = match std::mem::replace(&mut self.state, ElectionState::Reading) {
-                ElectionState::Reading => self.read().await,
-                ElectionState::Waiting(events) => self.first(events).await,
-                ElectionState::Found { leader, revision, count } => {
-                    self.follow(leader, revision, count).await
+            match self.step().await {
+                Ok(Some(response)) => {
+                    let revision = response.kvs.first().map(|kv| kv.mod_revision);
+                    if std::mem::replace(&mut self.reported, revision) != revision {
+                        return Ok(response);
+                    }
                 }
-                ElectionState::Following { events, pending, count } => {
-                    self.next_event(events, pending, count).await
-                }
-            };
-            match step {
-                Ok(Some(answer)) => return Ok(answer),
                 Ok(None) => {}
                 // The events were compacted, so read the leader again.
                 Err(error) if error.compact_revision().is_some() => self.state = ElectionState::Reading,
-                Err(error) => return Err(error),
+                Err(error) => {
+                    (self.state, self.reported) = (ElectionState::Reading, None);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<Option<RangeResponse>> {
+        match &mut self.state {
+            ElectionState::Reading => self.read().await,
+            ElectionState::Waiting(events) => {
+                let response = events.next().await.ok_or(Error::Closed)??;
+                Ok(self.first(response))
+            }
+            ElectionState::Found { leader, revision, count } => {
+                let events = self.client.watch(leader.clone()).start_revision(*revision + 1).await?;
+                self.state = ElectionState::Following { events, pending: VecDeque::new(), count: *count };
+                Ok(None)
+            }
+            ElectionState::Following { events, pending, count } => {
+                if pending.is_empty() {
+                    let response = events.next().await.ok_or(Error::Closed)??;
+                    for event in response.events {
+                        let put = event.r#type() == EventType::Put;
+                        pending.push_back(
+                            event.kv.filter(|_| put).map(|kv| range_response(response.header, kv, *count)),
+                        );
+                    }
+                }
+                let event = pending.pop_front();
+                // Without its key the session no longer leads.
+                if matches!(event, Some(None)) {
+                    self.state = ElectionState::Reading;
+                }
+                Ok(event.flatten())
             }
         }
     }
@@ -180,46 +221,12 @@ impl Observer {
         Ok(Some(range_response(found.header, kv, 0)))
     }
 
-    async fn first(&mut self, mut events: WatchStream) -> Result<Option<RangeResponse>> {
-        let response = events.next().await.ok_or(Error::Closed)??;
-        let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
-        let Some(kv) = put.and_then(|event| event.kv) else {
-            self.state = ElectionState::Waiting(events);
-            return Ok(None);
-        };
+    /// The first leader among the events of an election that had none.
+    fn first(&mut self, response: WatchResponse) -> Option<RangeResponse> {
+        let kv = response.events.into_iter().find(|event| event.r#type() == EventType::Put)?.kv?;
         let header = response.header.map(|header| ResponseHeader { revision: kv.mod_revision, ..header });
         self.state = ElectionState::Found { leader: kv.key.clone(), revision: kv.mod_revision, count: 0 };
-        Ok(Some(range_response(header, kv, 0)))
-    }
-
-    async fn follow(&mut self, leader: Bytes, revision: i64, count: i64) -> Result<Option<RangeResponse>> {
-        let events = self.client.watch(leader).start_revision(revision + 1).await?;
-        self.state = ElectionState::Following { events, pending: std::collections::VecDeque::new(), count };
-        Ok(None)
-    }
-
-    async fn next_event(
-        &mut self,
-        mut events: WatchStream,
-        mut pending: std::collections::VecDeque<LeaderEvent>,
-        count: i64,
-    ) -> Result<Option<RangeResponse>> {
-        if pending.is_empty() {
-            let response = events.next().await.ok_or(Error::Closed)??;
-            for event in response.events {
-                let put = event.r#type() == EventType::Put;
-                pending
-                    .push_back(event.kv.filter(|_| put).map(|kv| range_response(response.header, kv, count)));
-            }
-        }
-        match pending.pop_front() {
-            // Without its key the session no longer leads.
-            Some(None) => Ok(None),
-            event => {
-                self.state = ElectionState::Following { events, pending, count };
-                Ok(event.flatten())
-            }
-        }
+        Some(range_response(header, kv, 0))
     }
 }
 

@@ -14,6 +14,9 @@ impl Client {
     /// Starts a session: grants a lease with this time to live in seconds, and keeps it alive until the
     /// session is dropped.
     ///
+    /// # Cancel safety
+    /// Cancel safe: a lease that was granted expires unused.
+    ///
     /// # Errors
     /// As [`lease_grant`](Self::lease_grant).
     pub async fn session(&self, ttl: i64) -> Result<Session> {
@@ -26,7 +29,7 @@ impl Client {
     pub fn session_of(&self, lease: LeaseId) -> Session {
         let mut keeper = self.lease_keep_alive(lease);
         let (end, lost) = watch::channel(None);
-        let keeping = tokio::spawn(async move {
+        let keeping = self.core.runtime.spawn(async move {
             while let Some(renewed) = keeper.next().await {
                 if let Err(error) = renewed {
                     end.send_replace(Some(error));
@@ -34,14 +37,38 @@ impl Client {
                 }
             }
         });
-        let keys = Keys::new(lost.clone());
+        let keys = Keys::new(self.clone(), lease, lost.clone());
         let renewal = Arc::new(AbortOnDrop::new(&keeping));
         Session { client: self.clone(), lease, keys, lost, renewal }
     }
 }
 
-/// A lease that is kept alive. When the session and all its [locks](crate::Lock) are dropped, the lease is no
-/// longer renewed and expires after its time to live.
+/// A lease that is kept alive, for distributed locks and elections.
+///
+/// ```no_run
+/// # async fn example(client: etcd_rs_client::Client) -> etcd_rs_client::Result<()> {
+/// use etcd_rs_client::{Compare, Put, Txn};
+///
+/// let session = client.session(10).await?;
+/// // An early return or a cancellation drops these two, which ends the leadership and releases the lock.
+/// let leadership = session.campaign("scheduler", "host1").await?.resign_on_drop();
+/// let guard = session.lock_guard("jobs/nightly").await?;
+///
+/// let held = Compare::create_revision(guard.key()).equal(guard.revision());
+/// client.txn(Txn::new().when([held]).then([Put::new("report", "done")])).await?;
+///
+/// guard.unlock().await?;
+/// leadership.resign().await?;
+/// session.close().await?;
+/// # Ok(()) }
+/// ```
+///
+/// When the lease expires, the session loses its locks and leaderships, and [`lost`](Self::lost) returns. A lease
+/// alone cannot prevent two clients from believing that they hold the same lock: one may be paused until after
+/// its lease has expired. So each write under a lock should compare the key of the lock, as above.
+///
+/// When the session and all its locks and guards are dropped, the lease is no longer renewed and expires after its
+/// time to live. To share a session between tasks, put it into an [`Arc`].
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -67,6 +94,9 @@ impl Session {
 
     /// Waits until the lease has expired, or must be considered expired because it could not be renewed.
     /// Returns the reason.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     pub async fn lost(&self) -> Error {
         let mut lost = self.lost.clone();
         match lost.wait_for(Option::is_some).await {
@@ -85,6 +115,9 @@ impl Session {
     }
 
     /// Ends the session: revokes the lease, which releases all its locks and leaderships.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the lease may not be revoked. Its locks then last until it expires.
     ///
     /// # Errors
     /// As [`lease_revoke`](Client::lease_revoke). In any case the lease is no longer renewed.

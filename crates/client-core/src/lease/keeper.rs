@@ -52,7 +52,7 @@ pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<KeeperCommand> {
         false => limit.saturating_add(Duration::from_secs(1)).min(TTL_MAX),
     };
     let kept = Kept::new(first_wait, core.pool.has_others());
-    tokio::spawn(KeeperWorker { core, commands, kept }.run());
+    core.runtime.clone().spawn(KeeperWorker { core, commands, kept }.run());
     sender
 }
 

@@ -29,6 +29,9 @@ impl Endpoints {
 
     /// Waits until an address was added or removed, or its metadata has changed.
     ///
+    /// # Cancel safety
+    /// Cancel safe: no change is lost.
+    ///
     /// # Errors
     /// As [`Mirror::changed`].
     pub async fn changed(&mut self) -> Result<()> {

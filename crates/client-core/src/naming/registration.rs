@@ -14,7 +14,7 @@ use super::record::encode;
 use super::{Endpoint, Service};
 use crate::kv::Call;
 use crate::retry::{Backoff, Repeat};
-use crate::{Client, Error, Put, Result, Session, Txn};
+use crate::{Client, Compare, Error, LeaseId, Put, Result, Session, Txn};
 
 /// How long an address stays registered after its server has died, in seconds.
 const TTL: i64 = 10;
@@ -61,7 +61,7 @@ impl<'s> IntoFuture for Register<'s> {
             let session = record.write().await?;
             let (problem, state) = watch::channel(None);
             let (stop, stopped) = oneshot::channel();
-            let task = tokio::spawn(record.keep(session, problem, stopped));
+            let task = self.service.client.core.runtime.spawn(record.keep(session, problem, stopped));
             Ok(Registration { stop, state, task })
         })
     }
@@ -87,12 +87,30 @@ impl Registration {
     /// Removes the address, so that clients stop using it at once. After dropping the registration, this
     /// happens in the background if the program goes on.
     ///
+    /// # Cancel safety
+    /// Cancel safe: a background task removes the address.
+    ///
     /// # Errors
     /// Any of [`Error`]. In any case the address is no longer kept, and is removed when its time to live
     /// ends.
     pub async fn close(self) -> Result<()> {
         drop(self.stop);
         self.task.await.map_err(|_| Error::Closed)?
+    }
+}
+
+/// Revokes the lease of a write that is dropped, which removes the key.
+struct RevokeOnDrop<'c> {
+    client: &'c Client,
+    lease: Option<LeaseId>,
+}
+
+impl Drop for RevokeOnDrop<'_> {
+    fn drop(&mut self) {
+        let Some(lease) = self.lease else { return };
+        let client = self.client.clone();
+        // If this fails, the lease expires.
+        self.client.core.runtime.spawn(async move { client.lease_revoke(lease).await });
     }
 }
 
@@ -108,15 +126,34 @@ impl RegisteredKey {
     /// Writes the key with a new lease.
     async fn write(&self) -> Result<Session> {
         let session = self.client.session(self.ttl).await?;
-        let put = Put::new(self.key.clone(), self.value.clone()).lease(session.lease());
-        match self.client.txn_as(Repeat::Harmless, Txn::new().then([put])).await {
-            Ok(_) => Ok(session),
+        let mut unfinished = RevokeOnDrop { client: &self.client, lease: Some(session.lease()) };
+        let written = self.put(session.lease()).await;
+        let outcome = match written {
+            Ok(()) => Ok(session),
             Err(error) => {
-                // The write may still take effect, also after the next attempt, and would then attach the key
-                // to a lease that is not renewed. Once the lease is revoked, the write fails.
+                // The write may still take effect, and would then attach the key to a lease that is not renewed.
+                // Once the lease is revoked, the write fails.
                 drop(session.close().await);
                 Err(error)
             }
+        };
+        unfinished.lease = None;
+        outcome
+    }
+
+    /// Writes the key. Each request fails if the key is newer than the last response, so that a delayed request
+    /// cannot take the key from a later registration.
+    async fn put(&self, lease: LeaseId) -> Result<()> {
+        let mut seen = 0;
+        loop {
+            let unchanged = Compare::mod_revision(self.key.clone()).less(seen + 1);
+            let put = Put::new(self.key.clone(), self.value.clone()).lease(lease);
+            let response =
+                self.client.txn_as(Repeat::Harmless, Txn::new().when([unchanged]).then([put])).await?;
+            if response.succeeded {
+                return Ok(());
+            }
+            seen = response.header.map_or(0, |header| header.revision);
         }
     }
 

@@ -23,12 +23,16 @@ pub struct Barrier {
 impl Barrier {
     /// Closes the barrier. It stays closed until it is released, even if this program ends.
     ///
+    /// # Cancel safety
+    /// Not cancel safe: the barrier may have been closed. This client's next `hold` or `release` waits for
+    /// the dropped call, for up to five seconds.
+    ///
     /// # Errors
     /// [`Error::KeyExists`] if it is closed already.
     pub async fn hold(&self) -> Result<()> {
         let is_free = Compare::version(self.key.clone()).equal(0);
         let txn = Txn::new().when([is_free]).then([Put::new(self.key.clone(), "")]);
-        match self.client.txn(txn).await?.succeeded {
+        match self.client.txn_in_order(self.key.clone(), txn).await?.succeeded {
             true => Ok(()),
             false => Err(Error::KeyExists { key: self.key.clone() }),
         }
@@ -36,13 +40,21 @@ impl Barrier {
 
     /// Opens the barrier for all who wait, and for those that come later.
     ///
+    /// # Cancel safety
+    /// Not cancel safe: the barrier may have been opened. This client's next `hold` or `release` waits for
+    /// the dropped call, for up to five seconds.
+    ///
     /// # Errors
     /// Any of [`Error`].
     pub async fn release(&self) -> Result<()> {
-        self.client.delete(self.key.clone()).await.map(drop)
+        let (client, key) = (self.client.clone(), self.key.clone());
+        self.client.write_in_order(key.clone(), async move { client.delete(key).await.map(drop) }).await
     }
 
     /// Waits until the barrier is open.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
     ///
     /// # Errors
     /// Any of [`Error`].

@@ -18,19 +18,23 @@ impl Session {
     /// Enters the double barrier with this name: waits until `count` sessions have entered. All must pass the
     /// same count.
     ///
-    /// Dropping the future leaves it again.
+    /// # Cancel safety
+    /// Cancel safe: dropping the future leaves the barrier again. If the count was complete at that moment, the
+    /// other sessions may enter without this one.
     ///
     /// # Errors
     /// Any of [`Error`]; [`Error::BarrierFull`] if `count` others have entered and not all have left.
     pub async fn double_barrier(&self, name: impl AsRef<[u8]>, count: usize) -> Result<DoubleBarrier<'_>> {
         let keys = BarrierKeys::new(name.as_ref());
+        // The key of a dropped call must not be counted.
+        self.client().core.writes.wait_for_prefix(&keys.prefix()).await;
         if !keys.read(self.client(), 0).await?.has_room(count) {
             return Err(Error::BarrierFull);
         }
         let mut candidate = Candidate::create_unique(self, &keys.waiters).await?;
-        match self.unless_lost(keys.enter(self.client(), candidate.revision, count)).await {
+        match self.unless_lost(keys.enter(self.client(), &candidate, count)).await {
             Ok(started) => {
-                candidate.keep();
+                candidate.hold();
                 Ok(DoubleBarrier { session: self, keys, candidate, started })
             }
             Err(error) => {
@@ -55,10 +59,15 @@ pub struct DoubleBarrier<'s> {
 impl DoubleBarrier<'_> {
     /// Leaves the barrier: waits until all sessions leave.
     ///
+    /// # Cancel safety
+    /// Cancel safe after the first poll: the session leaves without waiting for the others. Dropping the
+    /// future earlier drops the `DoubleBarrier`.
+    ///
     /// # Errors
     /// Any of [`Error`]; [`Error::LeaseExpired`] if the session ended while waiting.
     pub async fn leave(self) -> Result<()> {
-        let Self { session, keys, candidate, started } = self;
+        let Self { session, keys, mut candidate, started } = self;
+        candidate.release_on_drop();
         session.unless_lost(keys.leave(session.client(), candidate, started)).await
     }
 }
@@ -108,7 +117,8 @@ impl BarrierKeys {
     }
 
     /// Waits until the expected number is complete, and returns the revision at which it was.
-    async fn enter(&self, client: &Client, own: i64, count: usize) -> Result<i64> {
+    async fn enter(&self, client: &Client, candidate: &Candidate, count: usize) -> Result<i64> {
+        let own = candidate.revision;
         // What was there when the own key was created decides, as others may leave at any time.
         let mut state = match self.read(client, own).await {
             Err(error) if error.is(api::status::COMPACTED) => self.read(client, 0).await?,
@@ -122,8 +132,10 @@ impl BarrierKeys {
             return Err(Error::BarrierFull);
         }
         if state.waiters.len() + 1 == count {
-            let unchanged = Compare::mod_revision(self.ready.clone()).equal(state.ready);
-            let txn = Txn::new().when([unchanged]).then([Put::new(self.ready.clone(), "")]);
+            let is_closed = Compare::mod_revision(self.ready.clone()).less(own);
+            // The request of a dropped call must not let the next round in.
+            let is_present = Compare::create_revision(candidate.key.clone()).equal(own);
+            let txn = Txn::new().when([is_closed, is_present]).then([Put::new(self.ready.clone(), "")]);
             // Idempotent: a second attempt changes nothing.
             client.txn_as(Repeat::Harmless, txn).await?;
         }
@@ -137,9 +149,7 @@ impl BarrierKeys {
         }
     }
 
-    async fn leave(&self, client: &Client, mut candidate: Candidate, started: i64) -> Result<()> {
-        // If this future is dropped, the key is deleted in the background.
-        candidate.discard();
+    async fn leave(&self, client: &Client, candidate: Candidate, started: i64) -> Result<()> {
         let mut candidate = Some(candidate);
         loop {
             let present = client.get(self.prefix()).prefix().keys_only().max_create_revision(started);
@@ -154,13 +164,13 @@ impl BarrierKeys {
                         client
                             .txn(Txn::new().when([is_ours]).then([Delete::new(self.ready.clone())]))
                             .await?;
-                        return own.delete().await.map(drop);
+                        return own.release().await.map(drop);
                     }
                     candidate = Some(own);
                     youngest
                 }
                 Some(own) => {
-                    own.delete().await?;
+                    own.release().await?;
                     oldest
                 }
                 None => oldest,

@@ -15,6 +15,9 @@ const PAGE: u32 = 1000;
 impl Client {
     /// Reads all keys with this prefix, and follows their changes.
     ///
+    /// # Cancel safety
+    /// Cancel safe.
+    ///
     /// # Errors
     /// Any of [`Error`].
     pub async fn mirror(&self, prefix: impl Into<Bytes>) -> Result<Mirror> {
@@ -64,7 +67,9 @@ impl Mirror {
     /// revisions may be applied at once if the caller is slow.
     ///
     /// This survives broken connections. If the history was compacted meanwhile, the keys are read again.
-    /// Dropping the future loses nothing.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no change is lost.
     ///
     /// # Errors
     /// Any of [`Error`]. The keys remain as they were; call this again to go on.

@@ -2,7 +2,8 @@
 //!
 //! The key of an item is `NAME/PRIORITY/NUMBER`, both with leading zeros, so that the first key is the next
 //! item. The number is one more than the last one of the same priority. An empty key `__NAME/PRIORITY`, which
-//! is written with each item, makes a transaction fail if another client has added one meanwhile.
+//! is written with each item, makes a transaction fail if another client has added one meanwhile. An
+//! item that was put back has the key `NAME/PRIORITY/NUMBER-TIME`.
 
 use bytes::Bytes;
 
@@ -26,6 +27,9 @@ pub struct PriorityQueue {
 
 impl PriorityQueue {
     /// Adds an item after those with the same priority. 0 comes first.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the item may have been added, or may be added shortly after.
     ///
     /// # Errors
     /// As [`Queue::enqueue`](super::Queue::enqueue).
@@ -51,7 +55,9 @@ impl PriorityQueue {
 
     /// Removes the first item and returns it. Waits while the queue is empty.
     ///
-    /// If the future is dropped while it removes an item, the item is put back where it was.
+    /// # Cancel safety
+    /// Cancel safe: if the dropped call has removed an item, a background task puts it back, with its priority and
+    /// its number.
     ///
     /// # Errors
     /// As [`Queue::dequeue`](super::Queue::dequeue).

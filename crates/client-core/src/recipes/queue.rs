@@ -8,7 +8,8 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::concurrency::candidate::{is_transient, unique_key};
+use crate::concurrency::candidate::{unique_key, unique_time};
+use crate::error::is_transient;
 use crate::retry::{Backoff, Repeat};
 use crate::{Client, Compare, Delete, Error, FilterType, Put, Result, SortOrder, SortTarget, Txn};
 
@@ -35,6 +36,9 @@ pub struct Queue {
 impl Queue {
     /// Adds an item at the end.
     ///
+    /// # Cancel safety
+    /// Not cancel safe: the item may have been added, or may be added shortly after.
+    ///
     /// # Errors
     /// Any of [`Error`]. After [`Code::Unavailable`](crate::Code::Unavailable) or
     /// [`Error::DeadlineExceeded`] the item may have been added.
@@ -47,7 +51,8 @@ impl Queue {
 
     /// Removes the first item and returns it. Waits while the queue is empty.
     ///
-    /// If the future is dropped while it removes an item, the item is put back, at the end of the queue.
+    /// # Cancel safety
+    /// Cancel safe: if the dropped call has removed an item, a background task puts it back, at the end of the queue.
     ///
     /// # Errors
     /// Any of [`Error`]. After [`Code::Unavailable`](crate::Code::Unavailable) or
@@ -73,7 +78,7 @@ pub(super) async fn take(client: &Client, prefix: Bytes, order: SortTarget) -> R
         let revision = found.header.map_or(0, |header| header.revision);
         let is_empty = found.kvs.is_empty();
         for kv in found.kvs {
-            if let Some(item) = claim(client, kv).await? {
+            if let Some(item) = claim(client, kv, order).await? {
                 return Ok(item.accept());
             }
         }
@@ -85,14 +90,14 @@ pub(super) async fn take(client: &Client, prefix: Bytes, order: SortTarget) -> R
 }
 
 /// Deletes the key, unless it has changed. Returns `None` if another worker was faster.
-async fn claim(client: &Client, kv: KeyValue) -> Result<Option<Item>> {
-    let client = client.clone();
+async fn claim(client: &Client, kv: KeyValue, order: SortTarget) -> Result<Option<Item>> {
+    let (runtime, client) = (&client.core.runtime, client.clone());
     // A task goes on if the caller is dropped. Otherwise the item could be deleted from the queue and lost.
-    let claiming = tokio::spawn(async move {
+    let claiming = runtime.spawn(async move {
         let is_there = Compare::mod_revision(kv.key.clone()).equal(kv.mod_revision);
         let txn = Txn::new().when([is_there]).then([Delete::new(kv.key).prev_kv()]);
         let removed = removed(client.txn(txn).await?);
-        Ok(removed.map(|kv| Item { client, kv, accepted: false }))
+        Ok(removed.map(|kv| Item { client, kv, order, accepted: false }))
     });
     claiming.await.map_err(|_| Error::Closed)?
 }
@@ -108,6 +113,7 @@ fn removed(response: TxnResponse) -> Option<KeyValue> {
 struct Item {
     client: Client,
     kv: KeyValue,
+    order: SortTarget,
     accepted: bool,
 }
 
@@ -123,12 +129,22 @@ impl Drop for Item {
         if self.accepted {
             return;
         }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        runtime.spawn(put_back(self.client.clone(), std::mem::take(&mut self.kv)));
+        let KeyValue { key, value, .. } = std::mem::take(&mut self.kv);
+        let key = if self.order == SortTarget::Key { unique_neighbour(&key) } else { key };
+        self.client.core.runtime.spawn(put_back(self.client.clone(), key, value));
     }
 }
 
-async fn put_back(client: Client, KeyValue { key, value, .. }: KeyValue) {
+/// A new key that sorts next to this one. A priority queue reuses the numbers of removed items, so the key itself
+/// may belong to another item.
+fn unique_neighbour(key: &[u8]) -> Bytes {
+    let last_part = key.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    let end =
+        key[last_part..].iter().position(|byte| *byte == b'-').map_or(key.len(), |dash| last_part + dash);
+    [&key[..end], format!("-{}", unique_time()).as_bytes()].concat().into()
+}
+
+async fn put_back(client: Client, key: Bytes, value: Bytes) {
     let mut backoff = Backoff::new();
     loop {
         // If a response is lost and another worker takes the item at once, a repetition adds it again. That

@@ -54,6 +54,9 @@ impl Client {
     /// # }
     /// ```
     ///
+    /// # Cancel safety
+    /// Not cancel safe: all writes or none may have taken effect.
+    ///
     /// # Errors
     /// The error of the code, which writes nothing then, or any of [`Error`]. After
     /// [`Code::Unavailable`](crate::Code::Unavailable) or [`Error::DeadlineExceeded`] the writes may have
@@ -67,6 +70,9 @@ impl Client {
     }
 
     /// Like [`stm`](Self::stm), with another isolation level.
+    ///
+    /// # Cancel safety
+    /// As [`stm`](Self::stm).
     ///
     /// # Errors
     /// As [`stm`](Self::stm).

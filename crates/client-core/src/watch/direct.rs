@@ -18,6 +18,7 @@ impl Watch<'_> {
     /// Any of [`Error`]. The call is not retried, not even with a new token.
     pub async fn direct(mut self) -> Result<DirectWatch> {
         let (core, namespace) = (&self.client.core, self.client.namespace.clone());
+        core.check_runtime()?;
         namespace.watch(&mut self.request);
         let (requests, outgoing) = mpsc::unbounded_channel();
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request)) };
@@ -49,7 +50,10 @@ impl DirectWatch {
         self.requests.send(request).unwrap_or(());
     }
 
-    /// The next response. Dropping the future loses none.
+    /// The next response.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no response is lost.
     ///
     /// # Errors
     /// The stream broke, or the server cancelled the watch.

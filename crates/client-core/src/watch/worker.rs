@@ -12,6 +12,8 @@
 //! Servers confirm watches in the order in which they were requested. So a `created` response belongs to the
 //! oldest unconfirmed watch; later responses contain the id that the server gave it.
 //!
+//! A watch whose reader falls behind is paused: the task cancels it at the server, and later creates it again.
+//!
 //! An idle stream and a server that hangs look the same, unless the client waits for a confirmation. If a
 //! server does not respond then, another one is tried.
 
@@ -29,6 +31,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status};
 
+use super::unread::ResponseSender;
 use crate::auth::refuses_user;
 use crate::core::Core;
 use crate::error::{effective_code, never_sent};
@@ -49,9 +52,13 @@ pub(crate) enum WatchCommand {
     Create {
         key: WatchKey,
         request: WatchCreateRequest,
-        events: mpsc::UnboundedSender<Result<WatchResponse>>,
+        events: ResponseSender,
     },
     Cancel {
+        key: WatchKey,
+    },
+    /// The reader has made room.
+    Resume {
         key: WatchKey,
     },
     Progress,
@@ -60,7 +67,7 @@ pub(crate) enum WatchCommand {
 /// Starts the task. It ends when all senders are dropped.
 pub(crate) fn spawn(core: Arc<Core>) -> mpsc::UnboundedSender<WatchCommand> {
     let (sender, commands) = mpsc::unbounded_channel();
-    tokio::spawn(WatchWorker::new(core, commands).run());
+    core.runtime.clone().spawn(WatchWorker::new(core, commands).run());
     sender
 }
 
@@ -79,11 +86,22 @@ struct WatchWorker {
 struct Watched {
     /// The request to create the watch again from its current position.
     request: WatchCreateRequest,
-    events: mpsc::UnboundedSender<Result<WatchResponse>>,
+    events: ResponseSender,
     /// Whether the handle was told that the watch was created.
     confirmed: bool,
     /// The events of a split response that is not complete yet.
     pieces: Vec<Event>,
+    flow: Flow,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Running,
+    /// The watch does not exist at the server.
+    Paused,
+    /// The watch was created again, and no progress was requested since. The response to an earlier request does
+    /// not cover this watch.
+    Resumed,
 }
 
 /// The lifetime of one stream.
@@ -137,7 +155,7 @@ impl WatchWorker {
         let connection = core.pool.pick();
         let (requests, outgoing) = mpsc::unbounded_channel();
         let mut session = StreamSession::new(requests);
-        for (key, watched) in &mut self.watches {
+        for (key, watched) in self.watches.iter_mut().filter(|(_, watched)| watched.flow != Flow::Paused) {
             watched.pieces.clear();
             session.create(*key, watched.request.clone());
         }
@@ -241,7 +259,9 @@ impl WatchWorker {
                 if let Some(session) = session {
                     session.create(key, request.clone());
                 }
-                self.watches.insert(key, Watched { request, events, confirmed: false, pieces: Vec::new() });
+                let watched =
+                    Watched { request, events, confirmed: false, pieces: Vec::new(), flow: Flow::Running };
+                self.watches.insert(key, watched);
             }
             WatchCommand::Cancel { key } => {
                 self.watches.remove(&key);
@@ -249,7 +269,21 @@ impl WatchWorker {
                     session.cancel_key(key);
                 }
             }
+            WatchCommand::Resume { key } => {
+                let Some(watched) = self.watches.get_mut(&key) else { return };
+                if watched.flow == Flow::Paused && watched.events.may_resume() {
+                    watched.flow = Flow::Resumed;
+                    // The missed events may exceed the size limit of one message.
+                    watched.request.fragment = true;
+                    if let Some(session) = session {
+                        session.create(key, watched.request.clone());
+                    }
+                }
+            }
             WatchCommand::Progress => {
+                for watched in self.watches.values_mut().filter(|watched| watched.flow == Flow::Resumed) {
+                    watched.flow = Flow::Running;
+                }
                 if let Some(session) = session {
                     session.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                 }
@@ -269,13 +303,28 @@ impl WatchWorker {
         } else if let Some(&key) = session.numbers.get(&response.watch_id) {
             if response.canceled {
                 self.canceled(key, response, session);
-            } else if let Some(watched) = self.watches.get_mut(&key) {
-                watched.events(response);
+            } else {
+                self.deliver(key, response, session);
             }
         } else if response.watch_id == -1 && !response.canceled {
-            for watched in self.watches.values_mut().filter(|watched| watched.confirmed) {
-                watched.events(response.clone());
+            // The progress covers only the watches that exist on this stream.
+            let mut keys: Vec<WatchKey> = session.numbers.values().copied().collect();
+            keys.retain(|key| self.watches.get(key).is_some_and(|watched| watched.flow == Flow::Running));
+            keys.sort_unstable();
+            for key in keys {
+                self.deliver(key, response.clone(), session);
             }
+        }
+    }
+
+    /// Passes a response to its reader. If the reader is too far behind, drops the response and pauses the watch.
+    fn deliver(&mut self, key: WatchKey, response: WatchResponse, session: &mut StreamSession) {
+        let Some(watched) = self.watches.get_mut(&key) else { return };
+        if watched.events.is_full() {
+            (watched.flow, watched.pieces) = (Flow::Paused, Vec::new());
+            session.cancel_key(key);
+        } else {
+            watched.events(response);
         }
     }
 
@@ -331,17 +380,16 @@ impl Watched {
             }
             response.events = std::mem::take(&mut self.pieces);
         }
-        let next = match response.events.last() {
-            Some(event) => event.kv.as_ref().map_or(0, |kv| kv.mod_revision) + 1,
-            None => next_revision(&response),
+        self.request.start_revision = match response.events.last() {
+            // This may go back: old servers report progress before they have sent the events of the past.
+            Some(event) => event.kv.as_ref().map_or(self.request.start_revision, |kv| kv.mod_revision + 1),
+            None => self.request.start_revision.max(next_revision(&response)),
         };
-        self.request.start_revision = self.request.start_revision.max(next);
         self.tell(Ok(response));
     }
 
     fn tell(&self, item: Result<WatchResponse>) {
-        // Fails if the handle was dropped; its Cancel command follows.
-        self.events.send(item).unwrap_or(());
+        self.events.send(item);
     }
 }
 

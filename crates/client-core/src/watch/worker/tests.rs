@@ -1,11 +1,26 @@
 //! How the worker handles responses, tested without a stream.
 
+use std::task::{Context, Poll, Waker};
+
 use api::etcdserverpb::ResponseHeader;
 use api::mvccpb::KeyValue;
 
 use super::*;
+use crate::watch::unread::{self, ResponseReceiver, UNREAD_BYTES_MAX};
 
-type Handle = mpsc::UnboundedReceiver<Result<WatchResponse>>;
+struct Handle {
+    receiver: ResponseReceiver,
+    has_made_room: bool,
+}
+
+impl Handle {
+    fn try_recv(&mut self) -> Result<Result<WatchResponse>, ()> {
+        match self.receiver.poll(&mut Context::from_waker(Waker::noop()), || self.has_made_room = true) {
+            Poll::Ready(Some(item)) => Ok(item),
+            _ => Err(()),
+        }
+    }
+}
 
 struct Bench {
     worker: WatchWorker,
@@ -26,11 +41,11 @@ impl Bench {
     }
 
     fn create(&mut self, key: u64) -> Handle {
-        let (events, handle) = mpsc::unbounded_channel();
+        let (events, receiver) = unread::channel();
         let request = WatchCreateRequest { key: "k".into(), ..Default::default() };
         let command = WatchCommand::Create { key: WatchKey(key), request, events };
         self.worker.obey(command, Some(&mut self.session));
-        handle
+        Handle { receiver, has_made_room: false }
     }
 
     fn answer(&mut self, response: WatchResponse) {
@@ -152,6 +167,44 @@ async fn a_progress_response_reaches_all_confirmed_watches() {
     assert_eq!(first.try_recv().unwrap().unwrap().header.unwrap().revision, 9);
     assert!(second.try_recv().is_err());
     assert_eq!(bench.start_revision(1), 10);
+}
+
+/// Regression: a watch that was not read buffered all events.
+#[tokio::test]
+async fn a_full_watch_is_paused_and_resumes_after_its_last_buffered_event() {
+    let mut bench = Bench::new();
+    let mut handle = bench.create(1);
+    bench.answer(created(0, 1));
+    let value = bytes::Bytes::from(vec![0; UNREAD_BYTES_MAX / 4]);
+    for mod_revision in 2..10 {
+        let kv = Some(KeyValue { mod_revision, value: value.clone(), ..Default::default() });
+        bench.answer(WatchResponse {
+            events: vec![Event { kv, ..Default::default() }],
+            ..response(0, mod_revision)
+        });
+    }
+    assert_eq!(cancels(&mut bench), [0]);
+    let resume = |bench: &mut Bench| {
+        bench.worker.obey(WatchCommand::Resume { key: WatchKey(1) }, Some(&mut bench.session));
+        bench.sent.try_recv().ok()?.request_union
+    };
+    assert_eq!(resume(&mut bench), None, "the reader has made no room");
+    bench.answer(response(-1, 20));
+
+    let read = std::iter::from_fn(|| handle.try_recv().ok());
+    assert!(read.map(|item| item.unwrap().header.unwrap().revision).eq(1..=5));
+    assert!(handle.has_made_room);
+    assert!(
+        matches!(resume(&mut bench), Some(RequestUnion::CreateRequest(create)) if create.start_revision == 6)
+    );
+    assert_eq!(resume(&mut bench), None, "the watch is created once");
+
+    bench.answer(created(1, 20));
+    bench.answer(response(-1, 20));
+    assert_eq!(bench.start_revision(1), 6, "that progress was requested before the watch resumed");
+    bench.worker.obey(WatchCommand::Progress, Some(&mut bench.session));
+    bench.answer(response(-1, 21));
+    assert_eq!(bench.start_revision(1), 22);
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 
 mod audit;
 mod auth;
+mod cancelled;
 mod concurrency;
 mod console;
 mod differential;

@@ -15,7 +15,8 @@ async fn main() -> Result<()> {
     let mut observer = client.observe("example/election");
 
     let session = client.session(10).await?;
-    let mut leadership = session.campaign("example/election", "I lead").await?;
+    // An early return or a cancellation drops the leadership, which then resigns.
+    let mut leadership = session.campaign("example/election", "I lead").await?.resign_on_drop();
     for kv in observer.next().await?.kvs {
         println!("{:?} says {:?}", kv.key, kv.value);
     }

@@ -18,16 +18,17 @@ async fn main() -> Result<()> {
 
 async fn work(client: &Client, name: &'static str) -> Result<()> {
     let session = client.session(10).await?;
-    let lock = session.lock("example/lock").await?;
+    // An early return or a cancellation drops the guard, which releases the lock.
+    let guard = session.lock_guard("example/lock").await?;
     println!("{name} holds the lock");
 
     // The lease may expire while the worker is paused. The comparison makes the write fail if the lock is
     // lost.
-    let held = Compare::create_revision(lock.key()).equal(lock.revision());
+    let held = Compare::create_revision(guard.key()).equal(guard.revision());
     let written = client.txn(Txn::new().when([held]).then([Put::new("example/by", name)])).await?;
     println!("{name} has written: {}", written.succeeded);
 
-    lock.unlock().await?;
+    guard.unlock().await?;
     session.close().await?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use h2::client::SendRequest;
+use h2::client::{ResponseFuture, SendRequest};
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -45,17 +45,11 @@ impl BulkClient {
             .body(())?;
         let (response, mut send) = self.sender.clone().ready().await?.send_request(request, false)?;
         send.send_data(message, true)?;
-        let (head, mut body) = response.await?.into_parts();
-        while let Some(data) = body.data().await.transpose()? {
-            take(&data);
-            body.flow_control().release_capacity(data.len())?;
-        }
-        let status = body.trailers().await?.unwrap_or(head.headers);
-        let text = |name| status.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        match text("grpc-status") {
-            "0" => Ok(()),
-            code => bail!("gRPC status {code}: {}", text("grpc-message").replace("%20", " ")),
-        }
+        let take = |piece: &[u8]| {
+            take(piece);
+            Ok(())
+        };
+        receive(response, take).await
     }
 
     /// Sends a framed request, and repeats it while it times out in the server. A refusal is an error.
@@ -98,5 +92,23 @@ impl BulkClient {
     pub(crate) async fn delete(&self, prefix: &str) -> Result<()> {
         let pb::RangeRequest { key, range_end, .. } = messages::count(prefix);
         self.insist(DELETE, framed(&pb::DeleteRangeRequest { key, range_end, prev_kv: false })).await
+    }
+}
+
+/// Passes the pieces of a response to `take`, and checks its gRPC status.
+pub(crate) async fn receive(
+    response: ResponseFuture,
+    mut take: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
+    let (head, mut body) = response.await?.into_parts();
+    while let Some(data) = body.data().await.transpose()? {
+        take(&data)?;
+        body.flow_control().release_capacity(data.len())?;
+    }
+    let status = body.trailers().await?.unwrap_or(head.headers);
+    let text = |name| status.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    match text("grpc-status") {
+        "0" => Ok(()),
+        code => bail!("gRPC status {code}: {}", text("grpc-message").replace("%20", " ")),
     }
 }

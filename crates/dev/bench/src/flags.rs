@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 
 use crate::load::faults::Fault;
@@ -36,15 +37,11 @@ pub(crate) struct Flags {
     /// The size of a value in the load `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed load, in seconds. `fairness` and `kubernetes` measure six times as long, `rates` three
-    /// times, and the lag of `standby` twice as long.
+    /// The duration of each timed load, in seconds. `fairness` measures six times as long, `rates` three times, and the
+    /// lag of `standby` twice as long. `kubernetes` has a fixed schedule.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
-    /// How long the load `kubernetes` runs at a steady rate, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
-    steady_seconds: u64,
-    /// The updates per second in the steady part of `kubernetes`, and in `large` with --compactions [default: half the
-    /// highest rate of the slower server; for `large` 500]
+    /// The updates per second in the load `large` with --compactions [default: 500]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
     /// The updates per second in the load `rates`.
@@ -81,7 +78,7 @@ pub(crate) struct Flags {
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases and objects.
-    /// `safeguards` runs the other programs only in the cells in which etcd-rs has a flaw.
+    /// `kubernetes` runs ten times as fast. `safeguards` runs the other programs only in the cells in which etcd-rs has a flaw.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Stop the servers with SIGTERM instead of SIGKILL, so that an instrumented one writes its profile.
@@ -137,7 +134,7 @@ pub(crate) enum LoadName {
     Cluster,
     /// Puts and reads on three members whose syncs and round trips take milliseconds.
     Cloud,
-    /// Updates of 100,000 large objects on three members with mTLS, beside node leases, lists, watches and compactions.
+    /// The CPU time of one member with mTLS: without clients, and under the calls of an API server with 30,000 pods.
     Kubernetes,
     /// Updates of 15,000 large objects on three members with mTLS: idle, saturated and at fixed rates, with the delay of events.
     Rates,
@@ -185,7 +182,6 @@ impl Flags {
         self.data.push(std::process::id().to_string());
         if self.quick {
             self.seconds = self.seconds.min(2);
-            self.steady_seconds = self.steady_seconds.min(20);
             self.soak_seconds = self.soak_seconds.min(12);
             self.rounds = 1;
             self.keys.get_or_insert(50_000);
@@ -203,9 +199,9 @@ impl Flags {
         Duration::from_secs(self.seconds)
     }
 
-    /// The duration of the steady part of the load `kubernetes`.
-    pub(crate) fn steady(&self) -> Duration {
-        Duration::from_secs(self.steady_seconds)
+    /// Makes an object of the loads `kubernetes` and `rates` from a number and a size.
+    pub(crate) fn object(&self) -> fn(u64, usize) -> Bytes {
+        if self.random_objects { messages::value_of } else { messages::object_of }
     }
 
     /// Divides a number by ten with `--quick`.

@@ -198,7 +198,7 @@ async fn measure(
     report::turn(&product.name, pace);
     results.borrow_mut().paces.push(pace);
     let members = match group {
-        Cluster | Cloud | Kubernetes | Rates | Failover | Soak => 3,
+        Cluster | Cloud | Rates | Failover | Soak => 3,
         // Each trial starts its own members.
         Faults => 0,
         _ => 1,
@@ -208,7 +208,11 @@ async fn measure(
         Kubernetes | Rates => Setup::Tls,
         _ => Setup::Plain,
     };
-    let further = if group == Soak { load::soak::FLAGS.map(str::to_owned).into() } else { Vec::new() };
+    let further = match group {
+        Soak => load::soak::FLAGS.map(str::to_owned).into(),
+        Kubernetes => load::kubernetes::member_flags(flags),
+        _ => Vec::new(),
+    };
     let mut server = Server::start(product, members, &flags.data, further, setup).await?;
     let bench = &mut Bench { flags, server: &mut server, product: index, results, baton };
     match group {

@@ -3,9 +3,11 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use pb::request_op::Request;
+use pb::watch_request::RequestUnion;
 use prost::Message;
 
 use crate::server::now;
@@ -128,10 +130,9 @@ pub(crate) fn count(prefix: &str) -> pb::RangeRequest {
     }
 }
 
-/// The transaction with which Kubernetes updates an object: puts the key if its mod revision is the given
+/// The transaction with which Kubernetes changes an object: writes the key if its mod revision is the given
 /// one, otherwise reads it.
-pub(crate) fn guarded_put(key: &Bytes, value: Bytes, mod_revision: i64) -> pb::TxnRequest {
-    use pb::request_op::Request;
+pub(crate) fn guarded(key: &Bytes, write: Request, mod_revision: i64) -> pb::TxnRequest {
     let op = |request| pb::RequestOp { request: Some(request) };
     pb::TxnRequest {
         compare: vec![pb::Compare {
@@ -141,17 +142,31 @@ pub(crate) fn guarded_put(key: &Bytes, value: Bytes, mod_revision: i64) -> pb::T
             range_end: Bytes::new(),
             target_union: Some(pb::compare::TargetUnion::ModRevision(mod_revision)),
         }],
-        success: vec![op(Request::RequestPut(put(key.clone(), value)))],
+        success: vec![op(write)],
         failure: vec![op(Request::RequestRange(get(key.clone(), false)))],
     }
 }
 
+/// The mod revision that a failed [`guarded`] transaction has read.
+pub(crate) fn conflicting_revision(response: pb::TxnResponse) -> Result<i64> {
+    let first = response.responses.into_iter().next().and_then(|op| op.response);
+    let Some(pb::response_op::Response::ResponseRange(range)) = first else {
+        bail!("a failed transaction without the result of its read");
+    };
+    Ok(range.kvs.first().context("the key of a failed comparison does not exist")?.mod_revision)
+}
+
 /// A watch on a key, or on all keys with this prefix.
 pub(crate) fn watch(key: &str, prefix: bool) -> pb::WatchRequest {
-    use pb::watch_request::RequestUnion;
     let range_end = if prefix { prefix_end(key) } else { Bytes::new() };
     let create = pb::WatchCreateRequest { key: key.to_owned().into(), range_end, ..Default::default() };
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+}
+
+/// A watch with previous values on all keys with this prefix.
+pub(crate) fn watch_with_previous(prefix: &str) -> pb::WatchCreateRequest {
+    let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix));
+    pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() }
 }
 
 /// Overwrites the first eight bytes of a value with the current time, for [`age`].

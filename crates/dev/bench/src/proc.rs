@@ -1,11 +1,13 @@
 //! Reads the resource usage of a process from `/proc`.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 /// The resource usage of a process.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,11 +28,44 @@ impl Usage {
             fs::read_to_string(&path).with_context(|| format!("read {path}"))
         };
         Ok(Self {
-            cpu: cpu(&read("stat")?).context("unexpected text in /proc/PID/stat")?,
+            cpu: cpu_clock(pid)?,
             written: number_after(&read("io")?, "\nwrite_bytes:")
                 .context("no write_bytes in /proc/PID/io")?,
             resident: number_after(&read("status")?, "VmRSS:").context("no VmRSS in /proc/PID/status")? << 10,
         })
+    }
+}
+
+/// Reads the CPU clock of a process. It counts nanoseconds, and includes the threads that have ended.
+#[expect(unsafe_code, reason = "only the C library reads the clock of another process")]
+fn cpu_clock(pid: u32) -> Result<Duration> {
+    let (id, mut clock, mut time) = (pid.try_into()?, 0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: Each call writes only to the variable to which its pointer refers.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(id, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    ensure!(is_read, "cannot read the CPU clock of process {pid}");
+    Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
+}
+
+/// How often each thread of a process has gone to sleep so far.
+#[derive(Debug)]
+pub(crate) struct Sleeps(BTreeMap<OsString, u64>);
+
+impl Sleeps {
+    /// Reads the voluntary context switches of all threads.
+    pub(crate) fn of(pid: u32) -> Result<Self> {
+        let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+        let counts = threads.filter_map(|thread| {
+            let status = fs::read_to_string(thread.path().join("status")).ok()?;
+            Some((thread.file_name(), number_after(&status, "\nvoluntary_ctxt_switches:")?))
+        });
+        Ok(Self(counts.collect()))
+    }
+
+    /// The wake-ups since an earlier reading. Those of threads that have ended are missing.
+    pub(crate) fn since(&self, earlier: &Self) -> u64 {
+        self.0.iter().map(|(thread, count)| count.saturating_sub(*earlier.0.get(thread).unwrap_or(&0))).sum()
     }
 }
 
@@ -107,6 +142,24 @@ mod tests {
     fn this_process_uses_memory() {
         let usage = Usage::of(std::process::id()).unwrap();
         assert!(usage.resident > 100_000);
+    }
+
+    #[test]
+    fn cpu_time_is_finer_than_the_ticks_of_the_kernel() {
+        let read = || Usage::of(std::process::id()).unwrap().cpu;
+        assert!((0..10).any(|_| read().subsec_nanos() % 1_000_000 != 0));
+    }
+
+    #[test]
+    fn wake_ups_include_new_threads_and_survive_ended_ones() {
+        let sleeps = |counts: [(&str, u64); 2]| Sleeps(counts.map(|(id, count)| (id.into(), count)).into());
+        assert_eq!(sleeps([("1", 15), ("3", 2)]).since(&sleeps([("1", 10), ("2", 90)])), 7);
+        assert!(
+            Sleeps::of(std::process::id())
+                .unwrap()
+                .0
+                .contains_key(&OsString::from(std::process::id().to_string()))
+        );
     }
 
     #[test]

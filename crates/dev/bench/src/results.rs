@@ -21,7 +21,7 @@ pub(crate) enum Unit {
     Bytes,
     /// A part of a whole, shown in percent; lower is better.
     Share,
-    /// How many times one amount contains another; lower is better.
+    /// How many times one amount contains another, or how often something happens; lower is better.
     Factor,
     /// A number of failures or files; lower is better.
     Count,
@@ -49,11 +49,6 @@ pub(crate) struct Figure {
 }
 
 impl Figure {
-    /// The rate and the latencies of a loop.
-    pub(crate) fn of(outcome: &Outcome) -> Self {
-        Self { value: outcome.rate(), ..Self::default() }.with(&outcome.latencies)
-    }
-
     /// The median of durations as the value, for a row in [`Unit::Seconds`].
     pub(crate) fn median(durations: &Histogram) -> Self {
         Self { value: durations.quantile(0.5).as_secs_f64(), ..Self::default() }.with(durations)
@@ -140,12 +135,6 @@ impl Results {
         if !self.omissions.contains(&omission) {
             self.omissions.push(omission);
         }
-    }
-
-    /// The lowest value of a load among the products.
-    pub(crate) fn lowest(&self, load: &str) -> Option<f64> {
-        let row = self.rows.iter().find(|row| row.load == load)?;
-        (0..self.products).filter_map(|product| Some(row.median(product)?.value)).min_by(f64::total_cmp)
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct Server {
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     token: Option<String>,
-    tls: Option<Tls>,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl Target {
@@ -346,9 +346,8 @@ impl Server {
         while started.elapsed() < limit {
             tokio::time::sleep(step).await;
             let after = self.usage()?.cpu;
-            // The kernel counts in ticks of 10 ms, and an idle member may complete one.
-            if after.saturating_sub(before) <= Duration::from_millis(10) * u32::try_from(self.members.len())?
-            {
+            // An idle member uses far less than a tenth of a core.
+            if after.saturating_sub(before) <= step / 10 * u32::try_from(self.members.len())? {
                 break;
             }
             before = after;

@@ -75,7 +75,7 @@ impl Streams {
 }
 
 /// Passes each complete message in `bytes` to `take`, and returns the rest.
-fn cut(mut bytes: &[u8], mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<&[u8]> {
+pub(crate) fn cut(mut bytes: &[u8], mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<&[u8]> {
     while let Some((prefix, rest)) = bytes.split_first_chunk::<5>() {
         let length = usize::try_from(u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]))?;
         let Some((message, rest)) = rest.split_at_checked(length) else { break };

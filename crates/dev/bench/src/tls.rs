@@ -10,6 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -42,6 +43,8 @@ impl Tls {
         let mut client = ClientConfig::builder()
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate.der().clone()], key)?;
+        // Go's clients make a full handshake on each connection.
+        client.resumption = Resumption::disabled();
         client.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self { directory: directory.to_owned(), client: Arc::new(client) })
     }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 
@@ -25,10 +25,6 @@ pub(super) struct Guarded {
     /// Makes a value from a number and a size.
     pub(super) value: fn(u64, usize) -> Bytes,
     requests: u64,
-    /// The bytes of all keys and values so far.
-    pub(super) bytes: u64,
-    /// The highest revision so far.
-    pub(super) revision: i64,
     /// See [`Load::interval`].
     pub(super) interval: Duration,
 }
@@ -45,8 +41,6 @@ impl Guarded {
             size,
             value: messages::value_of,
             requests: 0,
-            bytes: 0,
-            revision: 0,
             interval: Duration::ZERO,
         }
     }
@@ -68,28 +62,20 @@ impl Load for Guarded {
         self.in_flight.insert(slot, number);
         let ((key, mod_revision), value) =
             (&self.keys[number], (self.value)(self.requests, (self.size)(number)));
-        let value = messages::stamped(value);
-        self.bytes += (key.len() + value.len()) as u64;
-        frame(&messages::guarded_put(key, value, *mod_revision), out);
+        let put = pb::request_op::Request::RequestPut(messages::put(key.clone(), messages::stamped(value)));
+        frame(&messages::guarded(key, put, *mod_revision), out);
     }
 
     fn answer(&mut self, slot: usize, body: &[u8]) -> Result<()> {
         let number = self.in_flight.remove(&slot).context("a response without a request")?;
         self.idle.push(number);
         let answer: pb::TxnResponse = messages::unframed(body)?;
-        let revision = answer.header.context("a response without a header")?.revision;
-        self.revision = self.revision.max(revision);
-        if answer.succeeded {
-            self.keys[number].1 = revision;
-            return Ok(());
-        }
-        // An earlier load wrote the key; continue from its current revision.
-        let first = answer.responses.into_iter().next().and_then(|op| op.response);
-        let Some(pb::response_op::Response::ResponseRange(range)) = first else {
-            bail!("a failed transaction without the result of its read");
+        self.keys[number].1 = if answer.succeeded {
+            answer.header.context("a response without a header")?.revision
+        } else {
+            // An earlier load wrote the key; continue from its current revision.
+            messages::conflicting_revision(answer)?
         };
-        self.keys[number].1 =
-            range.kvs.first().context("the key of a failed comparison does not exist")?.mod_revision;
         Ok(())
     }
 

@@ -1,164 +1,258 @@
-//! The load of a large Kubernetes cluster on three members with mTLS.
+//! What kube-apiserver 1.34 asks of one member with mTLS, in a cluster of 500 nodes and 30,000 pods.
 //!
-//! Clients of all members update objects of 2 to 20 kB with compare-and-put. Beside them, nodes renew their leases,
-//! a client lists one kind of objects after the other in pages, a follower has a watch with previous values on each kind,
-//! and the history is compacted. The updates run first at the highest rate, and then for a long time at half the highest rate of the
-//! slower product.
+//! The calls, their rates and the sizes of the objects follow a real API server. Each phase is fixed work on a fixed
+//! schedule, so its result is the member's CPU time. One server runs all phases before the next starts, because leases
+//! would expire between turns.
 
-use std::cell::{Cell, RefCell};
+mod api_server;
+mod go_client;
+mod objects;
+mod resource;
+
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api::etcdserverpb as pb;
-use pb::watch_request::RequestUnion;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use tokio::time::sleep;
 
+use self::api_server::ApiServer;
+use self::go_client::GoClient;
+use self::objects::Objects;
 use super::Bench;
-use super::guarded::Guarded;
-use super::keys::read_pages;
-use super::watch::Audience;
-use crate::closed_loop::{Outcome, Shape, Until, call, run, run_over};
-use crate::messages::{self, COMPACT, TXN, framed};
-use crate::results::{Figure, Meter, Unit};
-use crate::server::{Target, now};
-use crate::stats::Histogram;
+use crate::closed_loop::{Numbered, Shape, Until, run_over};
+use crate::flags::Flags;
+use crate::messages::{self, PUT, TXN, frame, framed};
+use crate::proc::{Sleeps, Usage};
+use crate::results::{Figure, Unit};
+use crate::server::now;
 
-/// The prefix of all objects, but not of the node leases.
-pub(super) const OBJECTS: &str = "/registry/kind-";
-const KINDS: usize = 50;
-const NODES: usize = 1000;
-/// The kubelet's interval.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
-const LIST_INTERVAL: Duration = Duration::from_secs(5);
-/// The shortest and the longest time between compactions. Each removes the history before the previous one.
-const COMPACTION_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
-const IN_FLIGHT: usize = 200;
-const HIGHEST: &str = "Kubernetes: updates at the highest rate";
-const STEADY: &str = "Kubernetes: updates at a steady rate";
+const NODES: usize = 500;
+const PODS: usize = 30_000;
+/// The pods that the API server creates before the others are put directly.
+const FIRST_PODS: usize = 100;
+/// The durations of the phases, in [seconds](second).
+const ALONE: u32 = 15;
+const IDLE: u32 = 20;
+const RESTART: u32 = 10;
+const CHURN: u32 = 40;
+/// The page size of the watch cache.
+const CACHE_PAGE: i64 = 10_000;
 
-/// Runs the load.
+/// The flags that kubeadm gives a member.
+pub(crate) fn member_flags(flags: &Flags) -> Vec<String> {
+    let interval = format!("--watch-progress-notify-interval={}ms", (5 * second(flags)).as_millis());
+    vec![interval, "--snapshot-count=10000".to_owned()]
+}
+
+/// A second of the schedule, which runs ten times as fast with `--quick`.
+fn second(flags: &Flags) -> Duration {
+    Duration::from_millis(flags.scaled(1000) as u64)
+}
+
+/// Runs the workload.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
-    let mut objects = create_objects(bench, bench.flags.scaled(100_000)).await?;
-    let mut leases = create(bench, Guarded::node_leases(NODES), NODES).await?;
-    leases.get_mut().interval = RENEWAL_INTERVAL / u32::try_from(NODES)?;
+    let (second, pods) = (second(bench.flags), bench.flags.scaled(PODS));
+    let (target, objects) = (&bench.server.targets()[0], &Objects::new(bench.flags.object()));
+    without_clients(bench, second).await?;
+
+    let api = ApiServer::connect(target, objects, second).await?;
+    api.start().await?;
+    api.bootstrap().await?;
+    sleep(5 * second).await;
+    phase(bench, "idle", idle(&api)).await?;
+    fill(&api).await?;
+    drop(api);
+
+    let batches = batches(objects, pods);
+    phase(bench, "multiply", multiply(bench, batches)).await?;
+    bench.server.restart("TERM").await?;
     bench.server.settle().await?;
-    bench.baton.pass().await;
 
-    measure(bench, HIGHEST, 6 * bench.flags.window(), &objects, &leases).await?;
-    bench.baton.pass().await;
+    let api = phase(bench, "restart", async {
+        let api = ApiServer::connect(target, objects, second).await?;
+        restart(&api, pods).await?;
+        Ok(api)
+    });
+    let api = Box::pin(api).await?;
+    Box::pin(phase(bench, "churn", churn(&api, pods))).await?;
+    bench.memory("Kubernetes: memory after churn")?;
+    phase(bench, "recheck", recheck(&api, pods)).await
+}
 
-    let slowest = bench.results.borrow().lowest(HIGHEST).context("the highest rate is unknown")?;
-    let rate = bench.flags.steady_rate.map_or(slowest / 2.0, f64::from);
-    objects.get_mut().interval = Duration::try_from_secs_f64(rate.recip())?;
-    // A stall can last until requests time out. That is a result, too, and the other groups must still run.
-    if let Err(error) = measure(bench, STEADY, bench.flags.steady(), &objects, &leases).await {
-        let note = Some(format!("{error:#}"));
-        bench.add(
-            &format!("{STEADY}: failed runs"),
-            Unit::Count,
-            Figure { value: 1.0, note, ..Figure::default() },
-        );
+/// Adds the CPU time of a phase, with the background work that it leaves behind.
+async fn phase<T>(bench: &Bench<'_>, name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let before = bench.server.usage()?.cpu;
+    let output = work.await.with_context(|| format!("the phase {name}"))?;
+    bench.server.settle().await?;
+    let value = bench.server.usage()?.cpu.saturating_sub(before).as_secs_f64();
+    bench.add(
+        &format!("Kubernetes: CPU time of {name}"),
+        Unit::Seconds,
+        Figure { value, ..Figure::default() },
+    );
+    Ok(output)
+}
+
+/// Adds what a new member uses while nobody is connected.
+#[expect(clippy::cast_precision_loss, reason = "a rate needs no 53 bits")]
+async fn without_clients(bench: &Bench<'_>, second: Duration) -> Result<()> {
+    let pid = bench.server.pid().context("the member does not run")?;
+    bench.server.settle().await?;
+    sleep(3 * second).await;
+    let (before, sleeps, begun) = (Usage::of(pid)?.cpu, Sleeps::of(pid)?, now());
+    sleep(ALONE * second).await;
+    let (cpu, wake_ups) = (Usage::of(pid)?.cpu.saturating_sub(before), Sleeps::of(pid)?.since(&sleeps));
+    let elapsed = begun.elapsed().as_secs_f64();
+    for (name, unit, total) in
+        [("CPU time", Unit::Seconds, cpu.as_secs_f64()), ("wake-ups", Unit::Factor, wake_ups as f64)]
+    {
+        let figure = Figure { value: total / elapsed, ..Figure::default() };
+        bench.add(&format!("a member without clients: {name} per second"), unit, figure);
     }
+    bench.memory("a member without clients: resident memory")
+}
+
+/// Starts `task` with the numbers from 0, at each `interval` within `time`. A slow task does not delay the next.
+async fn every(interval: Duration, time: Duration, task: impl AsyncFn(usize) -> Result<()>) -> Result<()> {
+    let task = &task;
+    let starts = (0..).map(|number| interval * number).take_while(|start| *start < time);
+    let tasks: Vec<_> = starts.enumerate().map(|(number, start)| (number, sleep(start))).collect();
+    try_join_all(tasks.into_iter().map(|(number, start)| async move {
+        start.await;
+        task(number).await
+    }))
+    .await?;
     Ok(())
 }
 
-/// Writes this number of objects, and returns the load that updates them.
-pub(super) async fn create_objects(bench: &Bench<'_>, count: usize) -> Result<RefCell<Guarded>> {
-    let keys =
-        (0..count).map(|number| format!("{}namespace-{:03}/object-{number:06}", kind(number), number % 997));
-    let mut objects = Guarded::new(keys, size);
-    if !bench.flags.random_objects {
-        objects.value = messages::object_of;
-    }
-    create(bench, objects, count).await
-}
-
-async fn create(bench: &Bench<'_>, load: Guarded, count: usize) -> Result<RefCell<Guarded>> {
-    let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Requests(count as u64) };
-    let load = RefCell::new(load);
-    run(&bench.server.targets(), shape, &load).await?;
-    Ok(load)
-}
-
-/// The prefix of the kind of an object.
-fn kind(number: usize) -> String {
-    format!("{OBJECTS}{:02}/", number % KINDS)
-}
-
-/// The size of an object: 2 to 20 kB, on average 8 kB. Small objects are more common.
-const fn size(number: usize) -> usize {
-    let step = number * 7919 % 1001;
-    2000 + 18 * step * step / 1000
-}
-
-/// Runs all clients for `time`.
-#[expect(clippy::cast_precision_loss, reason = "a ratio needs no 53 bits")]
-async fn measure(
-    bench: &Bench<'_>,
-    name: &str,
+/// Runs `work` beside the API server's own periodic calls, for at least `time`. All events must then arrive.
+async fn beside_upkeep(
+    api: &ApiServer<'_>,
     time: Duration,
-    objects: &RefCell<Guarded>,
-    leases: &RefCell<Guarded>,
+    work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
-    let ([_, follower], targets) = (bench.server.roles().await?, bench.server.targets());
-    let mut audience = Audience::open_each(&follower, KINDS, KINDS, |number| watch(&kind(number))).await?;
-    let put_bytes = || objects.borrow().bytes + leases.borrow().bytes;
-    let (meter, put_before, updated) = (Meter::start(bench.server)?, put_bytes(), Cell::new(None));
-    let shape = Shape { path: TXN, in_flight: IN_FLIGHT, until: Until::Drained(time) };
-    let updating = async {
-        let outcome = run(&targets, shape, objects).await?;
-        updated.set(Some(outcome.latencies.count()));
-        anyhow::Ok(outcome)
+    let renew = async |_| {
+        sleep(api.second * 3 / 2).await;
+        api.renew("kube-system/apiserver").await
     };
-    let (updates, renewals, lists, _, ()) = tokio::try_join!(
-        updating,
-        run_over(&targets, targets.len(), shape, leases),
-        list(&follower, time),
-        audience.receive(&updated),
-        compact(&follower, time, objects),
+    tokio::try_join!(
+        work,
+        every(10 * api.second, time, renew),
+        every(30 * api.second, time, async |_| api.status().await),
+        sleep(time).map(Ok),
     )?;
-    let count = updates.latencies.count();
-    bench.server.settle().await?;
+    api.expect_events().await
+}
 
-    let figure = meter.outcome(bench.server, &updates)?;
-    let written = figure.written.unwrap_or_default() * count as f64 / targets.len() as f64;
-    bench.add(name, Unit::PerSecond, figure);
-    bench.add(&format!("{name}: node leases"), Unit::PerSecond, Figure::of(&renewals));
-    bench.add(&format!("{name}: pages of lists"), Unit::PerSecond, Figure::of(&lists));
-    let figure = Figure { value: written / (put_bytes() - put_before) as f64, ..Figure::default() };
-    bench.add(&format!("{name}: bytes that a member writes for each byte put"), Unit::Factor, figure);
+/// A cluster of one node: the node, the scheduler and the controller manager renew their leases.
+async fn idle(api: &ApiServer<'_>) -> Result<()> {
+    let (second, time) = (api.second, IDLE * api.second);
+    let work = async {
+        tokio::try_join!(
+            every(2 * second, time, async |_| api.renew("kube-system/kube-scheduler").await),
+            every(2 * second, time, async |_| api.renew("kube-system/kube-controller-manager").await),
+            every(10 * second, time, async |_| {
+                sleep(second).await;
+                api.renew_node(0).await
+            }),
+        )?;
+        Ok(())
+    };
+    Box::pin(beside_upkeep(api, time, work)).await
+}
+
+/// Adds the nodes and the first pods.
+async fn fill(api: &ApiServer<'_>) -> Result<()> {
+    const WORKERS: usize = 16;
+    let add_node = |node| async move {
+        api.report_node(node).await?;
+        api.renew_node(node).await
+    };
+    stream::iter(0..NODES).map(Ok).try_for_each_concurrent(WORKERS, add_node).await?;
+    stream::iter(0..FIRST_PODS).map(Ok).try_for_each_concurrent(WORKERS, |pod| api.add_pod(pod)).await?;
+    api.expect_events().await
+}
+
+/// The framed transactions that put the other pods, in another order than that of their keys.
+fn batches(objects: &Objects, pods: usize) -> Vec<Bytes> {
+    let put = |pod: &usize| {
+        let put = messages::put(objects::pod_key(*pod), objects.value(objects::pod_bytes(*pod)));
+        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+    };
+    let order: Vec<_> =
+        (0..pods).map(|at| objects::scattered(at, pods)).filter(|pod| *pod >= FIRST_PODS).collect();
+    let txn =
+        |batch: &[usize]| pb::TxnRequest { success: batch.iter().map(put).collect(), ..Default::default() };
+    order.chunks(32).map(|batch| framed(&txn(batch)).into()).collect()
+}
+
+/// Puts the other pods directly. Small puts then displace those large entries from the Raft log, which a restart reads.
+async fn multiply(bench: &Bench<'_>, batches: Vec<Bytes>) -> Result<()> {
+    let targets = bench.server.targets();
+    let client = &GoClient::connect(&targets[0]).await?;
+    let put = |batch| async move { client.send::<pb::TxnResponse>(TXN, batch).await.map(drop) };
+    stream::iter(batches).map(Ok).try_for_each_concurrent(4, put).await?;
+
+    let filler =
+        Numbered::new(0, |_, out: &mut Vec<u8>| frame(&messages::put("/filler".into(), Bytes::new()), out));
+    let shape =
+        Shape { path: PUT, in_flight: 200, until: Until::Requests(bench.flags.scaled(11_000) as u64) };
+    run_over(&targets, 1, shape, &filler.into()).await?;
     Ok(())
 }
 
-/// The framed request for a watch with previous values.
-pub(super) fn watch(prefix: &str) -> Vec<u8> {
-    let mut request = messages::watch(prefix, true);
-    if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
-        create.prev_kv = true;
-    }
-    framed(&request)
+/// The API server starts over the full store. Until its cache of pods is ready, the store also serves the list of an
+/// informer, which gets about a third of the way.
+async fn restart(api: &ApiServer<'_>, pods: usize) -> Result<()> {
+    let time = sleep(RESTART * api.second);
+    tokio::try_join!(api.start(), api.pods.list(500, 0, pods * 3 / 10), api.bootstrap(), time.map(Ok))?;
+    let cached = api.pods.known();
+    ensure!(cached == pods, "the list has {cached} of {pods} pods");
+    Ok(())
 }
 
-/// Lists one kind in each interval. The result has the latencies of the pages.
-async fn list(target: &Target, time: Duration) -> Result<Outcome> {
-    let (mut latencies, begun) = (Histogram::default(), now());
-    let mut ticks = tokio::time::interval(LIST_INTERVAL);
-    for number in 0..usize::try_from(time.as_secs().div_ceil(LIST_INTERVAL.as_secs()))? {
-        ticks.tick().await;
-        if begun.elapsed() < time {
-            latencies.merge(&read_pages(target, &kind(number), 0).await?.latencies);
-        }
-    }
-    Ok(Outcome { latencies, elapsed: time })
+/// All nodes renew their leases, two pods a second are replaced, events expire, consistent lists run, and the history
+/// is compacted once.
+async fn churn(api: &ApiServer<'_>, pods: usize) -> Result<()> {
+    let (second, time, nodes) = (api.second, CHURN * api.second, u32::try_from(NODES)?);
+    let revision = api.pods.revision().await?;
+    // Independent clients do not start together.
+    let jitter = |number| sleep(second * u32::try_from(objects::scattered(number, 997)).unwrap_or(0) / 1994);
+    let work = async {
+        tokio::try_join!(
+            every(10 * second / nodes, time, async |number| api.renew_node(number % NODES).await),
+            every(300 * second / nodes, time, async |node| {
+                jitter(node + 100).await;
+                api.report_node(node).await
+            }),
+            every(second / 2, time, async |number| {
+                jitter(number + 200).await;
+                api.add_pod(pods + number).await
+            }),
+            every(second / 2, time, async |number| {
+                jitter(number + 300).await;
+                api.remove_pod(objects::scattered(number, pods)).await
+            }),
+            every(second, time, async |_| api.pods.consistent_list().await),
+            every(second * 4 / 7, time, async |number| api.others[number % 2].consistent_list().await),
+            async {
+                sleep(time / 2).await;
+                api.compact(revision).await
+            },
+        )?;
+        Ok(())
+    };
+    Box::pin(beside_upkeep(api, time, work)).await
 }
 
-async fn compact(target: &Target, time: Duration, objects: &RefCell<Guarded>) -> Result<()> {
-    let interval = (time / 3).clamp(COMPACTION_INTERVALS.0, COMPACTION_INTERVALS.1);
-    let mut ticks = tokio::time::interval(interval);
-    ticks.tick().await;
-    for _ in 1..time.as_secs() / interval.as_secs() {
-        let request = pb::CompactionRequest { revision: objects.borrow().revision, physical: false };
-        ticks.tick().await;
-        call(&mut target.connect().await?, COMPACT, &framed(&request)).await?;
-    }
+/// The API server compares its cache of pods with the store, at a revision that is no longer the newest.
+async fn recheck(api: &ApiServer<'_>, pods: usize) -> Result<()> {
+    let revision = api.pods.revision().await? - 100;
+    let read = api.pods.list(CACHE_PAGE, revision, usize::MAX).await?.keys.len();
+    // Some pods were being replaced at that revision.
+    ensure!(read.abs_diff(pods) <= 2 * CHURN as usize, "the list has {read} of {pods} pods");
     Ok(())
 }

@@ -8,11 +8,9 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use anyhow::Result;
-use futures_util::future::try_join_all;
 
 use super::Bench;
 use super::guarded::Guarded;
-use super::kubernetes;
 use super::watch::Audience;
 use crate::closed_loop::{Shape, Until, run};
 use crate::messages::TXN;
@@ -20,6 +18,9 @@ use crate::results::{Figure, Meter, Unit};
 use crate::server::now;
 use crate::stats::Histogram;
 
+/// The prefix of all objects.
+const OBJECTS: &str = "/registry/kind-";
+const KINDS: usize = 50;
 const IN_FLIGHT: usize = 64;
 /// Each measurement takes as long as this number of other loads, so that it includes several flushes.
 const WINDOWS: u32 = 3;
@@ -33,7 +34,7 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     bench.server.settle().await?;
     bench.baton.pass().await;
     idle(bench).await?;
-    let mut objects = kubernetes::create_objects(bench, bench.flags.scaled(15_000)).await?;
+    let mut objects = create_objects(bench).await?;
     bench.server.settle().await?;
     bench.baton.pass().await;
 
@@ -55,6 +56,24 @@ pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Writes the objects, and returns the load that updates them.
+async fn create_objects(bench: &Bench<'_>) -> Result<RefCell<Guarded>> {
+    let count = bench.flags.scaled(15_000);
+    let key =
+        |number| format!("{OBJECTS}{:02}/namespace-{:03}/object-{number:06}", number % KINDS, number % 997);
+    let mut objects = RefCell::new(Guarded::new((0..count).map(key), size));
+    objects.get_mut().value = bench.flags.object();
+    let shape = Shape { path: TXN, in_flight: 200, until: Until::Requests(count as u64) };
+    run(&bench.server.targets(), shape, &objects).await?;
+    Ok(objects)
+}
+
+/// The size of an object: 2 to 20 kB, on average 8 kB. Small objects are more common.
+const fn size(number: usize) -> usize {
+    let step = number * 7919 % 1001;
+    2000 + 18 * step * step / 1000
+}
+
 /// Adds the CPU time of all members without clients.
 async fn idle(bench: &Bench<'_>) -> Result<()> {
     let (before, begun) = (bench.server.usage()?.cpu, now());
@@ -66,9 +85,8 @@ async fn idle(bench: &Bench<'_>) -> Result<()> {
 
 /// Returns the figure of the updates, and the delays of their events.
 async fn measure(bench: &Bench<'_>, objects: &RefCell<Guarded>) -> Result<(Figure, Histogram)> {
-    let (targets, watch) = (bench.server.targets(), |_| kubernetes::watch(kubernetes::OBJECTS));
-    let audiences = try_join_all(targets.iter().map(|target| Audience::open_each(target, 1, 1, watch)));
-    let mut audience = Audience::join(audiences.await?).timed();
+    let targets = bench.server.targets();
+    let mut audience = Audience::at_each(&targets, OBJECTS).await?.timed();
     let (meter, expected) = (Meter::start(bench.server)?, Cell::new(None));
     let updating = async {
         let until = Until::Drained(WINDOWS * bench.flags.window());

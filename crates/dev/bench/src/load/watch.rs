@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use api::etcdserverpb as pb;
 use futures_util::future::try_join_all;
 
 use super::Bench;
@@ -150,10 +151,14 @@ impl Audience {
         Ok(Self { connections: limited.context("watches were not confirmed in time")??, is_timed: false })
     }
 
-    /// The watches of all these audiences.
-    pub(super) fn join(audiences: Vec<Self>) -> Self {
-        let connections = audiences.into_iter().flat_map(|audience| audience.connections).collect();
-        Self { connections, is_timed: false }
+    /// Creates one watch with previous values on a prefix at each target.
+    pub(super) async fn at_each(targets: &[Target], prefix: &str) -> Result<Self> {
+        let create = pb::watch_request::RequestUnion::CreateRequest(messages::watch_with_previous(prefix));
+        let message = framed(&pb::WatchRequest { request_union: Some(create) });
+        let audiences = targets.iter().map(|target| Self::open_each(target, 1, 1, |_| message.clone()));
+        let connections =
+            try_join_all(audiences).await?.into_iter().flat_map(|audience| audience.connections);
+        Ok(Self { connections: connections.collect(), is_timed: false })
     }
 
     /// Measures the delay of each event. The values must be [stamped](messages::stamped).

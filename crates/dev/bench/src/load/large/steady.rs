@@ -18,7 +18,6 @@ use crate::bulk_client::BulkClient;
 use crate::closed_loop::{self, Numbered, Shape, Until};
 use crate::data_set::ALL;
 use crate::load::keys::read_pages;
-use crate::load::kubernetes;
 use crate::load::soak::disk_usage;
 use crate::load::watch::Audience;
 use crate::messages::{self, COMPACT, PUT, frame, framed};
@@ -94,9 +93,7 @@ pub(super) async fn measure(run: &LargeRun<'_>, compactions: u32) -> Result<()> 
     let term = client.status().await?.raft_term;
 
     let targets: Vec<_> = members.iter().map(|member| Target::plain(member.client)).collect();
-    let audiences =
-        targets.iter().map(|target| Audience::open_each(target, 1, 1, |_| kubernetes::watch(ALL)));
-    let audience = Audience::join(try_join_all(audiences).await?).timed();
+    let audience = Audience::at_each(&targets, ALL).await?.timed();
     let mut workload = SteadyWorkload { run, client, directory, targets, audience, updates: set.keys };
     let intervals = async {
         let mut total = Samples::default();

@@ -1,7 +1,7 @@
 use api::LeaseId;
 use bytes::Bytes;
 
-use crate::Revision;
+use crate::{KeyValue, Result, Revision, key_value};
 
 /// The changes that a commit made, for watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +41,16 @@ pub struct Change {
     /// The revision of the key's record before this request, if the key was live then. If one request changes
     /// a key twice, both changes name the same revision.
     pub previous: Option<Revision>,
+}
+
+impl Change {
+    /// Decodes [`kv`](Self::kv), which has the new value.
+    ///
+    /// # Errors
+    /// The stored record is corrupt.
+    pub fn key_value(&self) -> Result<KeyValue> {
+        key_value::to_message(&self.kv)
+    }
 }
 
 /// The kind of a change.

@@ -6,7 +6,7 @@ use api::LeaseId;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
-use crate::{KeyMeta, Revision};
+use crate::{Error, KeyMeta, Result, Revision};
 
 const KEY: u8 = 0x0a;
 const CREATE_REVISION: u8 = 0x10;
@@ -83,6 +83,11 @@ impl<'a> KeyValue<'a> {
         }
         Some(kv)
     }
+}
+
+/// Decodes a message into the generated type, which shares its bytes.
+pub(crate) fn to_message(kv: &Bytes) -> Result<api::mvccpb::KeyValue> {
+    prost::Message::decode(kv.clone()).map_err(|error| Error::undecodable(&error))
 }
 
 /// The length of the message that the key's last put stored.

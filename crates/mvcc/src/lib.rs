@@ -1,44 +1,68 @@
 //! etcd's multi-version key-value store as a library.
 //!
+//! ```
+//! use etcd_rs_mvcc::{Error, LeaseId, RangeOptions, Store};
+//!
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! #   let dir = tempfile::tempdir()?;
+//! #   std::env::set_current_dir(&dir)?;
+//!     let mut store = Store::open_dir("colors")?;
+//!     let reader = store.reader();
+//!
+//!     // Write. The changes of a request share one revision.
+//!     let mut txn = store.write();
+//!     txn.put("color/apple".into(), "green".into(), LeaseId::NONE)?;
+//!     let first = txn.commit()?.revision;
+//!     let mut txn = store.write();
+//!     txn.put("color/apple".into(), "red".into(), LeaseId::NONE)?;
+//!     txn.put("color/plum".into(), "blue".into(), LeaseId::NONE)?;
+//!     let second = txn.commit()?.revision;
+//!
+//!     // Read at the current revision, and at an old one.
+//!     assert_eq!(reader.get("color/apple")?.unwrap().value, "red");
+//!     let before = RangeOptions::prefix("color/").revision(first);
+//!     assert_eq!(reader.range(&before)?.key_values()?[0].value, "green");
+//!
+//!     // Follow the changes, in batches of at most 100 revisions and about 1 MiB.
+//!     let mut next = first;
+//!     while next <= reader.revision() {
+//!         for request in reader.changes(next, 100, 1 << 20)? {
+//!             for change in &request.changes {
+//!                 let kv = change.key_value()?;
+//!                 println!("{}: {:?} {:?} = {:?}", request.main, change.kind, kv.key, kv.value);
+//!             }
+//!             next = request.main + 1;
+//!         }
+//!     }
+//!
+//!     // Delete the history before the second revision.
+//!     store.compact(second)?;
+//!     assert!(matches!(reader.range(&before), Err(Error::Compacted)));
+//!
+//!     // Only a flush makes the commits durable.
+//!     store.flush()?;
+//!     Ok(())
+//! }
+//! ```
+//!
 //! A store maps keys to values and keeps their history. Every request that changes something gets the next
-//! *revision*. A read can ask for the state at an old revision, and a watch for all changes since one, until
-//! a *compaction* deletes older history. The crate contains no raft, gRPC or clock: the embedding program
+//! *revision*. A read can ask for the state at an old revision, or for all changes since one, until a
+//! *compaction* deletes older history. The crate contains no raft, gRPC or clock: the embedding program
 //! orders the requests, and a lease is only a number stored with a key.
 //!
-//! ```
-//! use std::sync::Arc;
-//! use etcd_rs_mvcc::{LeaseId, RangeOptions, Store, backend::MemBackend};
-//!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut store = Store::open(Arc::new(MemBackend::new()))?;
-//! let reader = store.reader();
-//!
-//! let mut txn = store.write();
-//! txn.put("color/apple".into(), "green".into(), LeaseId::NONE)?;
-//! assert_eq!(txn.end_request(), 2, "a new store is at revision 1");
-//! txn.put("color/apple".into(), "red".into(), LeaseId::NONE)?;
-//! txn.put("color/plum".into(), "blue".into(), LeaseId::NONE)?;
-//! assert_eq!(txn.end_request(), 3);
-//! assert_eq!(reader.revision(), 1, "readers see nothing before the commit");
-//! let commit = txn.commit()?;
-//! assert_eq!(commit.changes.len(), 2, "one group per request");
-//!
-//! assert_eq!(reader.get("color/apple")?.unwrap().value, "red");
-//! let mut all = RangeOptions::prefix("color/");
-//! assert_eq!(reader.range(&all)?.count, 2);
-//! all.revision = 2;
-//! let before = reader.range(&all)?;
-//! assert_eq!((before.count, before.revision), (1, 3));
-//! assert_eq!(before.key_values()?[0].value, "green");
-//! # Ok(())
-//! # }
-//! ```
+//! | to | use |
+//! |---|---|
+//! | keep the data in memory | [`Store::open`] with a [`MemBackend`](backend::MemBackend); `default-features = false` omits RocksDB |
+//! | commit several revisions at once | [`WriteTxn::end_request`] |
+//! | get new changes without polling | the [`Commit`] that [`WriteTxn::commit`] returns |
+//! | read from other threads | clones of the [`Reader`] |
+//! | read a large range | [`Reader::stream`] |
 //!
 //! # Atomicity and durability
 //!
 //! [`WriteTxn::commit`] makes all its changes visible atomically. After a crash the store is in the state
-//! after some commit: the last one, or an earlier one. Only changes that the backend has
-//! [flushed](backend::Backend::flush) are certain to survive. A flush writes files, so do not flush on every
+//! after some commit: the last one, or an earlier one. Only changes that were
+//! [flushed](Store::flush) are certain to survive. A flush writes files, so do not flush on every
 //! commit. A program with a log of requests applies again the requests that the state lacks. A program
 //! without one should use the crate `etcd-rs-db`, whose transactions are durable on return.
 //!

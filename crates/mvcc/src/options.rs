@@ -3,9 +3,8 @@ use std::ops::Range;
 use api::LeaseId;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use prost::Message;
 
-use crate::{Error, Result, Revision};
+use crate::{Result, Revision, key_value};
 
 /// Metadata of a live key: everything that the index has, which is all but the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +71,8 @@ impl RangeOptions {
     }
 
     /// All keys with a prefix, at the current revision, sorted by key.
+    ///
+    /// The empty prefix begins at the empty key, which a store accepts. An etcd server does not: send it one zero byte instead.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let prefix = prefix.into();
         // The end is the prefix with its last byte incremented. Bytes of 255 cannot be, so they are dropped.
@@ -82,7 +83,7 @@ impl RangeOptions {
                 return Self::new(prefix, end);
             }
         }
-        Self::new(if prefix.is_empty() { Bytes::from_static(b"\0") } else { prefix }, &b"\0"[..])
+        Self::new(prefix, "").from_key()
     }
 
     /// Reads all keys from the key on.
@@ -242,8 +243,7 @@ impl RangeResult {
     /// # Errors
     /// A stored record is corrupt.
     pub fn key_values(&self) -> Result<Vec<KeyValue>> {
-        let decode = |kv: &Bytes| KeyValue::decode(kv.clone()).map_err(|error| Error::undecodable(&error));
-        self.kvs.iter().map(decode).collect()
+        self.kvs.iter().map(key_value::to_message).collect()
     }
 }
 
@@ -282,6 +282,6 @@ mod tests {
         assert_eq!(span(b"a/"), (b"a/".to_vec(), b"a0".to_vec()));
         assert_eq!(span(b"a\xff"), (b"a\xff".to_vec(), b"b".to_vec()));
         assert_eq!(span(b"\xff"), (b"\xff".to_vec(), b"\0".to_vec()));
-        assert_eq!(span(b""), (b"\0".to_vec(), b"\0".to_vec()), "all keys");
+        assert_eq!(span(b""), (b"".to_vec(), b"\0".to_vec()), "all keys");
     }
 }

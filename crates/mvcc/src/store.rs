@@ -16,6 +16,9 @@ use crate::value_cache::ValueCache;
 use crate::view::{Shared, View, lock};
 use crate::{Error, Reader, Result, WriteTxn, restore};
 
+/// The number of changes that [`Store::compact`] deletes in one batch.
+const COMPACTION_CHUNK: usize = 1000;
+
 /// A keyspace, and the only way to change it. Open only one per backend: once a store has committed a change,
 /// the commits of all other open stores fail with [`Error::SecondStore`].
 #[derive(Debug)]
@@ -37,6 +40,16 @@ impl Store {
     /// The backend failed or is corrupt.
     pub fn open(backend: Arc<dyn Backend>) -> Result<Self> {
         Self::open_with_cache(backend, 0)
+    }
+
+    /// Opens the keyspace in a directory, or creates it. For other than the default [options](backend::Options), pass a
+    /// [`DiskBackend`](backend::DiskBackend) to [`open`](Self::open).
+    ///
+    /// # Errors
+    /// The directory is in use, is corrupt, or cannot be read or written.
+    #[cfg(feature = "rocksdb")]
+    pub fn open_dir(dir: impl AsRef<std::path::Path>) -> Result<Self> {
+        Self::open(Arc::new(backend::DiskBackend::open(dir, backend::Options::default())?))
     }
 
     /// Like [`open`](Self::open), and keeps current values in up to `cache_bytes` of memory once they are read or updated.
@@ -119,6 +132,27 @@ impl Store {
     /// Begins a transaction.
     pub fn write(&mut self) -> WriteTxn<'_> {
         WriteTxn::new(self)
+    }
+
+    /// Makes all commits so far [durable](crate#atomicity-and-durability).
+    ///
+    /// # Errors
+    /// The backend failed.
+    pub fn flush(&self) -> Result<()> {
+        Ok(self.shared.backend.flush()?)
+    }
+
+    /// Deletes the history before a revision, and returns when that is done. To keep writing meanwhile, use
+    /// [`WriteTxn::compact`] and run its [`Compaction`] on another thread.
+    ///
+    /// # Errors
+    /// As [`WriteTxn::compact`] and [`WriteTxn::commit`].
+    pub fn compact(&mut self, revision: i64) -> Result<()> {
+        let mut txn = self.write();
+        let compaction = txn.compact(revision)?;
+        txn.commit()?;
+        while compaction.run_chunk(COMPACTION_CHUNK)? {}
+        Ok(())
     }
 
     /// The last scheduled compaction, if it has not finished. After opening, that is one which a crash or a

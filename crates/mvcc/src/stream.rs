@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::options::count;
 use crate::range::{self, Entry};
 use crate::read::{Committed, ReadTxn, Reader, asked_revision};
-use crate::{RangeOptions, Result};
+use crate::{RangeOptions, Result, key_value};
 
 const FIRST_CHUNK_KEYS: usize = 10;
 
@@ -46,6 +46,16 @@ pub struct Chunk {
     pub count: i64,
     /// Whether this is the last chunk.
     pub last: bool,
+}
+
+impl Chunk {
+    /// Decodes the keys.
+    ///
+    /// # Errors
+    /// A stored record is corrupt.
+    pub fn key_values(&self) -> Result<Vec<crate::KeyValue>> {
+        self.kvs.iter().map(key_value::to_message).collect()
+    }
 }
 
 /// The messages of some keys, and the key after them.

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use api::LeaseId;
 use backend::Table;
 use bytes::Bytes;
-use prost::Message as _;
 
 use crate::bulk_delete::{self, BulkDelete};
 use crate::commit::{Change, ChangeKind, Changes, Commit};
@@ -162,8 +161,7 @@ impl<'a> WriteTxn<'a> {
     /// # Errors
     /// The backend failed or is corrupt.
     pub fn previous(&self, key: &[u8]) -> Result<Option<api::mvccpb::KeyValue>> {
-        let Some(kv) = self.previous_kv(key)? else { return Ok(None) };
-        api::mvccpb::KeyValue::decode(kv).map(Some).map_err(|error| Error::undecodable(&error))
+        self.previous_kv(key)?.as_ref().map(key_value::to_message).transpose()
     }
 
     /// Reads a range in the transaction's current state, or at an older revision. The result's revision

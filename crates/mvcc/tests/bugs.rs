@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::LeaseId;
 use backend::{Backend, MemBackend, Table};
 use bytes::Bytes;
-use etcd_rs_mvcc::{Error, Order, RangeOptions, Revision, Store, Target};
+use etcd_rs_mvcc::{Error, KeyValue, Order, RangeOptions, Revision, Store, Target};
 
 fn open() -> (Arc<MemBackend>, Store) {
     let backend = Arc::new(MemBackend::new());
@@ -248,4 +248,67 @@ fn later_pages_at_an_old_revision_do_not_scan_the_rest_of_the_range() {
     for first in [5, 25, 25, 10, 40] {
         clients.into_iter().for_each(|(end, revision)| page(first, end, revision));
     }
+}
+
+/// All strings of up to two of the smallest and the largest bytes, in ascending order.
+fn edge_keys() -> Vec<Vec<u8>> {
+    let bytes = [0, 1, 0xfe, 0xff];
+    let from = |first| [vec![first]].into_iter().chain(bytes.map(|second| vec![first, second]));
+    [Vec::new()].into_iter().chain(bytes.into_iter().flat_map(from)).collect()
+}
+
+fn names(kvs: impl IntoIterator<Item = KeyValue>) -> Vec<Vec<u8>> {
+    kvs.into_iter().map(|kv| kv.key.to_vec()).collect()
+}
+
+fn check_prefixes(mut store: Store) {
+    let reader = store.reader();
+    for prefix in edge_keys() {
+        let mut txn = store.write();
+        for key in edge_keys() {
+            txn.put(key.into(), "value".into(), LeaseId::NONE).unwrap();
+        }
+        let revision = txn.commit().unwrap().revision;
+        let range = RangeOptions::prefix(prefix.clone());
+        let expected = Vec::from_iter(edge_keys().into_iter().filter(|key| key.starts_with(&prefix)));
+        assert_eq!(names(reader.range(&range).unwrap().key_values().unwrap()), expected);
+        assert_eq!(reader.usage(&range.key, &range.range_end).keys, expected.len() as u64);
+        assert_eq!(reader.read().children(&prefix, b"/", 1, b"").count(), expected.len());
+
+        let mut txn = store.write();
+        txn.delete_range(&range.key, &range.range_end).unwrap();
+        txn.commit().unwrap();
+        let deletes = reader.changes(revision + 1, 1, 1).unwrap().remove(0).changes;
+        assert_eq!(names(deletes.iter().map(|change| change.key_value().unwrap())), expected);
+
+        let mut stream = reader.stream(range.revision(revision), 1).unwrap();
+        let chunks = (0..expected.len()).flat_map(|_| stream.next_chunk().unwrap().key_values().unwrap());
+        assert_eq!(names(chunks), expected, "from the history");
+
+        store.compact(revision + 1).unwrap();
+        assert!(store.interrupted_compaction().is_none());
+    }
+}
+
+/// Regression: the empty prefix omitted the empty key.
+#[test]
+fn a_prefix_has_each_key_that_begins_with_it() {
+    check_prefixes(Store::open(Arc::new(MemBackend::new())).unwrap());
+    #[cfg(feature = "rocksdb")]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        check_prefixes(Store::open_dir(dir.path()).unwrap());
+    }
+}
+
+#[test]
+fn the_empty_key_survives_a_crash_after_a_flush() {
+    let backend = Arc::new(MemBackend::forgetful());
+    let mut store = Store::open(backend.clone()).unwrap();
+    let mut txn = store.write();
+    txn.put("".into(), "value".into(), LeaseId::NONE).unwrap();
+    txn.commit().unwrap();
+    store.flush().unwrap();
+    let reader = Store::open(Arc::new(backend.crash())).unwrap().reader();
+    assert_eq!(reader.range(&RangeOptions::prefix("")).unwrap().key_values().unwrap()[0].value, "value");
 }

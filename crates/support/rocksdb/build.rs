@@ -9,6 +9,9 @@
 //! - The files of [`PATCHES`].
 //! - On macOS, the file operations. There `fsync` leaves the data in the cache of the disk, and `librocksdb-sys` does not
 //!   tell RocksDB to use `F_FULLFSYNC`.
+//!
+//! With `DOCS_RS`, this compiles nothing, because rustdoc links nothing. `librocksdb-sys` ignores that variable, so each
+//! crate that depends on RocksDB sets `ROCKSDB_LIB_DIR` in its `[package.metadata.docs.rs]`.
 
 use std::path::{Path, PathBuf};
 use std::slice::Chunks;
@@ -79,6 +82,10 @@ fn main() -> io::Result<()> {
     println!("cargo::rustc-check-cfg=cfg(has_sources)");
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=ROCKSDB_COMPILE");
+    println!("cargo::rerun-if-env-changed=DOCS_RS");
+    if env::var_os("DOCS_RS").is_some() {
+        return Ok(());
+    }
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR"));
     let is_upstream_forced = matches!(&*variable("ROCKSDB_COMPILE").to_lowercase(), "1" | "true");
     let library_dir = env::var_os("ROCKSDB_LIB_DIR").filter(|_| !is_upstream_forced);

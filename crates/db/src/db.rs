@@ -85,7 +85,7 @@ impl DbBuilder {
     #[cfg(feature = "rocksdb")]
     pub async fn open(self, dir: impl AsRef<std::path::Path>) -> Result<Db> {
         let dir = dir.as_ref().to_owned();
-        self.start(move |access, _| crate::disk::Disk::open(&dir, access)).await
+        self.start(move |access, is_cancelled| crate::disk::Disk::open(&dir, access, is_cancelled)).await
     }
 
     /// As [`Db::restore`]. The limits also apply to the history in the snapshot.
@@ -229,6 +229,20 @@ impl Db {
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<bool> {
         let key = key.into();
         self.transact(|txn| txn.delete(key)).await
+    }
+
+    /// Runs [`Txn::delete_range`] as a transaction.
+    ///
+    /// ```
+    /// # use etcd_rs_db::{Db, RangeOptions};
+    /// # async fn clean(db: Db) -> etcd_rs_db::Result<()> {
+    /// db.delete_range(RangeOptions::new("log/0100", "log/0200")).await?;
+    /// while db.delete_range(RangeOptions::prefix("job/").limit(5000)).await? > 0 {}
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn delete_range(&self, options: RangeOptions) -> Result<usize> {
+        self.transact(|txn| txn.delete_range(options)).await
     }
 
     /// Runs [`Txn::grant`] as a transaction.

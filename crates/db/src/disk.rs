@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use backend::{Backend, MemBackend, WriteTx};
 use mvcc::Store;
 
-use self::directory::{Directory, LOCK_TIMEOUT, RESTORING, failure};
+use self::directory::{Directory, RESTORING, failure};
 use self::journal::JOURNAL_BYTES;
 use self::journaled_backend::JournaledBackend;
 use self::reclaim::{Reclaim, Urgency};
@@ -68,8 +68,8 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn open(dir: &Path, access: Arc<ReadAccess>) -> Result<Self> {
-        let directory = Directory::lock(dir, LOCK_TIMEOUT).map_err(Error::of_files)?;
+    pub(crate) fn open(dir: &Path, access: Arc<ReadAccess>, is_cancelled: &dyn Fn() -> bool) -> Result<Self> {
+        let directory = Directory::lock(dir, is_cancelled).map_err(Error::of_files)?;
         if dir.join(RESTORING).exists() {
             return Err(Error::storage(format!(
                 "the restore into {} is incomplete; repeat it",

@@ -16,6 +16,7 @@
 //! | store the data in a directory, and limit its history | [`Db::builder`], [`DbBuilder::history_bytes`] |
 //! | read | [`Db::get`], [`Db::range`]; [`Db::scan`] for a large range |
 //! | write several keys atomically | [`Db::transact`] |
+//! | delete | [`Db::delete`], [`Db::delete_range`] |
 //! | follow changes | [`Db::watch`] |
 //! | let keys expire | [`Db::grant`], [`Txn::put_leased`], [`Db::keep_alive`] |
 //!
@@ -54,3 +55,7 @@ pub use range_scan::RangeScan;
 pub use status::Status;
 pub use txn::Txn;
 pub use watcher::{Event, RevisionEvents, RevisionStream, WatchBuilder, Watcher};
+
+#[cfg(all(doctest, feature = "rocksdb"))]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,5 +1,6 @@
 //! Tests of the public API. Power failures and full disks are in the crate `e2e`.
 
+mod deletes;
 mod parked;
 mod scans;
 mod snapshots;
@@ -247,7 +248,7 @@ async fn the_callers_own_error_undoes_its_transaction() {
 #[tokio::test]
 async fn a_journal_without_its_last_synced_commit_is_refused_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = Disk::open(dir.path(), std::sync::Arc::default()).unwrap();
+    let disk = Disk::open(dir.path(), std::sync::Arc::default(), &|| false).unwrap();
     disk.backend().commit(backend::WriteTx::new()).unwrap();
     // This flushes nothing, like a crash.
     drop(disk);

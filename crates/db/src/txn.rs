@@ -86,16 +86,33 @@ impl Txn<'_, '_> {
 
     /// Deletes a key, and returns whether it existed.
     pub fn delete(&mut self, key: impl Into<Bytes>) -> Result<bool> {
-        Ok(self.delete_range(&RangeOptions::new(key, ""))? > 0)
+        Ok(self.delete_range(RangeOptions::new(key, ""))? > 0)
     }
 
     /// Deletes all keys with a prefix, and returns their number.
     pub fn delete_prefix(&mut self, prefix: impl Into<Bytes>) -> Result<usize> {
-        self.delete_range(&RangeOptions::prefix(prefix))
+        self.delete_range(RangeOptions::prefix(prefix))
     }
 
-    fn delete_range(&mut self, range: &RangeOptions) -> Result<usize> {
-        let deleted = self.keys.delete_range(&range.key, &range.range_end)?;
+    /// Deletes the keys that [`range`](Self::range) returns for these options, and returns their number. So the limit, the
+    /// sort order and the filters apply.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for options that have a revision or only count.
+    pub fn delete_range(&mut self, options: RangeOptions) -> Result<usize> {
+        if options.revision > 0 || options.count_only {
+            let why = "a delete removes current keys; use `range` to read at a revision or to count";
+            return Err(Error::Invalid(why.to_owned()));
+        }
+        if options.limit <= 0 && !options.looks_at_all() {
+            return self.delete_all(&options.key, &options.range_end);
+        }
+        let selected = self.range(options.keys_only())?.kvs;
+        selected.iter().map(|kv| self.delete_all(&kv.key, &Bytes::new())).sum()
+    }
+
+    fn delete_all(&mut self, key: &Bytes, range_end: &Bytes) -> Result<usize> {
+        let deleted = self.keys.delete_range(key, range_end)?;
         for gone in &deleted {
             self.purpose.get_or_insert(Purpose::Delete);
             self.leases.move_key(&gone.key, gone.previous.lease, LeaseId::NONE)?;

@@ -303,3 +303,7 @@ impl<M: Machine> Replica<M> {
         self.parts.stopped.clone().await
     }
 }
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -3,7 +3,6 @@
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use backend::{Error, Result};
 
@@ -12,8 +11,6 @@ pub(crate) const STATE: &str = "db-state";
 pub(crate) const RESERVE: &str = "db-reserve";
 /// An empty file that exists while a restore is incomplete.
 pub(crate) const RESTORING: &str = "db-restoring";
-/// A database that was just dropped may still be closing.
-pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A directory that no other database uses.
 #[derive(Debug)]
@@ -23,19 +20,14 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Creates the directory if it is missing.
-    pub(crate) fn lock(dir: &Path, timeout: Duration) -> Result<Self> {
+    /// Creates the directory if it is missing. Waits for a database that is still closing, unless the caller `gives_up`.
+    pub(crate) fn lock(dir: &Path, gives_up: &dyn Fn() -> bool) -> Result<Self> {
         durable::create_dirs(dir, 0o700).map_err(failure("create", dir))?;
-        let (file, begun) = (File::open(dir).map_err(failure("open", dir))?, Instant::now());
-        loop {
-            match file.try_lock() {
-                Ok(()) => return Ok(Self { path: dir.to_owned(), _lock: file }),
-                Err(TryLockError::Error(error)) => return Err(failure("lock", dir)(error)),
-                Err(TryLockError::WouldBlock) if begun.elapsed() >= timeout => {
-                    return Err(Error::InUse { path: dir.to_owned() });
-                }
-                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(10)),
-            }
+        let file = File::open(dir).map_err(failure("open", dir))?;
+        match durable::lock_directory(&file, gives_up) {
+            Ok(()) => Ok(Self { path: dir.to_owned(), _lock: file }),
+            Err(TryLockError::Error(error)) => Err(failure("lock", dir)(error)),
+            Err(TryLockError::WouldBlock) => Err(Error::InUse { path: dir.to_owned() }),
         }
     }
 

@@ -7,7 +7,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use backend::{Backend as _, DiskBackend, Table, WriteTx};
 use boltdb::Reader;
@@ -16,7 +15,7 @@ use snapshot::buckets::{KEY, LEASE};
 use snapshot::each_in_bucket;
 
 use super::Disk;
-use super::directory::{Directory, JOURNAL, LOCK_TIMEOUT, RESERVE, RESTORING, STATE, failure};
+use super::directory::{Directory, JOURNAL, RESERVE, RESTORING, STATE, failure};
 use super::journal::JOURNAL_BYTES;
 use super::journal_file::JournalFile;
 use crate::snapshot_file::{Cancellable, snapshot_failure};
@@ -37,7 +36,7 @@ impl Restore {
         let (mark, mut locked) = (dir.join(RESTORING), None);
         if !mark.exists() {
             check_empty(dir)?;
-            locked = Some(Directory::lock(dir, Duration::ZERO).map_err(Error::of_files)?);
+            locked = Some(Directory::lock(dir, &|| true).map_err(Error::of_files)?);
             // Another process may have come before the lock.
             check_empty(dir)?;
             File::create(&mark).map_err(failure("create", &mark)).map_err(Error::of_files)?;
@@ -50,7 +49,7 @@ impl Restore {
         let Self { snapshot, dir, locked } = self;
         let (mark, was_empty) = (dir.join(RESTORING), locked.is_some());
         let directory = Arc::new(
-            locked.map_or_else(|| Directory::lock(&dir, LOCK_TIMEOUT), Ok).map_err(Error::of_files)?,
+            locked.map_or_else(|| Directory::lock(&dir, is_cancelled), Ok).map_err(Error::of_files)?,
         );
         if !mark.exists() {
             return Err(not_empty(&dir));

@@ -18,6 +18,7 @@ use super::gate::Gate;
 use super::machine::Machine;
 use super::machine_application::MachineApplication;
 use super::origin::ReplicaOrigin;
+use super::state_dir::StateDir;
 use super::{Replica, ReplicaParts, tasks};
 use crate::config::{Config, Member};
 use crate::dial::Tls;
@@ -85,6 +86,9 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// A sole member with a `bootstrap` list may have lost its directory. If it listens, this call waits two election
     /// timeouts for a call from its earlier cluster.
     ///
+    /// If the future is dropped, the member stops in the background and then frees its port. Repeat the call with the same
+    /// `bootstrap` list. It waits up to five seconds for the directory, as it does after a dropped [`Replica`].
+    ///
     /// # Errors
     ///
     /// As [`Node::open`]. Also fails if the saved machine or a certificate cannot be loaded, or if the state needs a newer
@@ -114,7 +118,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     async fn spawn(mut self, origin: ReplicaOrigin<M>) -> Result<Replica<M>> {
         self.check()?;
         let listener = self.listener.take().map(TcpListener::into_std).transpose().map_err(cannot_start)?;
-        let ((opened, ready), (stop, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
+        let ((mut opened, ready), (stop, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
         // A node that loses its runtime, or whose start is cancelled, would keep its threads and its directory.
         let thread = JoinedThread::spawn("raftlog-replica", move || {
             let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
@@ -122,7 +126,7 @@ impl<M: Machine> ReplicaBuilder<M> {
                 Err(error) => return drop(opened.send(Err(cannot_start(error)))),
             };
             runtime.block_on(async {
-                let started = Box::pin(self.start(listener, origin)).await;
+                let started = Box::pin(self.start(listener, origin, &mut opened)).await;
                 drop(opened.send(started.clone()));
                 if let Ok(replica) = started {
                     dropped.await.ok();
@@ -149,11 +153,12 @@ impl<M: Machine> ReplicaBuilder<M> {
         check_members(&config.bootstrap, self.listener.is_some(), self.tls.is_some())
     }
 
-    /// Runs on the thread of the replica, so it may block.
+    /// Runs on the thread of the replica, so it may block. `opened` closes if the open is cancelled.
     async fn start(
         self,
         listener: Option<std::net::TcpListener>,
         origin: ReplicaOrigin<M>,
+        opened: &mut oneshot::Sender<Result<Replica<M>>>,
     ) -> Result<Replica<M>> {
         let Self { settings, tls, change_timeout, .. } = self;
         let mut config = settings.config;
@@ -164,7 +169,8 @@ impl<M: Machine> ReplicaBuilder<M> {
         if let Some(settings) = &tls {
             config.dial = Arc::new(Tls::new(settings.clone())?);
         }
-        let machine = origin.open(&config).await?;
+        let dir = StateDir::lock(&config.dir, &|| opened.is_closed())?;
+        let machine = origin.open(dir, &config).await?;
         let handler = Arc::new(ChangeHandler {
             node: OnceLock::new(),
             election_timeout: config.election_timeout,
@@ -196,7 +202,13 @@ impl<M: Machine> ReplicaBuilder<M> {
             change_timeout,
         };
         let replica = Replica { parts: Arc::new(parts), thread: None };
-        match settle_alone(&replica, &config).await {
+        let settled = tokio::select! {
+            biased;
+            // The next open waits for the directory.
+            () = opened.closed() => Ok(()),
+            settled = settle_alone(&replica, &config) => settled,
+        };
+        match settled {
             Ok(()) => Ok(replica),
             Err(error) => replica.shutdown().await.and(Err(error)),
         }

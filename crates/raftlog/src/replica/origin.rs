@@ -32,9 +32,9 @@ fn failed(operation: &'static str) -> impl Fn(io::Error) -> Error {
 }
 
 impl<M: Machine> ReplicaOrigin<M> {
-    /// Locks the directory, and blocks while it reads and writes there.
-    pub(super) async fn open(self, config: &Config) -> Result<Arc<SharedMachine<M>>> {
-        let (dir, loading) = (StateDir::lock(&config.dir)?, failed("loading the machine"));
+    /// Blocks while it reads and writes the directory.
+    pub(super) async fn open(self, dir: StateDir, config: &Config) -> Result<Arc<SharedMachine<M>>> {
+        let loading = failed("loading the machine");
         if dir.path().try_exists().map_err(&loading)? {
             let saved = state_file::read(&dir.path(), load).map_err(loading)?;
             if let Self::Backup(path) = self {

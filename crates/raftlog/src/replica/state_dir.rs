@@ -31,13 +31,14 @@ pub(super) struct StateDir {
 
 impl StateDir {
     /// Creates and locks `dir`. The file is read, and first written, before the log takes its own lock.
-    pub(super) fn lock(dir: &Path) -> Result<Self, Error> {
+    /// Waits for a replica that is still stopping, until the open `is_cancelled`.
+    pub(super) fn lock(dir: &Path, is_cancelled: &dyn Fn() -> bool) -> Result<Self, Error> {
         let path = || dir.to_owned();
         let failed =
             |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
         durable::create_dirs(dir, 0o700).map_err(failed)?;
         let file = File::open(dir).map_err(failed)?;
-        file.try_lock().map_err(|error| match error {
+        durable::lock_directory(&file, is_cancelled).map_err(|error| match error {
             TryLockError::WouldBlock => Error::Locked { path: path() },
             TryLockError::Error(error) => failed(error),
         })?;
@@ -134,7 +135,8 @@ mod tests {
         let at = |index| Applied { last: Some(LogId { term: 1, index }), membership: None };
         for (saved, winner) in [(5, "received"), (12, "saved")] {
             let dir = tempfile::tempdir().unwrap();
-            let (state_dir, received) = (StateDir::lock(dir.path()).unwrap(), dir.path().join("received"));
+            let (state_dir, received) =
+                (StateDir::lock(dir.path(), &|| false).unwrap(), dir.path().join("received"));
             fs::write(&received, "received").unwrap();
             let write = |to: &mut dyn Write| {
                 state_dir.install(&received, &at(9))?;

@@ -8,6 +8,7 @@ mod counter;
 mod founding;
 mod moves;
 mod parked;
+mod reopens;
 mod saves;
 mod upgrades;
 

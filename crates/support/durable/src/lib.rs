@@ -4,6 +4,7 @@
 
 #[doc(hidden)]
 pub mod descriptors;
+mod directory_lock;
 mod paced_writer;
 mod partial_file;
 
@@ -13,7 +14,12 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 #[doc(hidden)]
-pub use self::{paced_writer::PacedWriter, partial_file::PartialFile};
+pub use self::directory_lock::lock_directory;
+#[doc(hidden)]
+pub use self::{
+    paced_writer::{MissingSpace, PacedWriter},
+    partial_file::PartialFile,
+};
 
 /// Replaces a small file, by way of a file with the extension `tmp`. `mode` has the permissions, before the umask.
 ///

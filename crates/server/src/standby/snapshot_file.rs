@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use backend::Backend;
 use boltdb::PageSieve;
 use changes::Source;
-use durable::PacedWriter;
+use durable::{MissingSpace, PacedWriter};
 use host::Host;
 
 use crate::grpc::Failure;
@@ -66,10 +66,11 @@ impl<'a> SnapshotFile<'a> {
                 self.directory.display()
             ),
         };
-        io::Error::new(
-            error.kind(),
-            error.to_string().replace("the disk", "the disk of the standby") + &advice,
-        )
+        let cause = match error.get_ref().and_then(|cause| cause.downcast_ref::<MissingSpace>()) {
+            Some(missing) => format!("no room: the disk of the standby lacks {} MiB", missing.mib),
+            None => error.to_string(),
+        };
+        io::Error::new(error.kind(), cause + &advice)
     }
 }
 

@@ -171,15 +171,20 @@ impl Held<'_> {
 struct Delay {
     is_armed: AtomicBool,
     deliver: Notify,
+    /// Whether new connections are refused.
+    is_down: AtomicBool,
 }
 
 impl Delay {
     /// The request that is delayed is the next one that contains these bytes.
     const MARK: &str = "delayed/";
 
-    async fn client(self: &Arc<Self>, member: &Member) -> Client {
+    async fn client(self: &Arc<Self>, options: ConnectOptions) -> Client {
         let delay = self.clone();
-        let options = options(member).open_with(move |url| {
+        let options = options.open_with(move |url| {
+            if delay.is_down.load(Ordering::SeqCst) {
+                return std::future::ready(Err(std::io::ErrorKind::ConnectionRefused.into()));
+            }
             let (near, far) = tokio::io::duplex(1 << 16);
             tokio::spawn(delay.clone().relay(far, url));
             std::future::ready(Ok(near))
@@ -337,7 +342,7 @@ each_target! {
         let elsewhere = connect(&member).await;
         for is_shared in [true, false] {
             let delay = Arc::<Delay>::default();
-            let session = session(&delay.client(&member).await).await;
+            let session = session(&delay.client(options(&member)).await).await;
             delay.is_armed.store(true, Ordering::SeqCst);
             let guard = match is_shared {
                 true => soon(session.lock("delayed")).await.into_guard(),
@@ -352,6 +357,19 @@ each_target! {
             })
             .await;
         }
+    }
+
+    /// The session outlives the outage, so only a retry can release the lock.
+    async fn a_release_is_retried_until_the_member_is_reachable(member) {
+        let (delay, elsewhere) = (Arc::<Delay>::default(), connect(&member).await);
+        let session = session(&delay.client(options(&member).ready_timeout(Duration::ZERO)).await).await;
+        let guard = soon(session.lock_guard("delayed")).await;
+        delay.is_down.store(true, Ordering::SeqCst);
+        delay.is_armed.store(true, Ordering::SeqCst);
+        assert!(matches!(guard.unlock().await, Err(Error::Unreachable { .. })));
+        assert_eq!(keys(&elsewhere, Delay::MARK).await.len(), 1);
+        delay.is_down.store(false, Ordering::SeqCst);
+        no_keys(&elsewhere, Delay::MARK).await;
     }
 
     /// Regression: an observer in a `select!` reported the same leader after each cancellation.

@@ -127,11 +127,13 @@ faults! {
     async fn a_defragmentation_that_does_not_fit_is_refused(cluster, smallest()) {
         let member = &cluster[0];
         let keys = fill(member, 1_000_000, 4).await;
-        cluster.small_disk().fill_but(LEFT);
+        // The member may make room by shrinking its log. Then the other program takes that, too.
+        let refusal = eventually("a refusal", async || {
+            cluster.small_disk().fill_but(LEFT);
+            member.maintenance().defragment(pb::DefragmentRequest {}).await.err()
+        });
+        assert_eq!(refusal.await.message(), NO_SPACE);
         delete_every_second(member, &keys).await;
-        let refusal = member.maintenance().defragment(pb::DefragmentRequest {}).await.expect_err("no room");
-        assert_eq!(refusal.message(), NO_SPACE);
-        member.delete("none").await;
         cluster.small_disk().make_room();
         eventually("a put", async || member.kv().put(put("k", "v")).await.ok()).await;
     }

@@ -44,9 +44,9 @@ impl<'a> Permit<'a> {
         self.check(Access::Read, &request.key, &request.range_end)
     }
 
-    /// Checks a watch, or any other read of a range.
+    /// Checks a watch, or any other read of a range. The empty key stands for the smallest key that a client can put.
     pub fn watch(&self, key: &[u8], range_end: &[u8]) -> Result<()> {
-        self.check(Access::Read, key, range_end)
+        self.check(Access::Read, key.max(&[0]), range_end)
     }
 
     /// Checks a put, its lease, and the read of the previous value.

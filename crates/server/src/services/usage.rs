@@ -30,7 +30,7 @@ pub(super) async fn authorize(
     }
     let range = RangeOptions::prefix(request.prefix.clone());
     let right = server.authorize_read(caller, |permit| permit.watch(&range.key, &range.range_end)).await?;
-    server.audit_read(caller, api::Method::Usage, &range.key, &range.range_end);
+    server.audit_read(caller, api::Method::Usage, Ord::max(&range.key[..], &[0]), &range.range_end);
     Ok(right)
 }
 

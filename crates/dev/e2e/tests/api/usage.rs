@@ -214,6 +214,9 @@ each_target! {
         refused(answer, Code::InvalidArgument, "etcdserver: user name is empty");
         let root = Session::login(&member, "root", "root").await;
         assert_eq!(root.store().usage(below("")).await.unwrap().into_inner().total.unwrap().keys, 1);
+        let all = Permission { perm_type: Type::Read.into(), key: "\0".into(), range_end: "\0".into() };
+        root.permit("reader", all).await;
+        Session::login(&member, "ann", "secret").await.store().usage(below("")).await.unwrap();
     }
 
     /// Top names the key that is written most, the prefix that is read most, and their watchers.

@@ -86,3 +86,7 @@ pub use migrate::{
 pub use net::listener::Network;
 pub use startup::{Environment, Server, main, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -70,6 +70,7 @@ struct Inner {
     log: LogStore,
     failure: Failure,
     sole_voter: Arc<SoleVoter>,
+    confirm_timeout: Duration,
     read_index: ReadIndex,
     proposer: Arc<Proposer>,
     proposal_queue: ProposalQueue,
@@ -379,6 +380,7 @@ impl Node {
     /// or a write of this member takes that long. Reads may still succeed then, so a health check needs this, too.
     pub fn is_stuck(&self) -> bool {
         self.inner.transfer.reach.is_stuck.load(Ordering::Relaxed)
+            || self.leads_alone() && self.inner.log.pace().writing_for() > Some(self.inner.confirm_timeout)
     }
 
     /// How long the current synced write of the log has taken so far. [`Metrics::fsync`] has only finished ones.

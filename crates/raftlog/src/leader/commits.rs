@@ -1,27 +1,26 @@
 //! Detects a leader that commits nothing. Reads do not show that, because they need no disk and no stream of entries.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
-use crate::leader::leadership::Leadership;
-use crate::log_store::{LogStore, Positions};
-use crate::network::reachability::Reachability;
+use crate::leader::leadership::while_alone;
+use crate::leader::transfer::Transfer;
+use crate::log_store::Positions;
 
 /// How often the log is checked within the limit. A pause of the process counts as one interval.
 const CHECKS: u32 = 20;
 
 /// Records whether entries have waited for `limit` while this leader committed none. Runs until openraft stops.
-pub(crate) async fn watch(
-    log: LogStore,
-    leadership: watch::Receiver<Leadership>,
-    reach: Arc<Reachability>,
-    limit: Duration,
-) {
+///
+/// It sleeps in a cluster of one, where only the disk can hold up a commit. [`Node::is_stuck`](crate::Node::is_stuck)
+/// checks that disk itself.
+pub(crate) async fn watch(transfer: Transfer, limit: Duration) {
+    let Transfer { id, log, leadership, membership, reach, .. } = transfer;
     let (mut before, mut checks) = (None, 0_u32);
     while leadership.has_changed().is_ok() {
+        if checks == 0 && !reach.is_stuck.load(Ordering::Relaxed) {
+            while_alone(id, leadership.clone(), membership.clone()).await;
+        }
         tokio::time::sleep(limit / CHECKS).await;
         let Positions { last, committed, .. } = log.positions();
         checks = if committed == before && committed < last { checks.saturating_add(1) } else { 0 };

@@ -29,6 +29,19 @@ pub struct Leadership {
     pub is_leader: bool,
 }
 
+/// Waits while member `id` leads a cluster of one, but not beyond the end of openraft.
+pub(crate) async fn while_alone(
+    id: u64,
+    mut leadership: watch::Receiver<Leadership>,
+    mut membership: watch::Receiver<Membership>,
+) {
+    tokio::select! {
+        biased;
+        _ = membership.wait_for(|now| now.members.keys().ne([&id])) => {}
+        _ = leadership.wait_for(|now| !now.is_leader) => {}
+    }
+}
+
 /// Follows openraft's metrics and publishes the leadership and the membership.
 pub(crate) struct Follower {
     pub(crate) id: u64,
@@ -64,12 +77,14 @@ impl Follower {
         metrics.membership_config.membership().voter_ids().eq([self.id])
     }
 
-    /// Whether this member follows a leader that it has heard recently. It then needs none of openraft's five ticks per
-    /// heartbeat, which would only find that no election is due.
-    ///
-    /// A tick does three things, and no guarantee depends on them. A leader sends heartbeats, and a sole voter campaigns at
-    /// once, so both keep their ticks. Another voter campaigns an election timeout after the last message; the periodic check
-    /// below resumes its ticks after six tenths of that time, or at once after a pause.
+    /// Whether this member leads a cluster of one. Any end of that changes the metrics.
+    fn leads_alone(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
+        metrics.state == ServerState::Leader
+            && metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.id])
+            && self.sole_voter.leads()
+    }
+
+    /// Whether this member follows a leader that it has heard recently.
     fn hears_leader(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
         let leader =
             metrics.current_leader.filter(|leader| *leader != self.id && !self.is_sole_voter(metrics));
@@ -77,7 +92,13 @@ impl Follower {
     }
 
     /// Runs until openraft stops. Also starts the sole-voter mode when this member is the leader and the only
-    /// voter.
+    /// voter, and pauses openraft's five ticks per heartbeat while they would find nothing to do.
+    ///
+    /// A tick does three things (`RaftCore::handle_tick`), and no guarantee depends on them:
+    /// - A leader sends heartbeats. It keeps its ticks unless it has no other member. Its lease then needs no renewal.
+    /// - A sole voter that does not lead campaigns at once, so it keeps its ticks.
+    /// - Another voter campaigns an election timeout after the last message. The periodic check below resumes its ticks
+    ///   after six tenths of that time, or at once after a pause.
     pub(crate) async fn run(mut self) {
         let (mut metrics, mut acknowledgements) = (self.raft.server_metrics(), self.raft.data_metrics());
         let mut tick = tokio::time::interval((self.election_timeout / 10).max(Duration::from_millis(1)));
@@ -89,7 +110,6 @@ impl Follower {
                 let leads = metrics.state == ServerState::Leader;
                 // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
                 self.raft.runtime_config().pre_vote(self.pre_vote || !metrics.vote.committed);
-                self.raft.runtime_config().tick(!self.hears_leader(&metrics));
                 (self.judge(&metrics), Arc::clone(&metrics.membership_config), leads)
             };
             self.leadership.send_if_modified(|current| {
@@ -116,7 +136,8 @@ impl Follower {
             if leadership.is_leader && is_applied {
                 self.sole_voter.begin(leadership.term, index, stored.membership());
             }
-            let is_alone = self.sole_voter.leads();
+            let is_alone = self.leads_alone(&metrics.borrow_watched());
+            self.raft.runtime_config().tick(!is_alone && !self.hears_leader(&metrics.borrow_watched()));
             let ended = tokio::select! {
                 changed = metrics.changed() => changed.is_err(),
                 // Check after each batch until those entries are applied, then only after changes.

@@ -30,8 +30,10 @@ pub(crate) async fn replace(failover: Arc<Failover>) {
             return;
         }
         let pause = left.filter(|left| !left.is_zero()).unwrap_or(*election_timeout);
-        if let Ok(Err(_)) = tokio::time::timeout(pause, leadership.changed()).await {
-            return;
+        tokio::select! {
+            biased;
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(pause), if leader.is_some() => {}
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::application::LogId;
 use crate::dial::RequestHandler;
-use crate::leader::leadership::Leadership;
+use crate::leader::leadership::{Leadership, while_alone};
 use crate::leader::policy::{Decision, Facts, Policy, Reason, Voter};
 use crate::log_store::LogStore;
 use crate::network::links::Links;
@@ -178,6 +178,7 @@ impl Transfer {
         let started = Instant::now();
         while self.leadership.has_changed().is_ok() {
             self.reach.rests.store(self.policy().rests(started.elapsed()), Ordering::Relaxed);
+            while_alone(self.id, self.leadership.clone(), self.membership.clone()).await;
             tick.tick().await;
             let voters = self.membership.borrow().voters.clone();
             let reached = voters.iter().map(|voter| u32::from(self.links.reaches(*voter))).sum();

@@ -51,9 +51,10 @@ impl Probe {
                 _ => 0,
             };
             self.reach.lost_leader.store(lost, Ordering::Relaxed);
-            let changed = tokio::time::timeout(self.election_timeout / 4, self.leadership.changed()).await;
-            if let Ok(Err(_)) = changed {
-                return;
+            tokio::select! {
+                biased;
+                changed = self.leadership.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(self.election_timeout / 4), if leader.is_some() => {}
             }
         }
     }

@@ -136,6 +136,7 @@ pub(super) async fn start(
         log,
         failure: parts.failure.clone(),
         sole_voter,
+        confirm_timeout: config.confirm_timeout(),
         read_index,
         proposer,
         proposal_queue,
@@ -298,8 +299,7 @@ impl NodeContext {
     fn watch_leader(&self, parts: &mut Parts, config: &Config, transfer: &Transfer) -> Arc<Failover> {
         let Transfer { raft, log, leadership, membership, .. } = transfer;
         parts.spawn("transfer", transfer.clone().follow_policy());
-        let (reach, limit) = (Arc::clone(&self.reach), config.confirm_timeout());
-        parts.spawn("commits", commits::watch(log.clone(), leadership.clone(), reach, limit));
+        parts.spawn("commits", commits::watch(transfer.clone(), config.confirm_timeout()));
         let probe = Probe {
             contact: Arc::clone(&self.contact),
             id: config.id,

@@ -1,10 +1,10 @@
-//! openraft's ticks, which a follower pauses while it hears its leader.
+//! The timers that pause while a follower hears its leader, or a member is alone.
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::members::{Cuts, ELECTION, Members, until};
-use crate::Change;
+use crate::{Change, Member};
 
 /// Regression: the paused ticks delayed its election by half an election timeout.
 #[tokio::test(start_paused = true)]
@@ -37,5 +37,34 @@ async fn a_follower_has_no_ticks_until_it_misses_its_leader() {
     until("a campaign", || (follower.status().term > term).then_some(())).await;
     // `silent_leader` would take a whole election timeout.
     assert!(silent.elapsed() < ELECTION * 7 / 10, "{:?}", silent.elapsed());
+    members.close().await;
+}
+
+/// How often a timer wakes the members within ten election timeouts.
+async fn wakeups() -> u64 {
+    let parks = || tokio::runtime::Handle::current().metrics().worker_park_count(0);
+    sleep(2 * ELECTION).await;
+    let before = parks();
+    sleep(10 * ELECTION).await;
+    parks() - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_has_timers_only_while_it_has_a_peer() {
+    let members = Members::open_of(1, |_| {}).await;
+    let (_, term) = members.settled().await;
+    let node = members.nodes[&1].clone();
+    members.write(1).await;
+    // The test's own timer passes three levels of tokio's wheel.
+    assert!(wakeups().await <= 4, "a new member");
+    for id in [2, 3] {
+        let member = Member { peer_urls: vec![id.to_string()] };
+        node.change_membership(Change::AddLearner { id, member }, Bytes::new()).await.unwrap();
+        assert!(wakeups().await >= 100, "a learner needs heartbeats");
+        node.change_membership(Change::Remove { id }, Bytes::new()).await.unwrap();
+        assert!(wakeups().await <= 4, "after the learner has left");
+        node.propose("after a rest".into()).await.unwrap();
+    }
+    assert_eq!(node.status().term, term);
     members.close().await;
 }

@@ -9,6 +9,9 @@ use host::Host;
 use raftlog::Durations;
 use tokio::time::Instant;
 
+/// The interval of the checks that read files, while nothing suggests an earlier one.
+pub(crate) const SLOW_TICK: Duration = Duration::from_secs(5);
+
 /// A monotonic clock that starts at zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
@@ -24,6 +27,17 @@ impl Clock {
     /// The time since the clock was started.
     pub(crate) fn now(&self) -> Duration {
         self.origin.elapsed()
+    }
+
+    /// The next multiple of `interval`.
+    pub(crate) fn next_tick(&self, interval: Duration) -> Duration {
+        round_up(self.now() + Duration::from_nanos(1), interval)
+    }
+
+    /// Waits for the next multiple of `interval`. Waking an idle process costs more than most periodic work, so all such
+    /// work shares these moments.
+    pub(crate) async fn tick(&self, interval: Duration) {
+        tokio::time::sleep_until(self.instant(self.next_tick(interval))).await;
     }
 
     /// Runs `work` and adds its duration to `times`.
@@ -48,4 +62,10 @@ impl Clock {
     pub(crate) fn unix_millis(&self) -> u64 {
         u64::try_from(self.unix().as_millis()).unwrap_or(u64::MAX)
     }
+}
+
+/// The first multiple of `step` that is not before `time`.
+pub(crate) fn round_up(time: Duration, step: Duration) -> Duration {
+    let step = step.as_nanos().max(1);
+    u64::try_from(time.as_nanos().next_multiple_of(step)).map_or(time, Duration::from_nanos)
 }

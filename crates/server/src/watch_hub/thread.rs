@@ -14,6 +14,7 @@ use super::HubSource;
 use super::inbox::{Message, StreamRequest};
 use super::outbox::StreamOutbox;
 use super::reads::Reads;
+use crate::clock::round_up;
 
 /// If a commit had events for this many streams, the next one is delayed a little so that further commits can
 /// join it: waking and writing to a stream costs more than the events. A commit after an idle moment is sent
@@ -29,7 +30,7 @@ pub(super) struct Thread<'a> {
     source: HubSource<'a>,
     hub: Hub,
     streams: HashMap<u64, Open>,
-    /// The default interval of progress notifications.
+    /// The interval of progress notifications.
     progress_interval: Duration,
     /// When the next progress notification of any stream is due.
     next_progress: Option<Duration>,
@@ -45,9 +46,6 @@ struct Open {
     outbox: Arc<StreamOutbox>,
     /// When the next progress notification is due; `None` unless a watcher requested them.
     next_progress: Option<Duration>,
-    /// The progress interval of this stream: the configured one plus up to a tenth, so that not all streams
-    /// are notified at once.
-    progress_interval: Duration,
 }
 
 impl<'a> Thread<'a> {
@@ -173,12 +171,10 @@ impl<'a> Thread<'a> {
                 self.awaited.push((revision, sender));
             }
             Message::Open(id, outbox) => {
-                let tenths = 1000 + u32::try_from(id * 37 % 100).expect("below a hundred");
                 let open = Open {
                     id: self.hub.open(Arc::clone(&outbox) as Arc<dyn Outbox>),
                     outbox,
                     next_progress: None,
-                    progress_interval: self.progress_interval * tenths / 1000,
                 };
                 self.streams.insert(id, open);
             }
@@ -203,7 +199,7 @@ impl<'a> Thread<'a> {
         match request {
             StreamRequest::Create(request) => {
                 if request.progress_notify && open.next_progress.is_none() {
-                    let due = self.source.clock.now() + open.progress_interval;
+                    let due = progress_due(self.source.clock.now(), self.progress_interval);
                     open.next_progress = Some(due);
                     self.next_progress = Some(self.next_progress.map_or(due, |next| next.min(due)));
                 }
@@ -226,11 +222,17 @@ impl<'a> Thread<'a> {
             self.streams.values_mut().filter(|open| open.next_progress.is_some_and(|at| at <= now)).collect();
         due.sort_by_key(|open| open.id);
         for open in due {
-            open.next_progress = Some(now + open.progress_interval);
+            open.next_progress = Some(progress_due(now, self.progress_interval));
             self.hub.tick_progress(open.id);
         }
         self.next_progress = self.streams.values().filter_map(|open| open.next_progress).min();
     }
+}
+
+/// When a stream gets its next progress notification: after the interval plus up to a tenth, as in etcd. Streams share
+/// ten moments per interval, because waking two threads costs more than a notification.
+fn progress_due(now: Duration, interval: Duration) -> Duration {
+    round_up(now + interval, interval / 10)
 }
 
 #[cfg(test)]

@@ -327,6 +327,19 @@ fn requests_are_not_read_while_many_are_queued() {
 }
 
 #[test]
+fn streams_share_ten_moments_per_interval_for_their_progress_notifications() {
+    let interval = Duration::from_secs(5);
+    let starts = (1..=5000).map(Duration::from_millis);
+    assert!(
+        starts
+            .clone()
+            .all(|now| (now + interval..=now + interval * 11 / 10).contains(&progress_due(now, interval)))
+    );
+    let moments: std::collections::BTreeSet<_> = starts.map(|now| progress_due(now, interval)).collect();
+    assert_eq!(moments.len(), 10);
+}
+
+#[test]
 fn only_watchers_that_requested_progress_notifications_get_them() {
     let (_store, member) = new_member();
     let mut thread = thread(&member, Duration::ZERO);

@@ -526,6 +526,19 @@ mod tests {
         assert_eq!(log.entries.load(Ordering::Relaxed), 1);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_request_times_out_on_time_after_any_idle_time() {
+        let proposals = proposals();
+        proposals.connect_to(Box::new(Behind::default()));
+        tokio::spawn(Arc::clone(&proposals).expire());
+        for idle_millis in (0..12_000).step_by(130) {
+            tokio::time::sleep(Duration::from_millis(idle_millis)).await;
+            let began = tokio::time::Instant::now();
+            assert_eq!(proposals.propose(Command::put(Bytes::new())).await.unwrap_err(), status::TIMEOUT);
+            assert!((7000..=7502).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+        }
+    }
+
     #[test]
     fn the_timeout_error_tells_whether_a_leader_may_have_got_the_request() {
         let (log, proposals) = (Behind::default(), proposals());

@@ -475,6 +475,16 @@ impl Member {
         Some(kibibytes << 10)
     }
 
+    /// How often the current threads of the process have gone to sleep, if the member has its own process.
+    pub fn sleeps(&self) -> Option<u64> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.process()?)).ok()?;
+        let sleeps = |thread: fs::DirEntry| -> Option<u64> {
+            let status = fs::read_to_string(thread.path().join("status")).ok()?;
+            status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?.trim().parse().ok()
+        };
+        Some(threads.flatten().filter_map(sleeps).sum())
+    }
+
     /// Has all its clients connect to a proxy.
     pub(crate) fn connect_through(&mut self, url: &str) {
         self.channel = connection(url);

@@ -88,7 +88,7 @@ async fn set(member: &Arc<MemberState>, target: Option<Minor>) -> Result<(), Sta
 /// While this member is the leader, ends the downgrade once every member runs the target version.
 pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: PeerClient, interval: Duration) {
     loop {
-        tokio::time::sleep(interval).await;
+        member.clock.tick(interval).await;
         let leads = node.leadership().borrow().is_leader;
         let Some(target) = member.members.downgrade().filter(|_| leads) else { continue };
         let members = versions::ask(&member, &peer_client).await;

@@ -30,7 +30,7 @@ pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: Pee
         }
         // A new leader polls at once.
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = member.clock.tick(INTERVAL) => {}
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }

@@ -32,9 +32,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const EXPIRE_MAX: usize = 1000;
 /// The maximum number of checkpoints in one entry, as in etcd.
 const CHECKPOINTS_MAX: usize = 1000;
-/// How often to check for expired leases when none is known to expire earlier. New leases may be granted at
-/// any time.
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to check for expired leases when none is known to expire earlier. No TTL is shorter, so a lease that is
+/// granted or renewed meanwhile does not expire before the next check.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a leader checks whether the TTLs of its leases run again, and retries a checkpoint.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Measures the TTL of leases while this member is the leader.
 pub(crate) struct LeaseExpirer {
@@ -148,7 +150,7 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
         let Some(term) = expirer.step() else {
             // The lessor of a follower stays paused until the leadership changes.
             if leads || leadership.changed().await.is_err() {
-                tokio::time::sleep(EXPIRY_INTERVAL).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             continue;
         };
@@ -174,8 +176,13 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
             member.checkpointing.send_modify(BTreeSet::clear);
             continue;
         }
-        let next =
-            member.lessor.next_expiry().map_or(now + EXPIRY_INTERVAL, |next| next.min(now + EXPIRY_INTERVAL));
+        // The time between the last step behind a fence and the end of the fence counts, so it must be short.
+        let check = member.clock.next_tick(if member.alarms.fences().is_empty() {
+            EXPIRY_INTERVAL
+        } else {
+            RETRY_INTERVAL
+        });
+        let next = member.lessor.next_expiry().map_or(check, |next| next.min(check));
         tokio::time::sleep_until(member.clock.instant(next.max(now + Duration::from_millis(1)))).await;
     }
 }
@@ -193,7 +200,7 @@ async fn commit_checkpoints(expirer: &LeaseExpirer, checkpoints: &[lease::Checkp
     while expirer.node.leadership().borrow().term == term
         && expirer.member.proposals.propose(command.clone()).await.is_err_and(|end| end != status::STOPPED)
     {
-        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // In a new term, this ends the renewals of the old one.
     expirer.step();
@@ -612,7 +619,7 @@ mod tests {
             polls += 1;
             expiry.as_mut().poll(context)
         });
-        tokio::time::timeout(6 * EXPIRY_INTERVAL, counted).await.unwrap_err();
+        tokio::time::timeout(6 * RETRY_INTERVAL, counted).await.unwrap_err();
         assert!(
             polls <= 3,
             "only the start, the node's first leadership and the timeout wake it, not {polls} events"

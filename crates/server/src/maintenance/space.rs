@@ -18,11 +18,12 @@ use raftlog::Node;
 use tokio::time::Instant;
 
 use super::member_reports;
+use crate::clock::{Clock, SLOW_TICK};
 use crate::state::MemberState;
 use crate::state::disk::DiskCheck;
 use crate::state::disk::policy::{Facts, Level, Peer};
 
-/// How often the quota and the disk are checked.
+/// How often the quota and the disk are checked, unless all is [calm](crate::state::disk::policy::Decision::is_calm).
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the disk is checked if less than [`NEAR_BYTES`] are spare. Writes through other members do not
 /// wait for a check of this one.
@@ -42,10 +43,10 @@ const WARN_INTERVAL: Duration = Duration::from_secs(600);
 const LOG_KIB_MAX: usize = 512 << 10;
 
 /// Keeps the log within its limit, until the member stops.
-pub(crate) async fn limit_log(host: host::Host, node: Node) {
-    let bytes_max = host.limit("log KiB", LOG_KIB_MAX) << 10;
+pub(crate) async fn limit_log(clock: Clock, node: Node) {
+    let bytes_max = clock.host.limit("log KiB", LOG_KIB_MAX) << 10;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        clock.tick(if node.log_bytes() < bytes_max as u64 / 8 { SLOW_TICK } else { INTERVAL }).await;
         // A node that has failed or was removed has closed its log, and the member reports why.
         if let Err(error) = node.limit_log(bytes_max).await
             && node.failed().now_or_never().is_none()
@@ -73,28 +74,34 @@ impl Space {
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(mut self, disarms: bool) {
         let (mut warning, mut applied) = (Warning::default(), self.node.applied());
-        let mut due = Instant::now() + INTERVAL;
+        let clock = self.member.clock;
+        let mut due = clock.now() + INTERVAL;
         loop {
-            let is_due = Instant::now() >= due;
+            let is_due = clock.now() >= due;
             let check = self.check_disk(is_due).await;
             if is_due {
                 self.check_quota(&mut warning);
                 if let Some(check) = check.as_ref().filter(|_| disarms) {
                     self.disarm(&check.decision.disarms).await;
                 }
-                due = Instant::now() + INTERVAL;
+                due = clock.next_tick(INTERVAL);
             }
             let is_refusing =
                 self.member.disk.is_scarce() && self.member.alarms.is_raised(AlarmType::Nospace);
-            let is_near = check.is_some_and(|check| check.free().min(check.decision.spare) < NEAR_BYTES)
-                && !is_refusing;
+            let interval = match check {
+                Some(check) if check.decision.is_calm => SLOW_TICK,
+                Some(check) if check.free().min(check.decision.spare) < NEAR_BYTES && !is_refusing => {
+                    NEAR_INTERVAL
+                }
+                _ => INTERVAL,
+            };
             // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
             let has_written = async {
                 tokio::time::sleep(NEAR_INTERVAL).await;
                 applied.changed().await
             };
             tokio::select! {
-                () = tokio::time::sleep(if is_near { NEAR_INTERVAL } else { INTERVAL }) => {}
+                () = clock.tick(interval) => {}
                 Ok(()) = has_written, if is_refusing => {}
                 () = self.member.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
                 () = self.member.signals.quota_exceeded.notified(), if self.member.signals.is_ready() => {

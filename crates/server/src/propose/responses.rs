@@ -8,6 +8,10 @@ use api::status::{self, Status};
 use raftlog::ProposeError;
 
 use super::Proposals;
+use crate::clock::SLOW_TICK;
+
+/// How often waiting requests are checked for timeouts.
+const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Proposals {
     pub(super) fn failed(self: &Arc<Self>, first_id: u64, end_id: u64, error: &ProposeError) {
@@ -64,9 +68,14 @@ impl Proposals {
     }
 
     /// Returns an error to callers whose requests timed out, and drops their requests if they are still
-    /// queued. Called periodically.
-    pub(crate) fn expire(&self) {
-        self.expire_at(self.clock.now());
+    /// queued. Runs until the member stops.
+    pub(crate) async fn expire(self: Arc<Self>) {
+        loop {
+            // A request that arrives later has the whole timeout before it.
+            let is_idle = self.waiting().is_idle();
+            self.clock.tick(if is_idle { SLOW_TICK.min(self.timeout) } else { EXPIRE_INTERVAL }).await;
+            self.expire_at(self.clock.now());
+        }
     }
 
     pub(super) fn expire_at(&self, now: Duration) {

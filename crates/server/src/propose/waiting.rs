@@ -134,6 +134,11 @@ impl Waiting {
         expired
     }
 
+    /// Whether no caller waits.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiters.slots.is_empty() && self.queued.is_empty()
+    }
+
     /// Rejects all further requests. Dropping the waiters notifies their callers.
     pub(super) fn stop(&mut self) {
         self.stopped = true;

@@ -92,7 +92,7 @@ impl Trends {
             }
             self.samples().retain(|sample| sample.at + ELECTIONS_WINDOW > now.at);
             self.samples().push_back(now);
-            tokio::time::sleep(INTERVAL).await;
+            self.member.clock.tick(INTERVAL).await;
         }
     }
 

@@ -3,14 +3,12 @@
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::admission::Admission;
+use crate::clock::SLOW_TICK;
 use crate::config::memory_budget::ProcessLimits;
 use crate::config::{Settings, cgroup};
 use crate::state::MemberState;
-
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
 #[doc(hidden)]
@@ -36,7 +34,7 @@ pub(super) fn read() -> Option<ProcessLimits> {
 /// Divides the memory again whenever the limits change, as when Kubernetes resizes a pod in place.
 pub(super) async fn follow(settings: Arc<Settings>, member: Arc<MemberState>, admission: Arc<Admission>) {
     while settings.memory_limit_bytes.is_none() && !member.host.is_simulated() {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        member.clock.tick(SLOW_TICK).await;
         if let Ok(Some(limits)) = member.host.blocking(read).await
             && let Some(budget) = member.memory.last().budget.resized(&settings, limits)
         {

@@ -43,8 +43,6 @@ use crate::watch_hub::{Reads, SharedLines, Watches};
 
 /// An old index is dropped if no client has read a page from it for once or twice this time.
 const PAGE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often waiting requests are checked for timeouts.
-const EXPIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// Enough for several open consoles while each survey waits for a dead member.
 const SURVEYS_MAX: usize = 8;
 /// How many bytes a request may have on the wire beyond the limit, as in etcd: the limit applies to the
@@ -164,13 +162,7 @@ impl Joined {
         server
             .tasks
             .spawn_finite("peer log", super::peer_log::log_first_response(Arc::clone(member), caller, pause));
-        let proposals = Arc::clone(&member.proposals);
-        server.tasks.spawn("request timeouts", async move {
-            loop {
-                tokio::time::sleep(EXPIRE_INTERVAL).await;
-                proposals.expire();
-            }
-        });
+        server.tasks.spawn("request timeouts", Arc::clone(&member.proposals).expire());
         let checker =
             Checker { member: Arc::clone(member), node: node.clone(), peer_client: peer_client.clone() };
         server.tasks.spawn("divergence", checker.clone().run(Arc::clone(config)));
@@ -178,7 +170,7 @@ impl Joined {
         // served.
         server.tasks.spawn("reconciler", Arc::clone(membership).reconcile());
         // The log and the state also grow while the member catches up.
-        server.tasks.spawn("log size", limit_log(member.host, node.clone()));
+        server.tasks.spawn("log size", limit_log(member.clock, node.clone()));
         let space = Space::new(Arc::clone(member), node.clone());
         server.tasks.spawn("disk space", space.watch(config.quota_auto_disarm));
         let ready = async {

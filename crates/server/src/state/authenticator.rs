@@ -109,7 +109,7 @@ impl Authenticator {
     /// Removes expired tokens and reloads changed signing keys, until the member stops.
     pub(crate) async fn sweep(&self, tokens: &Tokens) {
         loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+            self.clock.tick(SWEEP_INTERVAL).await;
             if let Err(error) = tokens.sweep(self.now()) {
                 tracing::warn!(%error, "cannot read the token signing keys; keeping the previous ones");
             }

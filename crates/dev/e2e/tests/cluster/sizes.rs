@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use api::etcdserverpb::LeaseGrantRequest;
+
 use crate::e2e::nemesis::{Fault, FaultTarget};
-use crate::e2e::{PowerFailures, Shape};
+use crate::e2e::{PowerFailures, Shape, eventually};
 use crate::processes::replace_the_leader;
 use crate::{HOLD_TIME, SOME, faults, under_load};
 
@@ -33,6 +35,19 @@ faults! {
 
 faults! {
     ours;
+
+    /// Regression: its timers woke it a hundred times a second. One timer of 100 ms causes twenty wakeups a second.
+    async fn an_idle_single_member_sleeps(cluster, alone()) {
+        let member = &cluster[0];
+        member.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap();
+        // The start's background work may still run.
+        eventually("five quiet seconds", async || {
+            let before = member.sleeps()?;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            (member.sleeps()?.checked_sub(before)? <= 5 * 15).then_some(())
+        })
+        .await;
+    }
 
     /// There is no other copy, so everything that clients and watchers received must be synced.
     async fn power_failures_of_a_single_member_lose_no_write(cluster, alone_with_power_failures()) {

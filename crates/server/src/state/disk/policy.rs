@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use backend::Size;
 
+use crate::clock::SLOW_TICK;
+
 /// Stands for any amount of space.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The reserve of an empty store: the log creates two files of about 4 MiB at once.
@@ -38,6 +40,9 @@ const ARRIVING_BYTES: u64 = 32 << 20;
 const SHORT_LOG_BYTES: u64 = 48 << 20;
 /// For this time a leader prefers the entries of an absent member to its whole workspace.
 const SHORT_ABSENCE: Duration = Duration::from_secs(600);
+
+/// With this much spare space, a disk that takes 1 GiB per second does not fill up between two slow checks.
+const CALM_BYTES: u64 = SLOW_TICK.as_secs() << 30;
 
 /// How little space a member has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,6 +123,8 @@ pub(crate) struct Decision {
     pub(crate) raises: bool,
     /// The members whose alarms end.
     pub(crate) disarms: Vec<u64>,
+    /// Whether the disk and the quota are so far from their limits that the next check can wait for the slow tick.
+    pub(crate) is_calm: bool,
 }
 
 /// Returns the decision that follows `last`.
@@ -180,6 +187,10 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
             .copied()
             .filter(|id| !needs_alarm && facts.ends_alarm(*id, level))
             .collect(),
+        is_calm: lacking == 0
+            && facts.spare(wanted) >= Some(CALM_BYTES)
+            && !facts.has_alarm
+            && !facts.is_near_quota,
     }
 }
 

@@ -108,3 +108,18 @@ impl Script {
 fn scripts() {
     golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/disk_policy"), Script::new, Script::run);
 }
+
+#[test]
+fn checks_slow_down_only_far_from_all_limits() {
+    let is_calm = |facts: &str| {
+        let mut script = Script::new();
+        script.run(&format!("data=100 free=6000 {facts}"));
+        script.decision.is_calm
+    };
+    for calm in ["data=0", "reserve=0", "free-for-log=6000", "2=absent"] {
+        assert!(is_calm(calm), "{calm}");
+    }
+    for urgent in ["free=5000", "free-for-log=5000", "reserve=1000", "alarm=2", "near-quota=1"] {
+        assert!(!is_calm(urgent), "{urgent}");
+    }
+}

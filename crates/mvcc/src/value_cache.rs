@@ -25,8 +25,6 @@ const SHARDS: usize = if cfg!(test) { 1 } else { 16 };
 const SUPERSEDED_BYTES_MAX: usize = (4 << 20) / SHARDS;
 /// What the cache takes of new keys before the first miss.
 const FIRST_CREDIT_BYTES: usize = (4 << 20) / SHARDS;
-/// From this size on, the cache shares a message's buffer instead of copying it.
-const SHARED_BYTES_MIN: usize = 4096;
 
 /// The state of the [value cache](crate::Store::open_with_cache). The counters begin again when the store is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +47,8 @@ pub(crate) struct ValueCache {
 
 #[derive(Default)]
 struct Shard {
-    messages: BTreeMap<Revision, CachedMessage>,
+    /// These are copies, which take less memory than shared `Bytes`.
+    messages: BTreeMap<Revision, Arc<[u8]>>,
     bytes: usize,
     /// The superseded messages with their costs. Some may be gone already.
     superseded: VecDeque<(Revision, usize)>,
@@ -60,51 +59,19 @@ struct Shard {
     misses: u64,
 }
 
-enum CachedMessage {
-    /// A copy takes 64 bytes less memory than shared `Bytes`.
-    Copied(Arc<[u8]>),
-    /// The box keeps the map's entries small.
-    Shared(Box<Bytes>),
-}
-
-impl CachedMessage {
-    /// The message must be almost all of its buffer, as in a record, because a shared one keeps that buffer alive.
-    fn new(message: &Bytes) -> Self {
-        if message.len() < SHARED_BYTES_MIN {
-            Self::Copied(message[..].into())
-        } else {
-            Self::Shared(Box::new(message.clone()))
-        }
-    }
-
-    fn to_bytes(&self) -> Bytes {
-        match self {
-            Self::Copied(message) => Bytes::from_owner(Arc::clone(message)),
-            Self::Shared(message) => Bytes::clone(message),
-        }
-    }
-
-    fn cost(&self) -> usize {
-        match self {
-            Self::Copied(message) => cost(message),
-            Self::Shared(message) => cost(message),
-        }
-    }
-}
-
 /// The memory of a message, with the allocator's rounding and its place in the map.
 fn cost(message: &[u8]) -> usize {
     message.len() + message.len() / 8 + 80
 }
 
 impl Shard {
-    fn insert(&mut self, revision: Revision, message: CachedMessage) {
-        self.bytes += message.cost();
-        self.bytes -= self.messages.insert(revision, message).map_or(0, |old| old.cost());
+    fn insert(&mut self, revision: Revision, message: Arc<[u8]>) {
+        self.bytes += cost(&message);
+        self.bytes -= self.messages.insert(revision, message).map_or(0, |old| cost(&old));
     }
 
     fn remove(&mut self, revision: Revision) {
-        self.bytes -= self.messages.remove(&revision).map_or(0, |old| old.cost());
+        self.bytes -= self.messages.remove(&revision).map_or(0, |old| cost(&old));
     }
 
     fn spend_credit(&mut self, bytes: usize) -> bool {
@@ -118,7 +85,7 @@ impl Shard {
             self.superseded_bytes -= cost;
             self.remove(revision);
         } else if let Some((_, oldest)) = self.messages.pop_first() {
-            self.bytes -= oldest.cost();
+            self.bytes -= cost(&oldest);
         }
     }
 }
@@ -150,15 +117,16 @@ impl ValueCache {
 
     fn get(&self, revision: Revision) -> Option<Bytes> {
         let mut shard = self.shard(revision);
-        let found = shard.messages.get(&revision).map(CachedMessage::to_bytes);
+        let found = shard.messages.get(&revision).cloned();
         *if found.is_some() { &mut shard.hits } else { &mut shard.misses } += 1;
-        found
+        drop(shard);
+        found.map(Bytes::from_owner)
     }
 
     /// Like [`get`](Self::get), but counts no miss, because the caller may not read the backend.
     pub(crate) fn find(&self, revision: Revision) -> Option<Bytes> {
         let mut shard = self.shard(revision);
-        let found = shard.messages.get(&revision).map(CachedMessage::to_bytes)?;
+        let found = Bytes::from_owner(Arc::clone(shard.messages.get(&revision)?));
         shard.hits += 1;
         Some(found)
     }
@@ -168,12 +136,12 @@ impl ValueCache {
     }
 
     /// Adds the message of a committed put.
-    pub(crate) fn put(&self, revision: Revision, message: &Bytes, is_new_key: bool) {
+    pub(crate) fn put(&self, revision: Revision, message: &[u8], is_new_key: bool) {
         let Some(room) = (self.bytes_max() / SHARDS).checked_sub(cost(message)) else { return };
         if is_new_key && !self.shard(revision).spend_credit(cost(message)) {
             return;
         }
-        let (message, mut shard) = (CachedMessage::new(message), self.shard(revision));
+        let (message, mut shard) = (message.into(), self.shard(revision));
         while shard.bytes > room {
             shard.evict();
         }
@@ -183,7 +151,7 @@ impl ValueCache {
     /// Notes that a committed change has superseded this one.
     pub(crate) fn supersede(&self, revision: Revision) {
         let mut shard = self.shard(revision);
-        let Some(cost) = shard.messages.get(&revision).map(CachedMessage::cost) else { return };
+        let Some(cost) = shard.messages.get(&revision).map(|message| cost(message)) else { return };
         shard.superseded.push_back((revision, cost));
         shard.superseded_bytes += cost;
         while shard.superseded_bytes > SUPERSEDED_BYTES_MAX {
@@ -235,7 +203,7 @@ impl Shared {
                 if shard.bytes + cost(message) <= cache.bytes_max() / SHARDS
                     && live_at >= self.compact_revision()
                 {
-                    shard.insert(revision, CachedMessage::new(message));
+                    shard.insert(revision, message[..].into());
                 }
             }
             *gap = loaded;
@@ -304,21 +272,6 @@ mod tests {
         assert_eq!(hits(&store, "abcab"), "cab");
         put(&mut store, "def");
         assert_eq!(hits(&store, "def"), "de");
-    }
-
-    #[test]
-    fn only_large_messages_share_their_buffer_and_all_are_counted() {
-        for bytes in [SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN] {
-            let (cache, message) = (ValueCache::new(usize::MAX), Bytes::from(vec![7; bytes]));
-            cache.put(Revision::default(), &message, false);
-            assert_eq!(cache.get(Revision::default()).as_ref(), Some(&message));
-            assert_eq!(
-                (message.is_unique(), cache.stats().bytes),
-                (bytes < SHARED_BYTES_MIN, cost(&message))
-            );
-            cache.remove(Revision::default());
-            assert_eq!((message.is_unique(), cache.stats().bytes), (true, 0));
-        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ async fn status_when(db: &Db, condition: impl Fn(&Status) -> bool) -> Status {
             return status;
         }
         assert!(begun.elapsed() < Duration::from_secs(120), "{status:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await; // poll
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 

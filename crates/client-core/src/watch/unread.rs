@@ -9,7 +9,7 @@ use api::mvccpb::Event;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use crate::Result;
+use crate::{Error, Result};
 
 /// The worker pauses a watch that has this many unread bytes, and resumes it at half as many.
 pub(super) const UNREAD_BYTES_MAX: usize = 8 << 20;
@@ -24,7 +24,10 @@ type SizedItem = (Result<WatchResponse>, usize);
 
 pub(super) fn channel() -> (ResponseSender, ResponseReceiver) {
     let ((sender, receiver), unread) = (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
-    (ResponseSender { sender, unread: unread.clone() }, ResponseReceiver { receiver, unread })
+    (
+        ResponseSender { sender, unread: unread.clone() },
+        ResponseReceiver { receiver, unread, has_failed: false },
+    )
 }
 
 #[derive(Debug)]
@@ -59,6 +62,7 @@ impl ResponseSender {
 pub(super) struct ResponseReceiver {
     receiver: mpsc::UnboundedReceiver<SizedItem>,
     unread: Arc<AtomicUsize>,
+    has_failed: bool,
 }
 
 impl ResponseReceiver {
@@ -68,11 +72,40 @@ impl ResponseReceiver {
         cx: &mut Context<'_>,
         resume: impl FnOnce(),
     ) -> Poll<Option<Result<WatchResponse>>> {
-        let Some((item, size)) = ready!(self.receiver.poll_recv(cx)) else { return Poll::Ready(None) };
+        let (item, size) = match ready!(self.receiver.poll_recv(cx)) {
+            Some(item) => item,
+            None if self.has_failed => return Poll::Ready(None),
+            // The worker has ended with its runtime.
+            None => (Err(Error::Closed), 0),
+        };
+        self.has_failed |= item.is_err();
         let unread = self.unread.fetch_sub(size, Ordering::SeqCst);
         if unread > RESUME_BYTES && unread - size <= RESUME_BYTES {
             resume();
         }
         Poll::Ready(Some(item))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    /// Regression: a watch whose runtime had shut down ended without an error.
+    #[test]
+    fn a_watch_ends_with_exactly_one_error() {
+        for error in [None, Some(Error::DeadlineExceeded)] {
+            let (sender, mut receiver) = channel();
+            sender.send(Ok(WatchResponse::default()));
+            error.iter().for_each(|error| sender.send(Err(error.clone())));
+            drop(sender);
+            let mut next = || receiver.poll(&mut Context::from_waker(Waker::noop()), || ());
+            assert!(matches!(next(), Poll::Ready(Some(Ok(_)))));
+            let Poll::Ready(Some(Err(last))) = next() else { panic!("no error follows the response") };
+            assert_eq!(last.to_string(), error.unwrap_or(Error::Closed).to_string());
+            assert!(matches!(next(), Poll::Ready(None)));
+        }
     }
 }

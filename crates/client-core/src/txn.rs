@@ -29,6 +29,9 @@ use crate::{Client, Delete, Get, Put, Result};
 impl Client {
     /// Runs a transaction.
     ///
+    /// As in etcd, a transaction without operations is serializable, so its comparisons may see a stale state. Add a
+    /// [`Get`](crate::Get) to check whether a lock is still held.
+    ///
     /// # Errors
     /// Any of [`Error`](crate::Error). If a comparison is false, this is not an error: see `succeeded` in the
     /// response.

@@ -14,8 +14,9 @@ use crate::{Client, Error, Result, SortOrder, SortTarget, WatchStream};
 impl Session {
     /// Joins the election with this name, and waits until this session leads.
     ///
-    /// The session leads, not the task: all its calls for this name share one candidacy. If the task that leads can
-    /// be cancelled, call [`Leadership::resign_on_drop`].
+    /// The session leads, not the task: all its calls for this name share one candidacy, and the first resignation
+    /// ends it for all. **So give each competing task a session of its own.** If the task that leads can be cancelled, call
+    /// [`Leadership::resign_on_drop`].
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the future leaves the election. A session that already leads keeps leading, with the
@@ -116,7 +117,9 @@ impl Client {
     }
 }
 
-/// Reports each leader of an election, and each value that it proclaims.
+/// Reports the current leader of an election, and each value that it proclaims.
+///
+/// When a leader is gone, the observer reads the current one, as in Go. So it skips leaders that came and went meanwhile.
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
@@ -153,7 +156,7 @@ impl Observer {
     /// Waits for the next leader or the next value. The response contains one key-value pair.
     ///
     /// # Cancel safety
-    /// Cancel safe: no value is lost or repeated.
+    /// Cancel safe: a dropped call neither loses nor repeats a value.
     ///
     /// # Errors
     /// Any of [`Error`].

@@ -15,6 +15,7 @@ impl Session {
     /// asked before have released the lock, other tasks of this session included.
     ///
     /// The lock is not reentrant. It excludes [`lock`](Self::lock), etcdctl and Go's mutex with the same name.
+    /// As in etcd, names nest: the lock `jobs` also waits for the lock `jobs/nightly`.
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the future leaves the queue.

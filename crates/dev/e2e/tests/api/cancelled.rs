@@ -40,8 +40,8 @@ async fn session(client: &Client) -> Session {
     client.session(3600).await.unwrap()
 }
 
-async fn soon<T>(call: impl IntoFuture<Output = Result<T, Error>>) -> T {
-    timeout(CONDITION_TIMEOUT, call).await.expect("the call is not blocked").unwrap()
+fn soon<T>(call: impl IntoFuture<Output = Result<T, Error>>) -> impl Future<Output = T> {
+    Box::pin(async { timeout(CONDITION_TIMEOUT, call).await.expect("the call is not blocked").unwrap() })
 }
 
 #[derive(Default)]
@@ -77,8 +77,8 @@ async fn cut_blocked<T>(
     None
 }
 
-async fn cut<T>(point: usize, call: impl IntoFuture<Output = Result<T, Error>>) -> Option<T> {
-    cut_blocked(point, call, async || {}).await
+fn cut<T>(point: usize, call: impl IntoFuture<Output = Result<T, Error>>) -> impl Future<Output = Option<T>> {
+    Box::pin(cut_blocked(point, call, async || {}))
 }
 
 /// Runs a round for each point, until a round says that its call has ended.

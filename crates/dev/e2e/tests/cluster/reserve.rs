@@ -126,14 +126,17 @@ faults! {
     /// Another program has taken the space that the member kept free to rewrite its files.
     async fn a_defragmentation_that_does_not_fit_is_refused(cluster, smallest()) {
         let member = &cluster[0];
-        let keys = fill(member, 1_000_000, 4).await;
+        let defragment = async || member.maintenance().defragment(pb::DefragmentRequest {}).await;
+        load(member, 30).await;
+        // This also ends the flushes, which would otherwise be writing while the disk fills.
+        defragment().await.expect("there is room");
         // The member may make room by shrinking its log. Then the other program takes that, too.
         let refusal = eventually("a refusal", async || {
             cluster.small_disk().fill_but(LEFT);
-            member.maintenance().defragment(pb::DefragmentRequest {}).await.err()
+            defragment().await.err()
         });
         assert_eq!(refusal.await.message(), NO_SPACE);
-        delete_every_second(member, &keys).await;
+        member.delete("large0").await;
         cluster.small_disk().make_room();
         eventually("a put", async || member.kv().put(put("k", "v")).await.ok()).await;
     }

@@ -380,7 +380,8 @@ impl Node {
     /// or a write of this member takes that long. Reads may still succeed then, so a health check needs this, too.
     pub fn is_stuck(&self) -> bool {
         self.inner.transfer.reach.is_stuck.load(Ordering::Relaxed)
-            || self.leads_alone() && self.inner.log.pace().writing_for() > Some(self.inner.confirm_timeout)
+            || self.inner.membership.borrow().members.len() == 1
+                && self.inner.log.pace().writing_for() > Some(self.inner.confirm_timeout)
     }
 
     /// How long the current synced write of the log has taken so far. [`Metrics::fsync`] has only finished ones.

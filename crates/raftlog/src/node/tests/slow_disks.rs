@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::members::{Attempts, Cuts, ELECTION, Members};
+use crate::{Change, Member};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -139,6 +141,30 @@ async fn members_are_stuck_while_their_disks_hang() {
         assert!(members.nodes.values().all(|node| !node.is_stuck()));
         members.close().await;
     }
+}
+
+/// The member is alone once the removal is appended, but commits alone only after it has applied the removal.
+#[tokio::test(start_paused = true)]
+async fn a_member_is_stuck_if_its_disk_hangs_while_its_last_peer_is_removed() {
+    let members = Members::open_of(1, |_| {}).await;
+    members.write(1).await;
+    let (node, member) = (&members.nodes[&1], Member { peer_urls: vec!["2".to_owned()] });
+    node.change_membership(Change::AddLearner { id: 2, member }, Bytes::new()).await.unwrap();
+    sleep(2 * ELECTION).await;
+    *members.machines[&1].sync.lock().unwrap() = 20 * ELECTION;
+    let checked = async {
+        sleep(ELECTION).await;
+        assert!(!node.is_stuck(), "a slow sync is no hang");
+        sleep(7 * ELECTION).await;
+        assert!(node.is_stuck() && !node.leads_alone());
+        *members.machines[&1].sync.lock().unwrap() = Duration::ZERO;
+    };
+    let (_removed, ()) =
+        tokio::join!(node.change_membership(Change::Remove { id: 2 }, Bytes::new()), checked);
+    members.write(1).await;
+    sleep(ELECTION).await;
+    assert!(!node.is_stuck());
+    members.close().await;
 }
 
 /// Regression: ticks filled openraft's notification queue during a hang, and its core then waited for itself.

@@ -96,7 +96,7 @@ async fn phase<T>(bench: &Bench<'_>, name: &str, work: impl Future<Output = Resu
     Ok(output)
 }
 
-/// Adds what a new member uses while nobody is connected.
+/// Adds the CPU time, wake-ups and memory of a new member without clients.
 #[expect(clippy::cast_precision_loss, reason = "a rate needs no 53 bits")]
 async fn without_clients(bench: &Bench<'_>, second: Duration) -> Result<()> {
     let pid = bench.server.pid().context("the member does not run")?;

@@ -101,7 +101,7 @@ async fn no_keys(client: &Client, prefix: &'static str) {
 /// Asserts which keys the name `n` has once the background tasks are done. `try_lock` waits for them.
 async fn expect_keys(session: &Session, model: Option<Bytes>) {
     let guard = soon(session.try_lock("n")).await;
-    assert_eq!(guard.is_some(), model.is_none(), "the lock is free exactly if nobody holds it");
+    assert_eq!(guard.is_some(), model.is_none(), "try_lock succeeds only if the model has no key");
     assert_eq!(
         keys(session.client(), "n/").await,
         Vec::from_iter(model.or(guard.as_ref().map(LockGuard::key)))

@@ -54,8 +54,7 @@ pub(super) async fn run(
 
 async fn probe(callers: Arc<Callers>, member: u64, purpose: Purpose, interval: Duration) {
     loop {
-        // After a whole interval of silence, HTTP/2 would send a keepalive ping, too.
-        tokio::time::sleep(interval - interval / 20).await;
+        tokio::time::sleep(interval).await;
         callers.probe(member, purpose).await;
     }
 }

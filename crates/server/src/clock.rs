@@ -69,3 +69,19 @@ pub(crate) fn round_up(time: Duration, step: Duration) -> Duration {
     let step = step.as_nanos().max(1);
     u64::try_from(time.as_nanos().next_multiple_of(step)).map_or(time, Duration::from_nanos)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_begins_at_different_times_wakes_at_one_moment() {
+        let clock = Clock::start(Host::REAL);
+        let wake = |millis| async move {
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            clock.tick(SLOW_TICK).await;
+            clock.now()
+        };
+        assert_eq!(futures_util::future::join_all([0, 1, 1300, 4999].map(wake)).await, [SLOW_TICK; 4]);
+    }
+}

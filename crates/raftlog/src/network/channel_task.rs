@@ -138,7 +138,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for LateFlush<I> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::time::Duration;
 
     use futures_util::FutureExt as _;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     /// Records each write.
-    struct Writes(mpsc::UnboundedSender<Vec<u8>>);
+    pub(in crate::network) struct Writes(pub(in crate::network) mpsc::UnboundedSender<Vec<u8>>);
 
     impl AsyncWrite for Writes {
         fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {

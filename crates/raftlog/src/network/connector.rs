@@ -242,10 +242,46 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use futures_util::{FutureExt as _, future};
+    use tokio::io::DuplexStream;
+    use tokio::sync::mpsc;
+    use tower::ServiceExt as _;
 
+    use super::super::channel_task::tests::Writes;
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
+
+    /// Connects to a member that never responds.
+    #[derive(Debug)]
+    struct RecordingDial {
+        writes: mpsc::UnboundedSender<Vec<u8>>,
+        far_ends: Mutex<Vec<DuplexStream>>,
+    }
+
+    impl Dial for RecordingDial {
+        fn dial(&self, _: String) -> future::BoxFuture<'static, io::Result<Box<dyn Io>>> {
+            let (near, far) = tokio::io::duplex(1);
+            self.far_ends.lock().unwrap().push(far);
+            future::ok(Box::new(tokio::io::join(near, Writes(self.writes.clone()))) as Box<dyn Io>).boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_call_takes_one_write() {
+        let ((writes, mut written), urls) = (mpsc::unbounded_channel(), Urls::default());
+        urls.set(&["http://member".to_owned()]);
+        let dial = Arc::new(RecordingDial { writes, far_ends: Mutex::default() });
+        let channel = Connector::new(dial, TIMEOUT, TIMEOUT).channel(2, urls, Route::Direct, Arc::default());
+        let mut counts = Vec::new();
+        for _ in 0..3 {
+            let body = tonic::body::Body::new("message".to_owned());
+            tokio::spawn(channel.clone().oneshot(http::Request::new(body)));
+            tokio::time::sleep(TIMEOUT / 10).await;
+            counts.push(std::iter::from_fn(|| written.try_recv().ok()).count());
+        }
+        // The first call also opens the connection.
+        assert_eq!(counts[1..], [1, 1]);
+    }
 
     /// Regression: a call got the timeout of the connection attempt of an earlier, cancelled call.
     #[tokio::test(start_paused = true)]

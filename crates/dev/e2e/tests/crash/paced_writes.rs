@@ -1,4 +1,4 @@
-//! How table files reach the disk, as strace sees it.
+//! How table files reach the disk, as strace and `/proc` show it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,6 +44,18 @@ fn a_table_file_is_written_in_small_pieces_and_synced_once() {
     run_alone(async {
         let [pieces, syncs] = most_calls("", PIECES_AND_SYNCS).await;
         assert!(pieces >= 5 && syncs == 1, "{pieces} pieces, {syncs} syncs");
+    });
+}
+
+/// With one thread, the log's buffers fill behind a flush of the state, and RocksDB stops all writes.
+#[test]
+fn the_log_and_the_state_have_a_flush_thread_each() {
+    run_alone(async {
+        let mut member = Member::stopped(Target::Binary);
+        member.launch().await;
+        let threads = fs::read_dir(format!("/proc/{}/task", member.process().unwrap())).unwrap().flatten();
+        let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+        assert!(names.filter(|name| name == "rocksdb:high\n").count() >= 2);
     });
 }
 

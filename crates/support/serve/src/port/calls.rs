@@ -88,3 +88,33 @@ impl Calls {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use futures_util::task::{ArcWake, waker_ref};
+
+    use super::*;
+
+    struct Woken(AtomicBool);
+
+    impl ArcWake for Woken {
+        fn wake_by_ref(woken: &Arc<Self>) {
+            woken.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_call_that_wakes_its_connection_does_not_reach_the_scheduler() {
+        let (mut calls, woken) = (Calls::new(Arc::default()), Arc::new(Woken(false.into())));
+        let (respond, response) = tokio::sync::oneshot::channel();
+        let connection = pin!(async {
+            hyper::rt::Executor::execute(&Accept, async { respond.send(()).unwrap() });
+            response.await
+        });
+        let polled = pin!(calls.serve(connection)).poll(&mut Context::from_waker(&waker_ref(&woken)));
+        assert_eq!(polled, Poll::Ready(Ok(())));
+        assert!(!woken.0.load(Ordering::Relaxed));
+    }
+}

@@ -207,10 +207,17 @@ async fn multiply(bench: &Bench<'_>, batches: Vec<Bytes>) -> Result<()> {
 /// The API server starts over the full store. Until its cache of pods is ready, the store also serves the list of an
 /// informer, which gets about a third of the way.
 async fn restart(api: &ApiServer<'_>, pods: usize) -> Result<()> {
-    let time = sleep(RESTART * api.second);
-    tokio::try_join!(api.start(), api.pods.list(500, 0, pods * 3 / 10), api.bootstrap(), time.map(Ok))?;
+    let own_work = occupy_two_cores(RESTART * api.second);
+    tokio::try_join!(api.start(), api.pods.list(500, 0, pods * 3 / 10), api.bootstrap(), own_work)?;
     let cached = api.pods.known();
     ensure!(cached == pods, "the list has {cached} of {pods} pods");
+    Ok(())
+}
+
+/// A starting API server keeps about two cores busy. etcd takes more CPU time for the same calls if cores are idle.
+async fn occupy_two_cores(time: Duration) -> Result<()> {
+    let end = now() + time;
+    try_join_all([(); 2].map(|()| tokio::task::spawn_blocking(move || while now() < end {}))).await?;
     Ok(())
 }
 

@@ -25,10 +25,12 @@ use crate::state::disk::policy::{Facts, Level, Peer};
 
 /// How often the quota and the disk are checked, unless all is [calm](crate::state::disk::policy::Decision::is_calm).
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often the disk is checked if less than [`NEAR_BYTES`] are spare. Writes through other members do not
-/// wait for a check of this one.
+/// How often the disk is checked while it could fill up within [`INTERVAL`].
 const NEAR_INTERVAL: Duration = Duration::from_millis(50);
+/// With less spare space, writes could fill it. Those through other members do not wait for a check of this one.
 const NEAR_BYTES: u64 = 1 << 30;
+/// With less, a snapshot, RocksDB or another program could fill it without a write.
+const TIGHT_BYTES: u64 = 256 << 20;
 /// The shortest time between two checks for waiting requests.
 const WANTED_INTERVAL: Duration = Duration::from_millis(2);
 /// Log a warning when this percentage of the quota is used, and again only after usage was below the second
@@ -88,21 +90,22 @@ impl Space {
             }
             let is_refusing =
                 self.member.disk.is_scarce() && self.member.alarms.is_raised(AlarmType::Nospace);
+            let spare = check.as_ref().map_or(u64::MAX, |check| check.free().min(check.decision.spare));
             let interval = match check {
                 Some(check) if check.decision.is_calm => SLOW_TICK,
-                Some(check) if check.free().min(check.decision.spare) < NEAR_BYTES && !is_refusing => {
-                    NEAR_INTERVAL
-                }
+                _ if spare < TIGHT_BYTES && !is_refusing => NEAR_INTERVAL,
                 _ => INTERVAL,
             };
-            // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
+            let earliest = Instant::now() + NEAR_INTERVAL;
             let has_written = async {
-                tokio::time::sleep(NEAR_INTERVAL).await;
-                applied.changed().await
+                applied.changed().await.ok()?;
+                tokio::time::sleep_until(earliest).await;
+                Some(())
             };
             tokio::select! {
                 () = clock.tick(interval) => {}
-                Ok(()) = has_written, if is_refusing => {}
+                // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
+                Some(()) = has_written, if is_refusing || spare < NEAR_BYTES => {}
                 () = self.member.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
                 () = self.member.signals.quota_exceeded.notified(), if self.member.signals.is_ready() => {
                     // There may be space again, for example after replaying old entries.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::LeaseGrantRequest;
 
 use crate::e2e::nemesis::{Fault, FaultTarget};
-use crate::e2e::{PowerFailures, Shape, eventually};
+use crate::e2e::{Member, PowerFailures, Shape, eventually};
 use crate::processes::replace_the_leader;
 use crate::{HOLD_TIME, SOME, faults, under_load};
 
@@ -38,15 +38,12 @@ faults! {
 
     /// Regression: its timers woke it a hundred times a second. One timer of 100 ms causes twenty wakeups a second.
     async fn an_idle_single_member_sleeps(cluster, alone()) {
-        let member = &cluster[0];
-        member.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap();
-        // The start's background work may still run.
-        eventually("five quiet seconds", async || {
-            let before = member.sleeps()?;
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            (member.sleeps()?.checked_sub(before)? <= 5 * 15).then_some(())
-        })
-        .await;
+        expect_sleep(&cluster[0]).await;
+    }
+
+    /// Regression: with less than 1 GiB to spare, it checked its disk twenty times a second.
+    async fn an_idle_single_member_sleeps_on_a_small_disk(cluster, Shape { small_disk: Some((0, 512 << 20)), ..alone() }) {
+        expect_sleep(&cluster[0]).await;
     }
 
     /// There is no other copy, so everything that clients and watchers received must be synced.
@@ -58,6 +55,17 @@ faults! {
         })
         .await;
     }
+}
+
+async fn expect_sleep(member: &Member) {
+    member.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap();
+    // The start's background work may still run.
+    eventually("five quiet seconds", async || {
+        let before = member.sleeps()?;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        (member.sleeps()?.checked_sub(before)? <= 5 * 15).then_some(())
+    })
+    .await;
 }
 
 fn alone() -> Shape {

@@ -14,71 +14,71 @@ use crate::messages;
 #[derive(Debug, Clone, Parser)]
 #[command(name = "etcd-rs-bench", version)]
 pub(crate) struct Flags {
-    /// The etcd-rs program to measure.
+    /// The etcd-rs binary to measure.
     #[arg(long, value_name = "PATH", default_value = "target/release/etcd-rs")]
     pub(crate) server: PathBuf,
-    /// The etcd program to compare with [default: $ETCD_REAL/etcd, or the one that scripts/real-etcd
+    /// The etcd binary to compare with [default: $ETCD_REAL/etcd, or the one that scripts/real-etcd
     /// downloads]
     #[arg(long, value_name = "PATH")]
     pub(crate) peer: Option<PathBuf>,
     /// Measure only one of the two servers.
     #[arg(long, value_enum)]
     pub(crate) alone: Option<Side>,
-    /// Run only these loads.
+    /// Run only these workloads.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) only: Vec<LoadName>,
-    /// The number of keys for the loads `keys`, `snapshot`, `backup` and `large`; `standby` has a tenth as many keys, and a
-    /// hundredth as many leases [default: 1000000, for `large` 300000, with --quick 50000]
+    /// The number of keys for the workloads `keys`, `snapshot`, `backup` and `large`; `standby` has a tenth as many keys, and
+    /// a hundredth as many leases [default: 1000000, for `large` 300000, with --quick 50000]
     #[arg(long)]
     pub(crate) keys: Option<u64>,
-    /// The number of changes in the load `backup` [default: the number of keys]
+    /// The number of changes in the workload `backup` [default: the number of keys]
     #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(10..))]
     pub(crate) backup_changes: Option<u64>,
-    /// The size of a value in the load `snapshot`, in bytes.
+    /// The size of a value in the workload `snapshot`, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = messages::VALUE_BYTES)]
     pub(crate) snapshot_value: usize,
-    /// The duration of each timed load, in seconds. `fairness` measures six times as long, `rates` three times, and the
+    /// The duration of each timed workload, in seconds. `fairness` measures six times as long, `rates` three times, and the
     /// lag of `standby` twice as long. `kubernetes` has a fixed schedule.
     #[arg(long, default_value_t = 5)]
     pub(crate) seconds: u64,
-    /// The updates per second in the load `large` with --compactions [default: 500]
+    /// The updates per second in the workload `large` with --compactions [default: 500]
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) steady_rate: Option<u32>,
-    /// The updates per second in the load `rates`.
+    /// The updates per second in the workload `rates`.
     #[arg(long, value_delimiter = ',', default_value = "100,300,1000,2000", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rates: Vec<u32>,
-    /// Give the loads `kubernetes` and `rates` objects that do not compress, like encrypted ones.
+    /// Give the workloads `kubernetes` and `rates` objects that do not compress, like encrypted ones.
     #[arg(long)]
     pub(crate) random_objects: bool,
-    /// How long the load `soak` runs, in seconds.
+    /// How long the workload `soak` runs, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 1800, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) soak_seconds: u64,
     /// The clients that come and go each second in that time.
     #[arg(long, value_name = "RATE", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) soak_rate: u32,
-    /// Run only these faults in the load `faults`.
+    /// Run only these faults in the workload `faults`.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) faults: Vec<Fault>,
-    /// Run one trial of the load `faults`, which sets this flag.
+    /// Run one trial of the workload `faults`, which sets this flag.
     #[arg(long, value_enum, hide = true)]
     pub(crate) trial: Option<Fault>,
-    /// The program of an earlier release, with which the loads `safeguards` and `large` compare, too.
+    /// The binary of an earlier release, with which the workloads `safeguards` and `large` compare, too.
     #[arg(long, value_name = "PATH")]
     pub(crate) earlier: Option<PathBuf>,
-    /// Run only these cells in the load `safeguards`. Give whole names or some of their words, as in `disks.free-40`.
+    /// Run only these cells in the workload `safeguards`. Give whole names or some of their words, as in `disks.free-40`.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) cells: Vec<String>,
-    /// Run one trial of the load `safeguards`, which sets this flag.
+    /// Run one trial of the workload `safeguards`, which sets this flag.
     #[arg(long, hide = true)]
     pub(crate) cell_trial: Option<String>,
     /// The cgroup for the first member of that trial.
     #[arg(long, hide = true)]
     pub(crate) cell_group: Option<PathBuf>,
-    /// How often short loads are repeated; the median is reported.
+    /// How often short workloads are repeated; the median is reported.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
-    /// Run a quick check: at most 2 seconds per load, one round, 50,000 keys, a tenth of the leases and objects.
-    /// `kubernetes` runs ten times as fast. `safeguards` runs the other programs only in the cells in which etcd-rs has a flaw.
+    /// Run a quick check: at most 2 seconds per workload, one round, 50,000 keys, a tenth of the leases and objects.
+    /// `kubernetes` runs ten times as fast. `safeguards` runs the other binaries only where etcd-rs has a flaw.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Stop the servers with SIGTERM instead of SIGKILL, so that an instrumented one writes its profile.
@@ -103,7 +103,7 @@ pub(crate) enum Side {
     Peer,
 }
 
-/// The available loads.
+/// The available workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LoadName {
     /// Puts with 1, 200 and 1000 requests in flight, and the rate that more cores could reach.
@@ -167,12 +167,12 @@ pub(crate) enum LoadName {
 }
 
 impl Flags {
-    /// Whether this load is selected.
+    /// Whether this workload is selected.
     pub(crate) fn wants(&self, load: LoadName) -> bool {
         self.only.is_empty() || self.only.contains(&load)
     }
 
-    /// Whether any of these loads is selected.
+    /// Whether any of these workloads is selected.
     pub(crate) fn wants_any(&self, loads: &[LoadName]) -> bool {
         loads.iter().any(|load| self.wants(*load))
     }
@@ -189,17 +189,17 @@ impl Flags {
         self
     }
 
-    /// The number of keys for the loads with many keys.
+    /// The number of keys for the workloads with many keys.
     pub(crate) fn keys(&self) -> u64 {
         self.keys.unwrap_or(1_000_000)
     }
 
-    /// The duration of a timed load.
+    /// The duration of a timed workload.
     pub(crate) fn window(&self) -> Duration {
         Duration::from_secs(self.seconds)
     }
 
-    /// Makes an object of the loads `kubernetes` and `rates` from a number and a size.
+    /// Makes an object of the workloads `kubernetes` and `rates` from a number and a size.
     pub(crate) fn object(&self) -> fn(u64, usize) -> Bytes {
         if self.random_objects { messages::value_of } else { messages::object_of }
     }

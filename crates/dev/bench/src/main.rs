@@ -111,6 +111,10 @@ async fn bench(flags: &Flags) -> Result<()> {
     let results = RefCell::new(Results { products: products.len(), ..Results::default() });
     let outcome = groups(flags, &products, &results).await;
     let results = results.into_inner();
+    if results.rows.is_empty() && outcome.is_err() {
+        // An empty table would replace that of the last run.
+        return outcome;
+    }
     // Write the results also after a failure.
     let table = report::markdown(flags, &products, &results);
     println!("{table}");
@@ -126,11 +130,11 @@ async fn bench(flags: &Flags) -> Result<()> {
 fn products(flags: &Flags) -> Result<Vec<Product>> {
     let mut products = Vec::new();
     if flags.alone != Some(Side::Peer) {
-        products.push(Product::new("etcd-rs", &flags.server)?);
+        products.push(Product::new("etcd-rs", &flags.server).context("--server")?);
     }
     if flags.alone != Some(Side::Ours) {
         let program = flags.peer.clone().map_or_else(real_etcd, Ok)?;
-        products.push(Product::new("etcd", &program)?);
+        products.push(Product::new("etcd", &program).context("--peer")?);
     }
     Ok(products)
 }

@@ -148,11 +148,13 @@ fn conditions(flags: &Flags, products: &[Product], paces: &[Duration]) -> String
         (
             "Conditions",
             format!(
-                "one member unless stated otherwise, fsync on, loopback, the generator on the same machine; 10 connections, \
-                 256-byte values; {} keys of 60 bytes in the big load; {} s per load, median of {} rounds",
+                "fsync on, loopback, the generator on the same machine; unless a workload has its own: one member, 10 \
+                 connections, 256-byte values, {} keys of 60 bytes, {} s, median of {} rounds{}{}",
                 flags.keys(),
                 flags.seconds,
-                flags.rounds
+                flags.rounds,
+                if flags.quick { "; --quick" } else { "" },
+                if flags.random_objects { "; --random-objects" } else { "" },
             ),
         ),
     ] {

@@ -44,17 +44,17 @@ impl Product {
             .arg("--version")
             .output()
             .with_context(|| format!("run {} --version", program.display()))?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let version = text
-            .lines()
-            .find_map(|line| {
-                line.to_lowercase()
-                    .split_once("version")
-                    .map(|(_, v)| v.trim_start_matches(':').trim().to_owned())
-            })
-            .unwrap_or_else(|| text.lines().next().unwrap_or("?").to_owned());
+        let version = version_in(&String::from_utf8_lossy(&output.stdout));
         Ok(Self { name: name.to_owned(), program: program.to_owned(), version })
     }
+}
+
+/// The version and the commit in the output of `--version`. etcd-rs also prints the version of etcd that it implements.
+fn version_in(text: &str) -> String {
+    let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+    let version = field("etcd-rs Version:").or_else(|| field("etcd Version:")).unwrap_or("unknown");
+    let commit = field("Git SHA:").filter(|commit| commit.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    commit.map_or_else(|| version.to_owned(), |commit| format!("{version} ({commit})"))
 }
 
 /// What lies between the members, their clients and their disks.
@@ -430,4 +430,16 @@ pub(crate) fn answers_healthy(address: SocketAddr) -> bool {
 /// The only place that reads the clock.
 pub(crate) fn now() -> Instant {
     Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_product_has_its_own_version_and_its_commit() {
+        let ours = "etcd Version: 3.7.1\nGit SHA: f8427ee\netcd-rs Version: 0.1.3\n";
+        assert_eq!(version_in(ours), "0.1.3 (f8427ee)");
+        assert_eq!(version_in("etcd Version: 3.7.4\nGit SHA: Not provided\n"), "3.7.4");
+    }
 }

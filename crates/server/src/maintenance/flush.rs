@@ -10,10 +10,9 @@ use backend::Size;
 use tokio::sync::oneshot;
 
 use super::rewrite::Rewriter;
-use crate::clock::SLOW_TICK;
 use crate::state::MemberState;
 
-/// How often the buffer is checked, unless the member is quiet and has much disk space.
+/// How often the buffer is checked. After a burst, it must be flushed before another program can take the space for it.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The member is quiet if the buffer changes by less than this in an interval.
 const QUIET_BYTES: u64 = 256 * 1024;
@@ -27,8 +26,8 @@ const DATABASE_PER_FLUSH: u64 = 32;
 /// # Errors
 /// Fails if the backend does; the member must then stop.
 pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>) -> backend::Result<()> {
-    let (mut before, mut interval, mut rewriter) = (0, INTERVAL, Rewriter::default());
-    while member.host.timeout(interval, &mut running).await.is_none() {
+    let (mut before, mut rewriter) = (0, Rewriter::default());
+    while member.host.timeout(INTERVAL, &mut running).await.is_none() {
         rewriter.step(member)?;
         let backend = member.backend.get();
         let size = backend.size()?;
@@ -36,20 +35,14 @@ pub(crate) async fn run(member: &MemberState, mut running: oneshot::Receiver<()>
         if is_wanted && member.disk.decide_for(size, member.reader.live_bytes()).can_flush {
             backend.flush()?;
         }
-        interval =
-            if is_quiet(size, before) && member.disk.last().decision.is_calm { SLOW_TICK } else { INTERVAL };
         before = size.unflushed_bytes;
     }
     Ok(())
 }
 
 /// `before` is the size of the buffer at the last check.
-fn is_quiet(size: Size, before: u64) -> bool {
-    size.unflushed_bytes.abs_diff(before) < QUIET_BYTES
-}
-
 fn is_due(size: Size, before: u64) -> bool {
-    is_quiet(size, before)
+    size.unflushed_bytes.abs_diff(before) < QUIET_BYTES
         && size.unflushed_bytes >= FLUSH_BYTES_MIN.max(size.total_bytes / DATABASE_PER_FLUSH)
 }
 

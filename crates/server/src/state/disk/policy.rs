@@ -136,9 +136,9 @@ pub(crate) fn decide(facts: &Facts, last: &Decision) -> Decision {
     let wanted = workspace.saturating_add(facts.reserve_max.max(workspace / HELD_PER_GROWTH));
     let lacking = facts.lacking(wanted, facts.reserve_max);
 
-    // A member that catches up has no say in its growth.
-    let base =
-        last.base.filter(|_| lacking > 0 && facts.follows()).map_or(facts.live, |base| base.min(facts.live));
+    // A member that catches up has no say in its growth. After a calm check, only another program can have filled the disk.
+    let has_grown_short = lacking > 0 && facts.follows() && !last.is_calm;
+    let base = last.base.filter(|_| has_grown_short).map_or(facts.live, |base| base.min(facts.live));
     let in_use = if facts.is_rewriting { (rewritten + margin / 2).saturating_sub(reserve) } else { 0 };
     // The rewrite must still fit after the puts in flight and the deletes.
     let held = ((facts.live - base) * HELD_PER_GROWTH).min(rewritten + rewritten / 16).max(in_use);

@@ -123,3 +123,15 @@ fn checks_slow_down_only_far_from_all_limits() {
         assert!(!is_calm(urgent), "{urgent}");
     }
 }
+
+/// Regression: the growth between two slow checks counted as the cause of a full disk, and the member refused puts.
+#[test]
+fn growth_on_a_calm_disk_holds_no_workspace() {
+    let level = |free_before: u64| {
+        let empty = Facts { reserve_max: 64 << 20, free: free_before, is_ready: true, ..Facts::default() };
+        let state = Size { total_bytes: 20 << 20, live_bytes: 20 << 20, unflushed_bytes: 0 };
+        let filled = Facts { free: 16 << 20, state, live: 20 << 20, ..empty.clone() };
+        decide(&filled, &decide(&empty, &Decision::default())).level
+    };
+    assert_eq!([8 << 30, 100 << 20].map(level), [Level::Short, Level::Scarce]);
+}

@@ -2,19 +2,32 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::process::Command;
 
-use etcd_rs_e2e::{Member, Shell, Target, eventually, run_alone};
+use etcd_rs_e2e::{Member, Shell, Target, eventually, programs, run_alone};
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
 use super::{libraries, listing};
 
-/// The releases before standbys, and those before `Db` and `Replica`. Every other release must have their directories.
+/// The releases before standbys, before `Db` and `Replica`, and before `init` and exempt puts. Every other release must have
+/// their directories.
 const WITHOUT_STANDBYS: &[&str] = &["82f4f7b", "c6dea21"];
 const WITHOUT_LIBRARIES: &[&str] = &["82f4f7b", "c6dea21", "7c17a6f"];
+const WITHOUT_INIT: &[&str] = &["82f4f7b", "c6dea21", "7c17a6f", "decc391", "37470bf", "f8427ee"];
 
 /// Checks a copy of the stopped and of the killed directory of each release.
 fn each_directory(prefix: &str, except: &[&str], check: impl AsyncFn(&Path)) {
+    each_archive(except, |unpacked| {
+        for end in ["stopped", "killed"] {
+            let dir = unpacked.join(format!("{prefix}{end}"));
+            assert!(dir.is_dir(), "{} is missing", dir.display());
+            run_alone(check(&dir));
+        }
+    });
+}
+
+fn each_archive(except: &[&str], check: impl Fn(&Path)) {
     let mut checked = 0;
     for archive in fs::read_dir(listing("data")).unwrap().map(Result::unwrap) {
         let release = archive.file_name().to_str().unwrap().replace(".tar.gz", "");
@@ -23,12 +36,8 @@ fn each_directory(prefix: &str, except: &[&str], check: impl AsyncFn(&Path)) {
         }
         let unpacked = TempDir::with_prefix(format!("{release}-")).unwrap();
         tar::Archive::new(GzDecoder::new(File::open(archive.path()).unwrap())).unpack(&unpacked).unwrap();
-        for end in ["stopped", "killed"] {
-            let dir = unpacked.path().join(format!("{prefix}{end}"));
-            assert!(dir.is_dir(), "{} is missing", dir.display());
-            run_alone(check(&dir));
-            checked += 1;
-        }
+        check(unpacked.path());
+        checked += 1;
     }
     assert!(checked > 0, "no release has such a directory");
 }
@@ -85,6 +94,34 @@ fn a_standby_can_be_promoted() {
 #[test]
 fn a_fenced_member_stays_fenced() {
     each_directory("fenced-", WITHOUT_STANDBYS, check_member);
+}
+
+#[test]
+fn a_full_store_keeps_its_exempt_puts() {
+    each_directory("full-", WITHOUT_INIT, check_member);
+}
+
+#[test]
+fn a_directory_of_init_keeps_its_secrets_and_edits_when_a_member_is_added() {
+    each_archive(WITHOUT_INIT, |unpacked| {
+        let dir = unpacked.join("init");
+        let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap();
+        let secrets =
+            ["authorities/ca.key", "authorities/peer-ca.key", "root/root-password", "root/backup.key"];
+        let (before, settings) = (secrets.map(read), ["node1/etcd-rs.env", "node2/etcd-rs.env"]);
+        let settings_before = settings.map(read);
+        let added =
+            Command::new(&programs().utl).arg("init").arg(&dir).arg("node4=192.0.2.4").output().unwrap();
+        assert!(added.status.success(), "{added:?}");
+        assert_eq!(secrets.map(read), before);
+        assert_eq!(read("node4/peer-ca.crt"), read("node1/peer-ca.crt"));
+        for (before, after) in settings_before.iter().zip(settings.map(read)) {
+            let is_lost = |line: &&str| line.starts_with("ETCD_") && !after.lines().any(|kept| kept == *line);
+            let changed = before.lines().filter(is_lost).map(|line| line.split_once('=').unwrap().0);
+            assert_eq!(Vec::from_iter(changed), ["ETCD_INITIAL_CLUSTER"]);
+            assert!(after.contains("node4=https://192.0.2.4:2380"), "{after}");
+        }
+    });
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //! The response to a progress request holds for all watchers of the stream, and a client resumes each of them after its
 //! revision. So it must follow their events up to that revision, and precede all later ones. If a watcher waits for a
 //! read, the stream therefore gets a [`Hold`].
+//!
+//! The revisions that a watcher is told never decrease: each is the published one, or that of its stream's hold.
 
 use std::collections::BTreeSet;
 
@@ -150,6 +152,8 @@ impl Hub {
     /// and got no events since the last tick.
     pub fn tick_progress(&mut self, stream: StreamId) {
         let Some(open) = self.stream(stream) else { return };
+        // A held response follows these notifications, and is for their watchers, too.
+        let revision = open.hold.as_ref().map_or(self.revision, |hold| hold.revision);
         for (id, watcher) in open.watchers.iter().map(|(id, at)| (*id, *at)).collect::<Vec<_>>() {
             if !self.watcher(watcher).progress_notify {
                 continue;
@@ -157,7 +161,7 @@ impl Hub {
             let was_active = self.take_active(watcher);
             let has_room = Stream::at(&mut self.streams, stream.0).outbox.has_room();
             if !was_active && has_room && self.is_in_sync(watcher) {
-                self.push_control(stream, id, self.revision, Control::default());
+                self.push_control(stream, id, revision, Control::default());
             }
         }
     }

@@ -16,6 +16,9 @@ use crate::network::CLIENTS;
 use crate::trace::{self, check, note};
 use crate::world::{Shared, World, sleep, timeout, until};
 
+/// The id of a second watcher on a stream, which gets only progress notifications.
+const QUIET_ID: i64 = 7;
+
 pub(crate) struct Watcher {
     world: &'static World,
     name: String,
@@ -103,7 +106,12 @@ impl Watcher {
         note!("{} watches {:?} on {} from revision {start_revision}", self.name, self.range, client.machine);
         let mut stream = client.stream("Watch/Watch", &request(RequestUnion::CreateRequest(create))).await?;
         // A request would wake a hub that has missed a wakeup.
-        let (is_quiet, mut delivered) = (world.chance(70), 0);
+        let (is_quiet, mut delivered, mut progress) = (world.chance(70), 0, Progress::default());
+        if !is_quiet && !world.scenario.has_users {
+            let (key, watch_id) = ("unchanged".into(), QUIET_ID);
+            let quiet = WatchCreateRequest { key, watch_id, progress_notify: true, ..Default::default() };
+            stream.send(&request(RequestUnion::CreateRequest(quiet)));
+        }
         loop {
             if world.chance(2) {
                 sleep(world.skewed(2000)).await;
@@ -119,12 +127,18 @@ impl Watcher {
                     note!("{} is refused: {}", self.name, response.cancel_reason);
                     return Ok(());
                 }
+                Some(response) if response.canceled && response.watch_id == QUIET_ID => return Ok(()),
                 Some(response) if response.canceled => {
                     self.cancelled(&response);
                     return Ok(());
                 }
                 Some(response) if response.created => {}
-                Some(response) => self.received(&response, prev_kv, &mut delivered),
+                Some(response) => {
+                    progress.check(&response);
+                    if response.watch_id != QUIET_ID {
+                        self.received(&response, prev_kv, &mut delivered);
+                    }
+                }
             }
         }
     }
@@ -165,5 +179,25 @@ impl Watcher {
             check!(event.prev_kv.as_ref() == previous, "{event:?} should have the previous key {previous:?}");
         }
         *next = (last + 1).max(*next);
+    }
+}
+
+/// The revisions of the last progress notifications of a stream's two watchers.
+#[derive(Default)]
+struct Progress {
+    busy: i64,
+    quiet: i64,
+}
+
+impl Progress {
+    fn check(&mut self, response: &WatchResponse) {
+        let revision = revision(response.header.as_ref());
+        for (id, last) in [(0, &mut self.busy), (QUIET_ID, &mut self.quiet)] {
+            // The id -1 stands for all watchers.
+            if response.events.is_empty() && [id, -1].contains(&response.watch_id) {
+                check!(revision >= *last, "the progress of a watch went back from {last} to {revision}");
+                *last = revision;
+            }
+        }
     }
 }

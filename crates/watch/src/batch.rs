@@ -161,22 +161,16 @@ impl<'a> Batch<'a> {
         true
     }
 
-    /// Returns the previous values of ascending events, for whole revisions until `cold_max` were on the disk. It waits
-    /// for the disk while the values are wanted, and only for those that no compaction has made needless meanwhile.
+    /// Returns the previous values of events. It waits for the disk while the values are wanted, and only for those that no
+    /// compaction has made needless meanwhile.
     pub(crate) fn read_previous(
         &self,
         events: impl IntoIterator<Item = usize>,
-        cold_max: usize,
         reader: &Reader,
         is_wanted: impl Fn() -> bool,
     ) -> mvcc::Result<PreviousValues> {
         let (mut values, mut cold) = (PreviousValues::new(), Vec::new());
         for event in events {
-            if cold.len() >= cold_max
-                && cold.last().is_some_and(|last| self.revision(*last) < self.revision(event))
-            {
-                break;
-            }
             let Some(previous) = self.previous(event, reader) else { continue };
             match reader.record_in_memory(previous) {
                 Some(value) => drop(values.insert(previous, Some(value))),

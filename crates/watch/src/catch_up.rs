@@ -7,13 +7,17 @@
 //!
 //! History is read in chunks. A [`Read`] is for the watchers that need the same revision next, but its chunk also serves
 //! all others whose next revision is in it. A watcher gets its events up to the first previous value that is not in
-//! memory, and then queues for a read of such values. Only watchers that lack values of the same revision share that read.
+//! memory, and then queues for a cold read, which fetches such values, too.
+//!
+//! Only the scan shows where a chunk ends. So if other watchers are still queued for values of that chunk afterwards, one
+//! more read fetches the values of all of them, without a scan. They all continue at the end of the chunk, and share the
+//! next read. A watcher thus waits for the values of others only after it has found no free read, or has fallen behind.
 //!
 //! **Safety.** A result may arrive at any time. History never changes, each watcher is in one queue or one read at most, and it
 //! gets only the published revisions from its next one on. The store reports a compaction that has deleted from a read.
 //!
 //! **Progress.** Each read takes its watchers past their next revision, cancels them, or moves them to a queue whose read
-//! does. No read waits for a client or for another read.
+//! does. No read waits for a client or for another read. A chunk is used twice at most, so each queue's round goes on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,10 +29,14 @@ use crate::batch::{Batch, PreviousValues};
 use crate::hub::Hub;
 use crate::interval_tree::End;
 use crate::read::{Audience, FinishedRead, Found, Limits, Read, Ticket};
-use crate::read_queue::Need;
+use crate::read_queue::{Need, Turn};
 use crate::stream::{Stream, StreamId};
 use crate::watcher::{Span, State};
 use crate::wire::Control;
+
+/// Near the published revision, a cold read has only this many revisions, so that the next watcher soon gets its turn. A read
+/// for more watchers has one revision for each, because the hub visits them all.
+const COLD_REVISIONS: usize = 128;
 
 /// The hub's side of a [`Read`].
 #[derive(Debug)]
@@ -47,12 +55,14 @@ struct Chunk<'a> {
     last: i64,
     /// About the size of the largest response.
     bytes_max: usize,
+    /// Whether it serves several watchers with `prev_kv`.
+    is_shared: bool,
 }
 
 impl<'a> Chunk<'a> {
     fn new(history: &'a [Changes], values: &'a PreviousValues, last: i64, bytes_max: usize) -> Self {
         let batch = Batch::new(history);
-        Self { by_key: batch.by_key(), batch, values, last, bytes_max }
+        Self { by_key: batch.by_key(), batch, values, last, bytes_max, is_shared: false }
     }
 }
 
@@ -126,39 +136,41 @@ impl Hub {
     fn start_read(&mut self, running_max: usize) -> Option<Read> {
         let mut needs = Need::ALL;
         needs.rotate_left((self.next_read % 6) as usize);
-        let (need, (from, first)) = needs.into_iter().find_map(|need| {
-            let queue = &mut self.queues[need];
-            let is_free = queue.running < if need.is_large { 1 } else { running_max };
-            Some((need, is_free.then(|| queue.first())??))
+        let (need, Turn { watchers, history }) = needs.into_iter().find_map(|need| {
+            let running_max = if need.is_large { 1 } else { running_max };
+            Some((need, self.queues[need].start(need, running_max, self.options.history_revisions)?))
         })?;
-        let ticket = Ticket { id: self.next_read, need, from, published: self.revision };
+        let (from, first) = watchers[0];
+        let (id, is_scan, published) = (self.next_read, history.is_none(), self.revision);
+        let ticket = Ticket { id, need, from, is_scan, published };
         self.next_read += 1;
-        self.queues[need].running += 1;
-        let watchers = BTreeSet::from_iter(self.queues[need].take(from..=from).into_iter().map(|(_, at)| at));
-        for at in &watchers {
-            self.watcher_mut(*at).state = State::Reading { next: from, read: ticket.id };
+        for &(next, at) in &watchers {
+            self.watcher_mut(at).state = State::Reading { next, read: id };
         }
         let stream = self.watcher(first).stream;
         let wanted_bytes = Stream::at(&mut self.streams, stream).outbox.history_bytes();
+        let revisions_max =
+            if need == Need::VALUES { COLD_REVISIONS.max(watchers.len()) } else { usize::MAX };
         let limits = Limits {
-            revisions: self.options.history_revisions,
+            revisions: self.options.history_revisions.min(revisions_max),
             chunk_bytes: self.options.history_bytes.min(wanted_bytes),
             part_bytes: self.options.history_bytes,
             fragment_bytes: self.options.fragment_bytes,
             response_bytes: self.response_bytes_max,
         };
         let selective = watchers.iter().filter(|_| need.is_large || need.is_cold);
-        let audiences =
-            Audience::group(selective.map(|at| (*at, &self.watcher(*at).span, self.watcher(*at).variant)));
+        let audiences = Audience::group(selective.map(|&(next, at)| (next, at, self.watcher(at))));
         let is_wanted = Arc::new(());
         let read = Read {
             ticket,
             reader: self.reader.clone(),
             limits,
+            history,
             audiences,
             is_wanted: Arc::downgrade(&is_wanted),
         };
-        self.reads.insert(ticket.id, RunningRead { watchers, _is_wanted: is_wanted });
+        let watchers = watchers.into_iter().map(|(_, at)| at).collect();
+        self.reads.insert(id, RunningRead { watchers, _is_wanted: is_wanted });
         Some(read)
     }
 
@@ -176,8 +188,8 @@ impl Hub {
     /// # Errors
     /// The history could not be read.
     pub fn finish_read(&mut self, read: FinishedRead) -> Result<()> {
-        let Ticket { id, need, from, published } = read.ticket;
-        self.queues[need].running -= 1;
+        let Ticket { id, need, from, is_scan, published } = read.ticket;
+        self.queues[need].finish(from);
         let Some(RunningRead { watchers, .. }) = self.reads.remove(&id) else { return Ok(()) };
         match read.found {
             Ok(Found::History(mut history, values)) => {
@@ -185,13 +197,17 @@ impl Hub {
                 history.truncate(history.partition_point(|changes| changes.main <= self.revision));
                 let last = history.last().map_or(published, |changes| changes.main).max(from - 1);
                 self.cancel_compacted();
-                let mut watchers = Vec::from_iter(watchers.into_iter().map(|at| (from, at)));
+                let next = |at| self.watcher(at).state.next().expect("the watcher is reading");
+                let mut watchers = Vec::from_iter(watchers.into_iter().map(|at| (next(at), at)));
                 watchers.extend(self.queues.take_served_by(&(from..=last)));
                 for (_, at) in &watchers {
                     let watcher = self.watcher_mut(*at);
                     watcher.is_replaying = !watcher.has_kept_up && last < published;
                 }
                 self.serve(Chunk::new(&history, &values, last, usize::MAX), watchers);
+                if need.is_cold && is_scan {
+                    self.queues[need].keep(history);
+                }
             }
             Ok(Found::TooLarge) => {
                 watchers
@@ -215,6 +231,8 @@ impl Hub {
 
     /// Serves watchers, given with their next revisions, that are in no queue.
     fn serve(&mut self, mut chunk: Chunk<'_>, watchers: Vec<(i64, usize)>) {
+        let mut with_values = watchers.iter().filter(|(_, at)| self.watcher(*at).variant.wants_prev_kv());
+        chunk.is_shared = with_values.nth(1).is_some();
         for (next, at) in watchers {
             let (stream, has_kept_up) = (self.watcher(at).stream, self.watcher(at).has_kept_up);
             // Like a synced watcher, one that has kept up needs room only for an event.
@@ -256,7 +274,11 @@ impl Hub {
         match (unsent, held) {
             (Some((unsent, need)), _) => self.make_ready(at, unsent, need),
             (None, Some(held)) => self.hold_back(at, held),
-            (None, None) => self.continue_after(at, chunk.last),
+            (None, None) => {
+                // Replays that went on alone until each needed a value would end up at different revisions.
+                let is_cold = !chunk.values.is_empty() || chunk.is_shared && self.watcher(at).is_replaying;
+                self.continue_after(at, chunk.last, is_cold);
+            }
         }
     }
 
@@ -272,12 +294,15 @@ impl Hub {
         self.watcher_mut(at).active = true;
     }
 
-    pub(crate) fn continue_after(&mut self, at: usize, last: i64) {
+    /// Sets the state of a watcher that has its events up to `last`. If its next chunk is likely to need previous values
+    /// from the disk, it gets a cold read at once, which saves a scan.
+    pub(crate) fn continue_after(&mut self, at: usize, last: i64, is_likely_cold: bool) {
         if last >= self.revision {
-            self.join_group(at, last + 1);
-        } else {
-            self.make_ready(at, last + 1, Need::HISTORY);
+            return self.join_group(at, last + 1);
         }
+        let is_recent = self.recent.first().is_some_and(|first| first <= last + 1);
+        let is_cold = is_likely_cold && !is_recent && self.watcher(at).variant.wants_prev_kv();
+        self.make_ready(at, last + 1, Need { is_cold, ..Need::HISTORY });
     }
 
     /// Cancels the ready watchers that need a compacted revision. Those that have kept up get it while it is stored, and

@@ -50,7 +50,7 @@ fn collect(read: &Read, batch: &mut Batch<'_>, all: &mut [LargeEvents]) -> mvcc:
     let (by_key, mut values) = (batch.by_key(), PreviousValues::new());
     if read.ticket.need.is_cold {
         let audiences = read.audiences.iter().zip(&*all).filter(|(_, events)| events.lack.is_none());
-        values = read.previous_values(batch, &by_key, audiences.map(|(audience, _)| audience), usize::MAX)?;
+        values = read.previous_values(batch, &by_key, audiences.map(|(audience, _)| audience))?;
     }
     // The events of a compacted revision have no previous values, and their watchers never stay in that queue.
     let leaves_many_values = !read.ticket.need.is_cold && read.ticket.from > read.reader.compact_revision();
@@ -120,7 +120,7 @@ impl Hub {
         let open = self.stream(StreamId(watcher.stream)).expect("a watcher's stream is open");
         match events.lack {
             // A watcher without events needs no room, and must not cause a second scan.
-            None if events.count == 0 => self.continue_after(at, revision),
+            None if events.count == 0 => self.continue_after(at, revision, false),
             _ if open.holds(revision) => self.hold_back(at, revision),
             _ if !open.outbox.has_room() => self.wait_for_room(at, revision),
             Some(Lack::Values) => self.make_ready(at, revision, Need { is_large: true, ..Need::VALUES }),
@@ -138,7 +138,7 @@ impl Hub {
                     open.outbox.push(&response);
                 }
                 self.count_sent(at, events.count);
-                self.continue_after(at, revision);
+                self.continue_after(at, revision, false);
             }
         }
     }

@@ -24,7 +24,7 @@
 //!   synced. So a slow client needs no memory and does not delay others. If the revision that a watcher needs is
 //!   compacted first, the watcher is cancelled with the compacted revision.
 //! - [`sync`](Hub::sync) runs those reads on the hub's thread. With [`start_reads`](Hub::start_reads) they run on other
-//!   threads, and a stream waits only for its own reads.
+//!   threads, and a stream waits only for the reads that it needs.
 //!
 //! # What the hub does not do
 //!

@@ -221,7 +221,7 @@ fn load_previous(
         let mut is_loaded = load(batch, &PreviousValues::new());
         if !is_loaded && source == Source::Disk {
             let passing = events().filter(|event| variant.passes(batch.is_delete(*event)));
-            let values = batch.read_previous(passing, usize::MAX, reader, || true)?;
+            let values = batch.read_previous(passing, reader, || true)?;
             is_loaded = load(batch, &values);
         }
         is_cold[variant.index()] = !is_loaded;

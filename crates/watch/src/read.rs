@@ -8,11 +8,7 @@ use mvcc::{Changes, Reader};
 use crate::batch::{Batch, PreviousValues};
 use crate::large_revision::{self, LargeEvents};
 use crate::read_queue::Need;
-use crate::watcher::{Span, Variant};
-
-/// A read ends with the revision in which it has taken this many previous values from the disk, so that the next watcher
-/// soon gets its turn.
-const COLD_VALUES_MAX: usize = 64;
+use crate::watcher::{Span, Variant, Watcher};
 
 /// A read of the store that the hub has [started](crate::Hub::start_reads).
 #[derive(Debug)]
@@ -21,6 +17,8 @@ pub struct Read {
     pub(crate) ticket: Ticket,
     pub(crate) reader: Reader,
     pub(crate) limits: Limits,
+    /// The chunk, if an earlier read has scanned it.
+    pub(crate) history: Option<Vec<Changes>>,
     /// Empty if the read needs neither previous values nor parts.
     pub(crate) audiences: Vec<Audience>,
     /// Dangles once all its watchers are gone.
@@ -32,8 +30,9 @@ pub struct Read {
 pub(crate) struct Ticket {
     pub(crate) id: u64,
     pub(crate) need: Need,
-    /// The next revision of its watchers.
+    /// The lowest next revision of its watchers. They all have that one if the read scans the history.
     pub(crate) from: i64,
+    pub(crate) is_scan: bool,
     /// The published revision at its start. The store had at least that one.
     pub(crate) published: i64,
 }
@@ -55,14 +54,17 @@ pub(crate) struct Limits {
 pub(crate) struct Audience {
     pub(crate) span: Span,
     pub(crate) variant: Variant,
+    /// The lowest next revision of its watchers.
+    pub(crate) next: i64,
     pub(crate) watchers: Vec<usize>,
 }
 
 impl Audience {
-    pub(crate) fn group<'a>(watchers: impl Iterator<Item = (usize, &'a Span, Variant)>) -> Vec<Self> {
+    /// Groups watchers, which come with their next revisions in ascending order.
+    pub(crate) fn group<'a>(watchers: impl Iterator<Item = (i64, usize, &'a Watcher)>) -> Vec<Self> {
         let mut audiences = BTreeMap::new();
-        for (at, span, variant) in watchers {
-            let new = || Self { span: span.clone(), variant, watchers: Vec::new() };
+        for (next, at, &Watcher { ref span, variant, .. }) in watchers {
+            let new = || Self { span: span.clone(), variant, next, watchers: Vec::new() };
             audiences.entry((span.range(), variant.index())).or_insert_with(new).watchers.push(at);
         }
         audiences.into_values().collect()
@@ -79,7 +81,7 @@ pub struct FinishedRead {
 
 #[derive(Debug)]
 pub(crate) enum Found {
-    /// A chunk of history, and previous values for the first of its revisions at least, if the read was cold.
+    /// A chunk of history, and the previous values of its watchers if the read was cold.
     History(Vec<Changes>, PreviousValues),
     /// The first revision must be read in parts.
     TooLarge,
@@ -101,31 +103,31 @@ impl Read {
         FinishedRead { ticket, found }
     }
 
-    fn chunk(&self) -> mvcc::Result<Found> {
+    fn chunk(mut self) -> mvcc::Result<Found> {
         let Limits { revisions, chunk_bytes, part_bytes, .. } = self.limits;
-        let Some(history) =
-            self.reader.stored_changes(self.ticket.from, revisions, chunk_bytes, part_bytes)?
-        else {
-            return Ok(Found::TooLarge);
+        let history = match self.history.take() {
+            None => self.reader.stored_changes(self.ticket.from, revisions, chunk_bytes, part_bytes)?,
+            scanned => scanned,
         };
+        let Some(history) = history else { return Ok(Found::TooLarge) };
         let mut values = PreviousValues::new();
         if self.ticket.need.is_cold {
             let batch = Batch::new(&history);
-            values = self.previous_values(&batch, &batch.by_key(), &self.audiences, COLD_VALUES_MAX)?;
+            values = self.previous_values(&batch, &batch.by_key(), &self.audiences)?;
         }
         Ok(Found::History(history, values))
     }
 
-    /// Reads the previous values of these audiences, for whole revisions until `cold_max` were on the disk.
+    /// Reads the previous values of these audiences. The size of a chunk or a part includes them.
     pub(crate) fn previous_values<'a>(
         &self,
         batch: &Batch<'_>,
         by_key: &[usize],
         audiences: impl IntoIterator<Item = &'a Audience>,
-        cold_max: usize,
     ) -> mvcc::Result<PreviousValues> {
-        let events = audiences.into_iter().flat_map(|one| batch.select(by_key, (&one.span, one.variant), 0));
-        batch.read_previous(BTreeSet::from_iter(events), cold_max, &self.reader, || self.is_wanted())
+        let select = |one: &Audience| batch.select(by_key, (&one.span, one.variant), one.next);
+        let events = BTreeSet::from_iter(audiences.into_iter().flat_map(select));
+        batch.read_previous(events, &self.reader, || self.is_wanted())
     }
 
     pub(crate) fn is_wanted(&self) -> bool {

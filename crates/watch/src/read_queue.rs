@@ -3,25 +3,36 @@
 //! There is a queue for each kind of read, and each queue has its own number of running reads. So a watcher that lacks
 //! a few events never waits behind those that replay a long history, or that need previous values from the disk.
 //!
-//! A queue serves its watchers in rounds, by their next revision. So a watcher waits for one chunk of each other watcher
-//! at most:
+//! Watchers at different revisions need the same history later on. So the oldest watcher of a queue gets two reads in three:
+//! it overtakes the others, and shares its chunks with them from then on. Without that, each would read the rest of the
+//! history by itself.
+//!
+//! The third read goes to the watchers in rounds, by their next revision, so a watcher waits for three reads per other
+//! watcher at most:
 //!
 //! ```text
-//! next revisions:     3 3 3 7      5000                 published: 5100, chunks of 1000
-//! 1st round: 3..1002      read once for four watchers, which then need 1003
-//!            5000..5100   one watcher is synced
-//! 2nd round: 1003..2002
+//! next revisions:   3 3 3 7      3500     5000                published: 5100, chunks of 1000
+//! oldest:   3..1002, 1003..2002        read once for four watchers
+//! round:    3500..4499
+//! oldest:   2003..3002, 3003..4002
+//! round:    5000..5100                 one watcher is synced
+//! oldest:   4003..5002, 5003..5100     five watchers are synced
 //! ```
 
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut, RangeInclusive};
+
+use mvcc::Changes;
+
+/// The reads of the oldest watcher between two reads of a round.
+const LEAD_MAX: u8 = 2;
 
 /// The kind of read that a watcher needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Need {
     /// Whether its next revision must be read [in parts](crate::large_revision).
     pub(crate) is_large: bool,
-    /// Whether it needs a previous value of that revision which is not in memory.
+    /// Whether its read also fetches previous values, because one is not in memory, or is not expected to be.
     pub(crate) is_cold: bool,
     /// Whether it is [replaying](crate::watcher::Watcher::is_replaying). Large reads take too much memory to have further
     /// queues for that.
@@ -50,8 +61,20 @@ impl Need {
 pub(crate) struct ReadQueue {
     round: BTreeSet<(i64, usize)>,
     next_round: BTreeSet<(i64, usize)>,
-    /// The number of reads that have started and not finished.
-    pub(crate) running: usize,
+    /// The first revisions of the reads that have started and not finished.
+    running: Vec<i64>,
+    /// The reads that the oldest watcher has got since the last read of a round.
+    lead: u8,
+    /// Chunks that finished reads have scanned, until the next read starts. Queued watchers lack previous values in them.
+    scanned: Vec<Vec<Changes>>,
+}
+
+/// A read that may start.
+pub(crate) struct Turn {
+    /// Its watchers with their next revisions, in order. There is at least one.
+    pub(crate) watchers: Vec<(i64, usize)>,
+    /// Their chunk, if it needs no scan.
+    pub(crate) history: Option<Vec<Changes>>,
 }
 
 impl ReadQueue {
@@ -64,12 +87,76 @@ impl ReadQueue {
         self.next_round.remove(&(next, watcher));
     }
 
-    /// The watcher whose turn it is.
-    pub(crate) fn first(&mut self) -> Option<(i64, usize)> {
+    /// Removes the watchers of the next read, and counts it as running. A chunk has `revisions` at most.
+    pub(crate) fn start(&mut self, need: Need, running_max: usize, revisions: usize) -> Option<Turn> {
+        if self.running.len() >= running_max {
+            self.scanned.clear();
+            return None;
+        }
+        let turn = self.turn_of_scanned().or_else(|| {
+            let from = self.choose(need, i64::try_from(revisions).unwrap_or(i64::MAX))?;
+            Some(Turn { watchers: self.take(from..=from), history: None })
+        })?;
+        self.running.push(turn.watchers[0].0);
+        Some(turn)
+    }
+
+    /// Ends a read that began at this revision.
+    pub(crate) fn finish(&mut self, from: i64) {
+        let at = self.running.iter().position(|running| *running == from);
+        self.running.swap_remove(at.expect("the read has started"));
+    }
+
+    /// Keeps a chunk for the next read, if queued watchers need a revision of it.
+    pub(crate) fn keep(&mut self, history: Vec<Changes>) {
+        if revisions_of(&history).is_some_and(|revisions| !self.within(revisions).is_empty()) {
+            self.scanned.push(history);
+        }
+    }
+
+    fn turn_of_scanned(&mut self) -> Option<Turn> {
+        loop {
+            let history = self.scanned.pop()?;
+            let watchers = self.take(revisions_of(&history)?);
+            if !watchers.is_empty() {
+                return Some(Turn { watchers, history: Some(history) });
+            }
+        }
+    }
+
+    /// The revision at which the next scan begins. A replay waits while a read of older revisions runs, unless its round has
+    /// come. Other watchers take any free read, because their clients notice a delay.
+    fn choose(&mut self, need: Need, revisions: i64) -> Option<i64> {
+        let (oldest, _) = *self.round.first().into_iter().chain(self.next_round.first()).min()?;
+        if self.lead < LEAD_MAX {
+            if self.running.iter().all(|from| *from > oldest) {
+                self.lead += 1;
+                return Some(oldest);
+            }
+            if need.is_replay {
+                return None;
+            }
+        }
         if self.round.is_empty() {
             std::mem::swap(&mut self.round, &mut self.next_round);
         }
-        self.round.first().copied()
+        let (first, _) = *self.round.first()?;
+        // A scan is short, so a watcher may wait for one that is likely to serve it. A read of values is not.
+        let from = if need == Need::HISTORY { self.beyond_scans(first, revisions)? } else { first };
+        if from == first {
+            self.lead = 0;
+        }
+        Some(from)
+    }
+
+    /// The first next revision of a watcher, from this one on, that is `revisions` or more after each older read.
+    fn beyond_scans(&self, mut next: i64, revisions: i64) -> Option<i64> {
+        let chunks = || self.running.iter().map(|from| *from..from.saturating_add(revisions));
+        while let Some(chunk) = chunks().find(|chunk| chunk.contains(&next)) {
+            let after = [&self.round, &self.next_round].map(|round| round.range((chunk.end, 0)..).next());
+            (next, _) = *after.into_iter().flatten().min()?;
+        }
+        Some(next)
     }
 
     /// The watchers whose next revision is one of these, in order.
@@ -90,6 +177,10 @@ impl ReadQueue {
         watchers.iter().for_each(|(next, watcher)| self.remove(*next, *watcher));
         watchers
     }
+}
+
+fn revisions_of(history: &[Changes]) -> Option<RangeInclusive<i64>> {
+    Some(history.first()?.main..=history.last()?.main)
 }
 
 /// The queue of each [`Need`].

@@ -135,21 +135,65 @@ fn a_progress_response_follows_the_events_that_wait_for_the_disk_and_precedes_la
     }
 }
 
+/// Regression: the notification had the published revision, and the held response followed it with an older one.
+#[test]
+fn a_periodic_notification_does_not_overtake_a_held_progress_response() {
+    let mut world = cold_world(1 << 20);
+    let quiet = WatchCreateRequest { progress_notify: true, ..request("quiet") };
+    let (stream, inbox) = watch(&mut world, &[prefix("a", true), quiet]);
+    update(&mut world, &["a0"]);
+    world.hub.progress(stream);
+    update(&mut world, &["b0"]);
+    world.hub.tick_progress(stream);
+    settle(&mut world);
+    world.hub.tick_progress(stream);
+    let notifications = inbox.read().into_iter().filter(|response| response.events.is_empty());
+    let revisions = notifications.map(|response| (response.watch_id, response.header.unwrap().revision));
+    assert_eq!(Vec::from_iter(revisions), [(1, 3), (NO_WATCH_ID, 3), (1, 4)]);
+}
+
 #[test]
 fn stalled_replays_of_a_long_history_delay_no_watcher_near_the_published_revision() {
     for prev_kv in [false, true] {
         let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
         (2..=40).for_each(|_| world.put("a0", "old"));
         let from = |start_revision| WatchCreateRequest { start_revision, ..prefix("a", prev_kv) };
-        watch(&mut world, &[3, 10].map(from));
-        let first_chunks = start(&mut world);
-        finish(&mut world, first_chunks);
-        let stalled = start(&mut world);
+        watch(&mut world, &[3, 20].map(from));
+        let mut stalled = start(&mut world);
+        for _ in 0..2 {
+            finish(&mut world, stalled);
+            stalled = start(&mut world);
+        }
         assert_eq!(stalled.len(), 2);
         let (_, near) = watch(&mut world, &[from(40)]);
         settle(&mut world);
         assert_eq!(told(&near).len(), 1);
     }
+}
+
+#[test]
+fn a_stalled_replay_of_previous_values_delays_no_later_replay_that_needs_none() {
+    let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
+    (2..=40).for_each(|_| world.put("a0", "old"));
+    world.put("b0", "new");
+    let from = |letter, start_revision| WatchCreateRequest { start_revision, ..prefix(letter, true) };
+    watch(&mut world, &[from("a", 3)]);
+    let first_chunk = start(&mut world);
+    finish(&mut world, first_chunk);
+    let _stalled = start(&mut world);
+    let (_, quiet) = watch(&mut world, &[from("b", 20)]);
+    settle(&mut world);
+    assert_eq!(told(&quiet), ["41 put b0"]);
+}
+
+#[test]
+fn a_watcher_that_has_fallen_behind_keeps_a_read_only_for_a_short_chunk() {
+    let mut world = cold_world(1 << 20);
+    let (_, inbox) = watch(&mut world, &[prefix("a", true)]);
+    (0..300).for_each(|_| update(&mut world, &["a0"]));
+    let reads = start(&mut world);
+    finish(&mut world, reads);
+    assert_eq!(told(&inbox).len(), 128);
 }
 
 #[test]
@@ -208,7 +252,7 @@ fn a_compaction_waits_for_no_read_of_later_values() {
 }
 
 #[test]
-fn watchers_of_the_same_values_share_a_read_and_the_others_take_turns() {
+fn watchers_of_the_same_values_share_a_read_and_those_without_a_free_read_share_the_next() {
     let mut world = cold_world(1 << 20);
     let crowd = Vec::from_iter((0..100).map(|_| watch(&mut world, &[prefix("a", true)]).1));
     let single = |n| WatchCreateRequest { prev_kv: true, ..request(&format!("b{n}")) };
@@ -218,7 +262,7 @@ fn watchers_of_the_same_values_share_a_read_and_the_others_take_turns() {
     let reads = start(&mut world);
     assert_eq!((reads.len(), start(&mut world).len()), (2, 0));
     finish(&mut world, reads);
-    assert_eq!(settle(&mut world), 9);
+    assert_eq!(settle(&mut world), 1);
     assert!(
         crowd.iter().all(|inbox| told(inbox) == ["3 put a0 with previous"]) && told(&singles).len() == 10
     );

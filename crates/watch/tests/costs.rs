@@ -1,0 +1,145 @@
+//! What catching up costs, counted in reads of the disk. All previous values are on the disk.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod common;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use api::etcdserverpb::WatchCreateRequest;
+use common::{IDENTITY, Inbox, World, put, request};
+use etcd_rs_watch::{Options, Read};
+
+const EVENTS: usize = 1200;
+const CHUNK: usize = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    /// The watchers exist before a burst of updates.
+    Live,
+    /// They resume before the first update.
+    Together,
+    /// Each resumes at another update.
+    Spread,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    /// Each has a prefix of its own.
+    watchers: usize,
+    start: Start,
+    prev_kv: bool,
+    /// The revisions without events before each update, as in a store that was restored by prefix.
+    gap: i64,
+    running_max: usize,
+}
+
+fn key(number: usize, watchers: usize) -> String {
+    // In an irregular order, so that a chunk has no event for some prefixes.
+    format!("{:04}/{number}", number * number % 1009 % watchers)
+}
+
+fn watch(world: &mut World, number: usize, start_revision: i64, prev_kv: bool) -> Arc<Inbox> {
+    let (inbox, range_end) = (Inbox::endless(), format!("{number:04}0").into());
+    let stream = world.hub.open(inbox.clone());
+    let prefix = request(&format!("{number:04}/"));
+    world.hub.create(stream, &WatchCreateRequest { range_end, start_revision, prev_kv, ..prefix });
+    inbox
+}
+
+/// Finishes the oldest read, and starts all that can start, as the server does. Returns whether a read runs.
+fn step(world: &mut World, running: &mut VecDeque<Read>, running_max: usize) -> bool {
+    if let Some(finished) = running.pop_front().map(Read::run) {
+        world.in_memory(|hub| hub.finish_read(finished)).unwrap();
+    }
+    running.extend(world.in_memory(|hub| hub.start_reads(running_max)));
+    !running.is_empty()
+}
+
+/// The reads of the disk until all watchers have their events, without one for each previous value.
+fn scans(shape: Shape) -> usize {
+    let Shape { watchers, start, prev_kv, gap, running_max } = shape;
+    let mut world = World::cold(Options { history_revisions: CHUNK, ..Options::new(IDENTITY) }, 1);
+    world.write(|txn| (0..EVENTS).for_each(|number| put(txn, &key(number, watchers), "old")));
+    let (mut inboxes, mut revisions, mut running) = (Vec::new(), Vec::new(), VecDeque::new());
+    if start == Start::Live {
+        inboxes.extend((0..watchers).map(|number| watch(&mut world, number, 0, prev_kv)));
+    }
+    let before = world.disk_reads();
+    for number in 0..EVENTS {
+        let commit = world.commit(|txn| {
+            txn.raise_revision(gap);
+            put(txn, &key(number, watchers), "new");
+        });
+        revisions.push(commit.revision);
+        if gap == 0 {
+            world.in_memory(|hub| hub.publish_from_memory(&commit.changes, false));
+        } else {
+            world.in_memory(|hub| hub.publish_by_reads(commit.revision));
+        }
+        // The updates come faster than the reads.
+        if number % (3 * CHUNK) == 0 {
+            step(&mut world, &mut running, running_max);
+        }
+    }
+    let first = |watcher| if start == Start::Spread { watcher * EVENTS / watchers } else { 0 };
+    if start != Start::Live {
+        inboxes
+            .extend((0..watchers).map(|number| watch(&mut world, number, revisions[first(number)], prev_kv)));
+    }
+    while step(&mut world, &mut running, running_max) {}
+
+    let mut expected = vec![Vec::new(); watchers];
+    for (number, revision) in revisions.iter().enumerate() {
+        let watcher: usize = key(number, watchers)[..4].parse().unwrap();
+        expected[watcher].extend((number >= first(watcher)).then_some((*revision, prev_kv)));
+    }
+    for (inbox, expected) in inboxes.iter().zip(&expected) {
+        let events = inbox.read().into_iter().flat_map(|response| response.events);
+        let events = events.map(|event| (event.kv.unwrap().mod_revision, event.prev_kv.is_some()));
+        assert_eq!(&Vec::from_iter(events), expected, "{shape:?}");
+    }
+    let values = if prev_kv { expected.iter().map(Vec::len).sum() } else { 0 };
+    world.disk_reads() - before - values
+}
+
+/// Regression: each watcher with `prev_kv` on a prefix of its own scanned the whole history. So did watchers that
+/// resumed far from each other.
+#[test]
+fn the_history_is_scanned_only_a_few_times_for_any_number_of_watchers() {
+    for (watchers, running_max) in [(1, 2), (10, 1), (10, 4), (300, 2), (300, 4)] {
+        for start in [Start::Live, Start::Together, Start::Spread] {
+            for (prev_kv, gap) in [(true, 0), (true, 5000), (false, 0)] {
+                let shape = Shape { watchers, start, prev_kv, gap, running_max };
+                let scans = scans(shape);
+                // Watchers near the published revision take each free read, of history and of values.
+                let passes = match start {
+                    Start::Together => 1,
+                    Start::Spread if gap == 0 => 3,
+                    Start::Spread => running_max + 3,
+                    Start::Live if gap == 0 => running_max,
+                    Start::Live => 3 * running_max + 1,
+                };
+                assert!(scans <= passes * EVENTS / CHUNK + 5, "{scans} scans for {shape:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_replay_does_not_keep_a_shorter_one_waiting() {
+    for (prev_kv, running_max) in [(false, 1), (false, 2), (true, 1), (true, 2)] {
+        let mut world = World::cold(Options { history_revisions: 2, ..Options::new(IDENTITY) }, 1);
+        (2..=200).for_each(|_| world.put("0000/", "value"));
+        let (long, short) = (watch(&mut world, 0, 2, prev_kv), watch(&mut world, 0, 181, prev_kv));
+        let (mut running, mut events) = (VecDeque::new(), 0);
+        while events < 20 {
+            step(&mut world, &mut running, running_max);
+            events += short.events().len();
+        }
+        // Each round has two turns, and each turn two reads of the oldest before it.
+        let ahead = long.events().len();
+        assert!(ahead <= 6 * 20, "{ahead} events with {running_max} reads at once");
+    }
+}

@@ -294,7 +294,7 @@ impl Backend for DiskBackend {
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
         // The read that follows reports an error.
         let read = |key: &[u8]| drop(self.db.get_pinned_cf(self.family(table), key));
-        prefetch::in_parallel(keys, read);
+        prefetch::prefetch(keys, read);
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {

@@ -57,7 +57,16 @@ impl ChangeRequest {
                     .ok()
                     .and_then(|now| now.leader);
                 let leader = leader.ok_or(ReplicaError::Stopped)?;
-                obstacle = match node.call(leader, self.encode_to_vec().into(), CALL_TIMEOUT).await {
+                let mut leadership = node.leadership();
+                let response = tokio::select! {
+                    biased;
+                    response = node.call(leader, self.encode_to_vec().into(), CALL_TIMEOUT) => response,
+                    // A frozen leader never responds.
+                    _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => {
+                        Err(CallError::NoAnswer("another member is the leader".to_owned()))
+                    }
+                };
+                obstacle = match response {
                     Ok(response) if response.is_empty() => return Ok(()),
                     Ok(response) => String::from_utf8_lossy(&response).into_owned(),
                     Err(CallError::Refused(why)) => return Err(ReplicaError::Refused(why)),

@@ -6,6 +6,7 @@ mod backups;
 mod basics;
 mod counter;
 mod founding;
+mod frozen;
 mod moves;
 mod parked;
 mod reopens;

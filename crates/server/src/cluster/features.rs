@@ -31,8 +31,9 @@ pub(crate) async fn require(
     what: &str,
 ) -> Result<(), Failure> {
     let members = member.members.list();
-    let asked =
-        members.iter().map(async |peer| check(peer, peer_client.status(peer).await.as_ref(), features, what));
+    let asked = members
+        .iter()
+        .map(async |peer| check(peer, peer_client.prompt_status(peer).await.as_ref(), features, what));
     try_join_all(asked).await.map(drop)
 }
 

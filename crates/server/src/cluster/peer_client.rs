@@ -2,6 +2,12 @@
 //!
 //! Only the leader changes members and measures the TTL of leases. Other members forward such requests
 //! unchanged, and the leader responds as it would to its own client.
+//!
+//! The connection to a frozen member stays open for seconds. So each call has a deadline of its own, and a call to the leader
+//! also ends when another member leads.
+//!
+//! **Safety.** Only renewals and questions about leases are sent again. A replaced leader that gets the first copy late can at
+//! most extend a lease, and it answers nothing without a quorum. **Progress.** A repeat needs no response from that member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,6 +28,10 @@ use crate::state::MemberState;
 const RETRY: Duration = Duration::from_millis(50);
 /// The timeout for the status of a learner, so that a dead one delays little.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member may be silent while a client waits. The tools wait 5 s, and must get the error that names the member.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// How long a replaced leader may take to show that it still works on a change of membership.
+const REPLACED_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// How fast the slowest member computes its hash.
 const HASHED_BYTES_PER_SECOND: u64 = 4 << 20;
 
@@ -48,7 +58,7 @@ impl PeerClient {
         self.features().get(&member.id).map(|known| known & features == features)
     }
 
-    /// A client whose calls have the time to hash a history of this size. Keepalive pings end a call to a dead member earlier.
+    /// A client whose calls have the time to hash a history of this size.
     pub(crate) fn for_hash_of(&self, bytes: u64) -> Self {
         Self::new(self.node.clone(), self.timeout + Duration::from_secs(bytes / HASHED_BYTES_PER_SECOND))
     }
@@ -77,6 +87,35 @@ impl PeerClient {
         }
     }
 
+    /// Like [`status`](Self::status), for a caller that cannot wait for a slow handshake.
+    pub(crate) async fn prompt_status(&self, member: &Member) -> Option<MemberStatus> {
+        tokio::time::timeout(SILENCE_MAX, self.status(member)).await.ok()?
+    }
+
+    /// Like [`ask`](Self::ask), but ends when `leader` is [lost](Self::lost).
+    ///
+    /// # Errors
+    /// As there.
+    pub(crate) async fn ask_as_leader(&self, leader: u64, request: Request) -> Result<Response, CallError> {
+        let lost = Box::pin(self.lost(leader, is_repeatable(&request)));
+        tokio::select! {
+            biased;
+            response = self.ask(leader, request) => response,
+            () = lost => Err(CallError::NoAnswer("another member is the leader".to_owned())),
+        }
+    }
+
+    /// Returns when another member leads. A request that cannot be repeated also waits until the old leader is silent,
+    /// because that member may still report its result, or refuse it.
+    async fn lost(&self, leader: u64, is_repeatable: bool) {
+        let mut leadership = self.node.leadership();
+        drop(leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await);
+        let probe = || self.ask(leader, Request::MemberStatus(MemberStatusRequest {}));
+        while !is_repeatable && tokio::time::timeout(REPLACED_SILENCE_MAX, probe()).await.is_ok() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
     /// Calls the leader, which may be this member. Retries as long as there is no leader, or the called
     /// member has just ceased to be the leader.
     ///
@@ -88,7 +127,7 @@ impl PeerClient {
         loop {
             let led = leadership.wait_for(|leadership| leadership.leader.is_some()).await;
             let leader = led.map_err(|_| status::STOPPED)?.leader.unwrap_or_default();
-            match self.ask(leader, request.clone()).await {
+            match self.ask_as_leader(leader, request.clone()).await {
                 Ok(Response::Refusal(refusal)) if !is_passing(&refusal) => return Err(refused(refusal)),
                 Err(CallError::NoAnswer(why)) if !is_repeatable(request) => {
                     tracing::warn!(
@@ -123,7 +162,7 @@ impl PeerClient {
 
 /// Whether the request is idempotent.
 fn is_repeatable(request: &Request) -> bool {
-    matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_))
+    matches!(request, Request::LeaseKeepAlive(_) | Request::LeasesKeepAlive(_) | Request::LeaseTimeToLive(_))
 }
 
 /// Whether another leader may accept the request.

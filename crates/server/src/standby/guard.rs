@@ -18,6 +18,7 @@ use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::{LeaseId, MemberId, status};
 use changes::Source;
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::link::{REFUSED_PAUSE, check_cluster, is_refusal};
@@ -51,13 +52,10 @@ impl Standby {
         let is_new = self.is_guarding(&record);
         // A repeated command reaches a member that was down with an older version.
         if record.generation > 0 {
-            for peer in self.member.members.list() {
-                if self
-                    .peer_client
-                    .status(&peer)
-                    .await
-                    .is_some_and(|status| status.features & STANDBY_NOTES == 0)
-                {
+            let members = self.member.members.list();
+            let statuses = join_all(members.iter().map(|peer| self.peer_client.prompt_status(peer))).await;
+            for (peer, status) in members.iter().zip(statuses) {
+                if status.is_some_and(|status| status.features & STANDBY_NOTES == 0) {
                     return Err(refusal(&format!(
                         "member {:x} runs an older version; upgrade it first",
                         peer.id

@@ -9,6 +9,7 @@ mod auth;
 mod compaction_key;
 mod diagnosis;
 mod disks;
+mod frozen;
 mod headers;
 mod leases;
 mod lost_responses;

@@ -86,15 +86,15 @@ where
     Ok(iter::once(Some(first)).chain(known(others)).collect())
 }
 
-/// Asks the leader to renew several leases. Returns `None` if the leader does not respond, or is too old to
-/// support this request.
+/// Asks the leader to renew several leases. Returns `None` if the leader does not respond, was replaced, or is
+/// too old to support this request.
 async fn renew_many(server: &GrpcServer, ids: Vec<i64>) -> Option<Vec<i64>> {
     let count = ids.len();
     if count < 2 {
         return None;
     }
     let leader = server.node.leadership().borrow().leader?;
-    match server.peer_client.ask(leader, Request::LeasesKeepAlive(LeasesKeepAlive { ids })).await {
+    match server.peer_client.ask_as_leader(leader, Request::LeasesKeepAlive(LeasesKeepAlive { ids })).await {
         Ok(Response::LeasesKeptAlive(renewed)) if renewed.ttls.len() == count => Some(renewed.ttls),
         _ => None,
     }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::application::LogId;
 use crate::error::ProposeError;
+use crate::leader::contact::Contact;
 use crate::leader::leadership::Leadership;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{Links, Purpose, never_sent};
@@ -39,6 +40,8 @@ pub(crate) struct Proposer {
     pub(crate) links: Arc<Links>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) clock: Arc<LeaderClock>,
+    pub(crate) contact: Arc<Contact>,
+    pub(crate) election_timeout: Duration,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) applied: watch::Receiver<Option<LogId>>,
     pub(crate) stopped: watch::Receiver<bool>,
@@ -191,7 +194,10 @@ impl Proposer {
     pub(super) async fn replaced(&self, leader: u64) {
         let mut leadership = self.leadership.clone();
         drop(leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await);
-        tokio::time::sleep(REPLACED_TIMEOUT).await;
+        // A leader that was replaced for its silence is unlikely to respond. Its successor may still commit the entry.
+        let is_silent = self.contact.age_of_replaced(leader).is_some_and(|age| age >= self.election_timeout);
+        let patience = if is_silent { self.election_timeout / 3 } else { REPLACED_TIMEOUT };
+        tokio::time::sleep(patience.min(REPLACED_TIMEOUT)).await;
     }
 
     /// Handles a proposal forwarded by another member.

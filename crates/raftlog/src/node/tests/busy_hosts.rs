@@ -89,6 +89,41 @@ async fn a_silent_member_is_reported_but_keeps_its_connections_for_five_election
     }
 }
 
+/// Regression: a proposal waited a whole second for a frozen leader after another one had been elected.
+#[tokio::test(start_paused = true)]
+async fn a_proposal_waits_longer_for_a_leader_that_hands_over_than_for_a_frozen_one() {
+    for is_frozen in [true, false] {
+        let (members, _) = open(3, Duration::ZERO).await;
+        let (leader, _) = members.settled().await;
+        let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        members.write(follower).await;
+        members.pipes.hold(follower, leader, true);
+        members.pipes.hold(leader, follower, is_frozen);
+        members.pipes.hold(leader, other, is_frozen);
+        members.pipes.hold(other, leader, is_frozen);
+        let node = &members.nodes[&follower];
+        let (sender, failed) = tokio::sync::oneshot::channel();
+        node.submit("entry".into(), move |_| _ = sender.send(Instant::now())).unwrap();
+        let replaced = async {
+            let mut leadership = node.leadership();
+            drop(leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await);
+            Instant::now()
+        };
+        let handover = async {
+            if !is_frozen {
+                members.nodes[&leader].transfer_leadership(other).await.unwrap();
+            }
+        };
+        let (failed, replaced, ()) = tokio::join!(failed, replaced, handover);
+        let waited = failed.unwrap() - replaced;
+        assert!(
+            if is_frozen { waited < ELECTION / 2 } else { waited >= ELECTION },
+            "{is_frozen}: {waited:?}"
+        );
+        members.close().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_call_to_a_host_that_accepts_nothing_fails_unsent_after_one_election_timeout() {
     let (members, _) = open(3, Duration::ZERO).await;

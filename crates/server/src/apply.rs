@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use ::migrate::{log_position, state_entry};
 use ::state::{Event, Observer, Outcome, StateMachine};
+use api::etcdserverpb::AlarmType;
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
 
@@ -134,6 +135,7 @@ impl Applier {
             self.member.compactions.start(compaction);
         }
         self.member.applied.set(self.machine.meta(), hashes);
+        self.member.signals.set_alarms(self.member.alarms.list(AlarmType::None));
         if commit.put_bytes > 0 && self.member.quota.exceeded() {
             self.member.signals.quota_exceeded.notify_one();
         }
@@ -184,6 +186,7 @@ impl Applier {
         if let Some(interrupted) = self.machine.interrupted_compaction() {
             self.member.compactions.start(interrupted);
         }
+        self.member.signals.set_alarms(self.member.alarms.list(AlarmType::None));
         self.member.applied.restart(self.machine.meta());
         self.member.watches.installed();
         self.member.proposals.installed();

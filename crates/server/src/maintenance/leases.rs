@@ -143,6 +143,7 @@ impl LeaderTerm {
 /// Proposes the revocation of expired leases and the due checkpoints, until the member stops.
 pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
     let (member, mut leadership) = (&expirer.member, expirer.node.leadership());
+    let mut alarms = member.signals.alarms();
     loop {
         let (now, leads) = (member.clock.now(), leadership.borrow_and_update().is_leader);
         // Bind the proposals to the term: the next leader may have renewed a lease that expired by this
@@ -183,7 +184,9 @@ pub(crate) async fn expire(expirer: Arc<LeaseExpirer>) {
             RETRY_INTERVAL
         });
         let next = member.lessor.next_expiry().map_or(check, |next| next.min(check));
-        tokio::time::sleep_until(member.clock.instant(next.max(now + Duration::from_millis(1)))).await;
+        let due = member.clock.instant(next.max(now + Duration::from_millis(1)));
+        // A fence may begin and end before that.
+        drop(tokio::time::timeout_at(due, alarms.changed()).await);
     }
 }
 

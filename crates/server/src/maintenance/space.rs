@@ -76,7 +76,7 @@ impl Space {
     /// Runs until the member stops. `disarms` is whether alarms are disarmed automatically.
     pub(crate) async fn watch(mut self, disarms: bool) {
         let (mut warning, mut applied) = (Warning::default(), self.node.applied());
-        let clock = self.member.clock;
+        let (clock, mut alarms) = (self.member.clock, self.member.signals.alarms());
         let mut due = clock.now() + INTERVAL;
         loop {
             let is_due = clock.now() >= due;
@@ -107,7 +107,9 @@ impl Space {
                 // Deletes go on under the alarm, and their entries use up the reserve until a check shrinks the log.
                 Some(()) = has_written, if is_refusing || spare < NEAR_BYTES => {}
                 () = self.member.disk.check_wanted.notified() => tokio::time::sleep(WANTED_INTERVAL).await,
-                () = self.member.signals.quota_exceeded.notified(), if self.member.signals.is_ready() => {
+                // An alarm ends the slow ticks.
+                _ = alarms.changed() => {}
+                () = self.member.signals.over_quota() => {
                     // There may be space again, for example after replaying old entries.
                     if self.member.quota.exceeded() {
                         raise_no_space(&self.member, 0).await;

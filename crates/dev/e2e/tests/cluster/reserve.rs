@@ -216,15 +216,19 @@ fn three() -> Shape {
 faults! {
     both;
 
-    /// Only the member that received a write compared it with its quota.
+    /// Regression: only the member that received a write compared it with its quota. Later, the other members did not in
+    /// their first five seconds.
     async fn the_smallest_quota_applies_to_writes_through_any_member(cluster, small_quota()) {
         let (small, other) = (cluster.id(0).await, &cluster[1]);
         let (value, mut number) = (incompressible(50_000), 0);
         let refusal = eventually("a refusal", async || {
             number += 1;
+            // The member with the small quota keeps up.
+            cluster[0].delete("absent").await;
             other.kv().put(put(&format!("k{number}"), &value)).await.err()
         });
         assert_eq!(refusal.await.message(), NO_SPACE);
+        assert!(number <= 50, "{number} puts were accepted, although twenty fill the quota");
         let raised = other.maintenance().alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms;
         let alarm = pb::AlarmType::Nospace.into();
         assert_eq!(raised, [pb::AlarmMember { member_id: small, alarm }]);

@@ -24,6 +24,7 @@ mod plot;
 mod proc;
 mod replicas;
 mod report;
+mod reserved_port;
 mod results;
 mod server;
 mod stats;

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use crate::closed_loop::call;
 use crate::conditions::{self, Conditions};
 use crate::messages::{STATUS, framed, unframed};
 use crate::proc::{self, Usage};
+use crate::reserved_port::ReservedPort;
 use crate::tls::Tls;
 use crate::wire::Connection;
 
@@ -116,6 +117,8 @@ pub(crate) struct Member {
     health: SocketAddr,
     tls: Option<Tls>,
     child: Option<Child>,
+    /// Keeps the ports of the member, also while it does not run.
+    ports: Vec<ReservedPort>,
 }
 
 impl Server {
@@ -145,7 +148,9 @@ impl Server {
                     member.advertised = conditions::relay(member.peer, &conditions.link)?;
                 }
                 if tls.is_some() {
-                    (member.tls, member.health) = (tls.clone(), free_address()?);
+                    let health = ReservedPort::new()?;
+                    (member.tls, member.health) = (tls.clone(), health.address);
+                    member.ports.push(health);
                 }
                 Ok(member)
             })
@@ -372,8 +377,9 @@ impl Drop for Server {
 impl Member {
     /// A member with free ports, which does not run yet.
     pub(crate) fn new(name: &str) -> Result<Self> {
-        let (name, client, peer) = (name.to_owned(), free_address()?, free_address()?);
-        Ok(Self { name, client, peer, advertised: peer, health: client, tls: None, child: None })
+        let ports = vec![ReservedPort::new()?, ReservedPort::new()?];
+        let (name, client, peer) = (name.to_owned(), ports[0].address, ports[1].address);
+        Ok(Self { name, client, peer, advertised: peer, health: client, tls: None, child: None, ports })
     }
 
     fn url(&self, address: SocketAddr) -> String {
@@ -409,10 +415,6 @@ impl Member {
         }
         Ok(command)
     }
-}
-
-pub(crate) fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
 pub(crate) fn answers_healthy(address: SocketAddr) -> bool {

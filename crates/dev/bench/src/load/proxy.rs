@@ -13,8 +13,9 @@ use super::watch::Audience;
 use crate::closed_loop::{Numbered, Shape, Until, run};
 use crate::messages::{self, PUT, frame, framed};
 use crate::proc::Usage;
+use crate::reserved_port::ReservedPort;
 use crate::results::{Figure, Unit};
-use crate::server::{Target, answers_healthy, free_address, now};
+use crate::server::{Target, answers_healthy, now};
 
 const WATCHES: usize = 10_000;
 const STREAMS: usize = 100;
@@ -28,7 +29,8 @@ struct Proxy {
 
 impl Proxy {
     async fn start(bench: &Bench<'_>) -> Result<Self> {
-        let (program, address) = (bench.server.program(), free_address()?);
+        let port = ReservedPort::new()?;
+        let (program, address) = (bench.server.program(), port.address);
         let log = File::create(bench.flags.data.join("proxy-log"))?;
         let child = Command::new(program)
             .args(["grpc-proxy", "start", "--listen-addr", &address.to_string()])

@@ -23,6 +23,8 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) struct BulkClient {
     sender: SendRequest<Bytes>,
     address: SocketAddr,
+    /// The token to send with each call.
+    pub(crate) token: Option<String>,
 }
 
 impl BulkClient {
@@ -34,15 +36,18 @@ impl BulkClient {
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let (sender, connection) = builder.handshake(socket).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, address })
+        Ok(Self { sender, address, token: None })
     }
 
     /// Sends a framed request, and passes the pieces of the response to `take`.
     pub(crate) async fn send(&self, path: &str, message: Bytes, mut take: impl FnMut(&[u8])) -> Result<()> {
-        let request = http::Request::post(format!("http://{}{path}", self.address))
+        let mut request = http::Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(())?;
+        if let Some(token) = &self.token {
+            request.headers_mut().insert("token", token.parse()?);
+        }
         let (response, mut send) = self.sender.clone().ready().await?.send_request(request, false)?;
         send.send_data(message, true)?;
         let take = |piece: &[u8]| {

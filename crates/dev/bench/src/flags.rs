@@ -74,7 +74,7 @@ pub(crate) struct Flags {
     /// The cgroup for the first member of that trial.
     #[arg(long, hide = true)]
     pub(crate) cell_group: Option<PathBuf>,
-    /// How often short workloads are repeated; the median is reported.
+    /// How often short workloads are repeated; the median is reported. A sweep of `safeguards` fails only in this many runs.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Run a quick check: at most 2 seconds per workload, one round, 50,000 keys, a tenth of the leases and objects.
@@ -142,7 +142,8 @@ pub(crate) enum LoadName {
     Failover,
     /// The time without writes under faults that last: slow disks, silent hosts, one-way links, no DNS.
     Faults,
-    /// A grid of tight disks and memory, cut links, restarts and moves. Fails if a cell is worse than with etcd or --earlier.
+    /// A grid of tight disks and memory, cut links, restarts and moves, with sweeps of costs and of calls under faults.
+    /// Fails if a cell is worse than with etcd or --earlier.
     Safeguards,
     /// Puts and reads with authentication enabled and disabled.
     Auth,

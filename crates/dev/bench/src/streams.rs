@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::server::Target;
 use crate::wire::{Connection, Frame};
@@ -43,6 +43,18 @@ impl Streams {
     /// again.
     pub(crate) fn send(&mut self, stream: u32, message: &[u8]) -> bool {
         self.connection.send(stream, message)
+    }
+
+    /// Sends a framed message on `stream`, or opens a stream with it. Returns the stream.
+    pub(crate) fn open_or_send(
+        &mut self,
+        stream: Option<u32>,
+        path: &'static str,
+        message: &[u8],
+    ) -> Result<u32> {
+        let Some(stream) = stream else { return self.open(path, message) };
+        ensure!(self.send(stream, message), "the server's window is too small for the message");
+        Ok(stream)
     }
 
     /// Writes pending output, reads once, and passes each complete message to `take`.

@@ -25,6 +25,8 @@ const TURNS: u32 = 5;
 /// Further permissions of the user, as in a large installation.
 const OTHER_PERMISSIONS: usize = 99;
 
+pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+
 const ADMIN: &str = "root";
 pub(super) const USER: &str = "bench";
 const PASSWORD: &str = "open sesame";
@@ -69,6 +71,11 @@ impl What {
             Self::Get { serializable } => kv::get(bench, name, in_flight, serializable, window).await,
         }
     }
+}
+
+/// The request with which one of the two users logs in.
+pub(super) fn login(name: &str) -> pb::AuthenticateRequest {
+    pb::AuthenticateRequest { name: name.to_owned(), password: PASSWORD.to_owned() }
 }
 
 /// A connection that manages users and enables authentication.
@@ -128,30 +135,37 @@ impl Admin {
 
     /// Enables authentication, and lets the loads run as the user.
     pub(super) async fn enable(&mut self, bench: &mut Bench<'_>) -> Result<()> {
+        bench.server.show(Some(self.require_tokens().await?));
+        bench.server.settle().await
+    }
+
+    /// Enables authentication, and returns a token of the user.
+    pub(super) async fn require_tokens(&mut self) -> Result<String> {
         let _: pb::AuthEnableResponse =
             self.ask("/etcdserverpb.Auth/AuthEnable", &pb::AuthEnableRequest {}).await?;
         let token = self.log_in(ADMIN).await?;
         self.connection.show(Some(token));
-        let token = self.log_in(USER).await?;
-        bench.server.show(Some(token));
-        bench.server.settle().await
+        self.log_in(USER).await
     }
 
-    /// Disables authentication.
+    /// Disables authentication, and lets the loads run without a token.
     async fn disable(&mut self, bench: &mut Bench<'_>) -> Result<()> {
-        let _: pb::AuthDisableResponse =
-            self.ask("/etcdserverpb.Auth/AuthDisable", &pb::AuthDisableRequest {}).await?;
-        self.connection.show(None);
+        self.admit_all().await?;
         bench.server.show(None);
         bench.server.settle().await
     }
 
+    /// Disables authentication.
+    pub(super) async fn admit_all(&mut self) -> Result<()> {
+        let _: pb::AuthDisableResponse =
+            self.ask("/etcdserverpb.Auth/AuthDisable", &pb::AuthDisableRequest {}).await?;
+        self.connection.show(None);
+        Ok(())
+    }
+
     pub(super) async fn log_in(&mut self, name: &str) -> Result<String> {
-        let request = pb::AuthenticateRequest { name: name.to_owned(), password: PASSWORD.to_owned() };
-        let answer: pb::AuthenticateResponse = self
-            .ask("/etcdserverpb.Auth/Authenticate", &request)
-            .await
-            .with_context(|| format!("log in as {name}"))?;
+        let answer: pb::AuthenticateResponse =
+            self.ask(AUTHENTICATE, &login(name)).await.with_context(|| format!("log in as {name}"))?;
         Ok(answer.token)
     }
 }

@@ -3,13 +3,19 @@
 //! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. This
 //! build must do as well as etcd and an earlier release. Only `memory` also expects an outcome: the member survives.
 //!
+//! The parts `calls` and `cost` are sweeps. Their cells have figures, which are compared only with the earlier release.
+//!
 //! Each part of the grid is one file, which [`cells`] lists.
 
+mod calls;
+mod cost;
 mod disks;
 mod links;
+mod measurement;
 mod memory;
 mod outcome;
 mod probe;
+mod sweep;
 mod trial;
 
 use std::cell::Cell;
@@ -23,6 +29,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 
 use self::outcome::CellOutcome;
+use self::sweep::{SweepVerdict, TRADES};
 use self::trial::Trial;
 use super::faults::run_in_namespaces;
 use crate::cgroup::ParentGroup;
@@ -44,6 +51,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(150);
 /// The machine is busy if each core has more runnable threads.
 const RUNNABLE_PER_CORE: usize = 4;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(400);
+/// The name of the product of `--earlier`.
+const EARLIER: &str = "earlier";
 
 /// One situation.
 trait GridCell {
@@ -55,16 +64,25 @@ trait GridCell {
         None
     }
 
+    /// Whether the cell has figures.
+    fn is_sweep(&self) -> bool {
+        false
+    }
+
     /// Starts a cluster, causes the situation, and ends its cause. Observes the same steps with every product.
     fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>>;
 }
 
 fn cells() -> impl Iterator<Item = Box<dyn GridCell>> {
-    [disks::cells(), links::cells(), memory::cells()].into_iter().flatten()
+    [disks::cells(), links::cells(), calls::cells(), cost::cells(), memory::cells()].into_iter().flatten()
 }
 
 fn memory_limit(name: &str) -> Option<u64> {
     cells().find(|cell| cell.name() == name)?.memory_limit()
+}
+
+fn is_sweep(name: &str) -> bool {
+    cells().any(|cell| cell.is_sweep() && cell.name() == name)
 }
 
 /// Whether the name has each of the dotted words of the pattern.
@@ -82,13 +100,18 @@ pub(crate) async fn all(flags: &Flags, products: &[Product]) -> Result<()> {
     }
     names.retain(|name| flags.cells.is_empty() || flags.cells.iter().any(|pattern| matches(name, pattern)));
     let mut products = products.to_vec();
-    products.extend(flags.earlier.as_ref().map(|program| Product::new("earlier", program)).transpose()?);
+    products.extend(flags.earlier.as_ref().map(|program| Product::new(EARLIER, program)).transpose()?);
     let cores = thread::available_parallelism()?.get();
     let (limited, unlimited): (Vec<_>, Vec<_>) = names.iter().partition(|name| memory_limit(name).is_some());
+    let (sweeps, unlimited): (Vec<&String>, Vec<_>) = unlimited.into_iter().partition(|name| is_sweep(name));
     let (start, limited_trials) = (Mutex::new(()), Semaphore::new(cores * LIMITED_TRIALS_PER_CORE));
     let mut grid =
         Grid { flags, products, cores, running: Cell::new(0), start, groups: None, limited_trials };
     let mut rows = join_all(unlimited.iter().map(|name| grid.judge(name))).await;
+    // Each sweep runs by itself, because the loads of other cells would distort its figures.
+    for part in sweeps.chunk_by(|one, other| one.split('.').next() == other.split('.').next()) {
+        rows.extend(join_all(part.iter().map(|name| grid.judge_sweep(name))).await);
+    }
     // The cells with a limit run last, because their loads would starve the members of the other cells.
     match limited.first().map(|_| ParentGroup::open(&flags.data)).transpose() {
         Ok(groups) => {
@@ -157,17 +180,57 @@ impl Grid<'_> {
         }
         let has_failed = complaint.is_some();
         let verdict = complaint.map_or(verdict, |complaint| format!("**FAILED**: {complaint}"));
-        let mut columns: Vec<String> = outcomes
-            .iter()
-            .map(|outcome| outcome.as_ref().map_or_else(|_| "?".to_owned(), CellOutcome::summary))
-            .collect();
-        columns.resize(self.products.len(), "not run".to_owned());
+        self.row(name, &Vec::from_iter(outcomes.iter().map(Some)), &verdict, has_failed)
+    }
+
+    /// Runs this build beside the earlier release, and repeats that for up to `--rounds` runs while a figure is worse.
+    async fn judge_sweep(&self, name: &str) -> GridRow {
+        // There may be no logs of an earlier run.
+        drop(fs::remove_dir_all(self.flags.out.join(directory(name))));
+        let ours = &self.products[0];
+        let Some(earlier) = self.products[1..].iter().find(|product| product.name == EARLIER) else {
+            let outcome = self.start_trial(name, ours, 1).await;
+            let verdict = match &outcome {
+                Ok(_) => "not compared: needs --earlier".to_owned(),
+                Err(error) => format!("**FAILED**: not measured ({error:#})"),
+            };
+            return self.row(name, &[Some(&outcome)], &verdict, outcome.is_err());
+        };
+        let (mut verdict, mut run) = (SweepVerdict::new(TRADES, name, &earlier.version), 1);
+        loop {
+            let (new, old) =
+                tokio::join!(self.start_trial(name, ours, run), self.start_trial(name, earlier, run));
+            verdict.add(&new, &old);
+            if !verdict.has_failed() || run >= self.flags.rounds {
+                let mut outcomes = vec![None; self.products.len()];
+                (outcomes[0], outcomes[self.products.len() - 1]) = (Some(&new), Some(&old));
+                return self.row(name, &outcomes, &verdict.text(), verdict.has_failed());
+            }
+            run += 1;
+        }
+    }
+
+    /// `outcomes` is in the order of the products.
+    #[expect(clippy::print_stderr, reason = "progress messages go to the terminal")]
+    fn row(
+        &self,
+        name: &str,
+        outcomes: &[Option<&Result<CellOutcome>>],
+        verdict: &str,
+        has_failed: bool,
+    ) -> GridRow {
+        let column = |product: usize| match outcomes.get(product).copied().flatten() {
+            Some(Ok(outcome)) => outcome.summary(),
+            Some(Err(_)) => "?".to_owned(),
+            None => "not run".to_owned(),
+        };
+        let columns: Vec<String> = (0..self.products.len()).map(column).collect();
         let line = format!("| {name} | {} | {verdict} |", columns.join(" | "));
         eprintln!("{line}");
         GridRow { line, has_failed }
     }
 
-    async fn run(&self, name: &str, run: u8) -> Vec<Result<CellOutcome>> {
+    async fn run(&self, name: &str, run: usize) -> Vec<Result<CellOutcome>> {
         let mut trials = self.products.iter().map(|product| self.start_trial(name, product, run));
         let mut outcomes = Vec::new();
         if self.flags.quick {
@@ -180,7 +243,7 @@ impl Grid<'_> {
         outcomes
     }
 
-    async fn start_trial(&self, name: &str, product: &Product, run: u8) -> Result<CellOutcome> {
+    async fn start_trial(&self, name: &str, product: &Product, run: usize) -> Result<CellOutcome> {
         // This process owns the cgroup, because a trial that is killed cannot remove it.
         let limited = match self.groups.as_ref().zip(memory_limit(name)) {
             Some((groups, limit)) => Some((self.limited_trials.acquire().await?, groups.limited(limit)?)),

@@ -94,6 +94,12 @@ impl Network {
         self.drop_packets(&format!("to {}", address(host))).await
     }
 
+    /// Ends [`silence`](Self::silence).
+    pub(crate) async fn unsilence(&self, host: u8) -> Result<()> {
+        self.pass_packets(&format!("from {}", address(host))).await?;
+        self.pass_packets(&format!("to {}", address(host))).await
+    }
+
     /// Limits the traffic to a host to 5 Mbit/s.
     pub(super) async fn throttle(&self, host: u8) -> Result<()> {
         run(&format!("tc qdisc add dev to{host} root tbf rate 5mbit burst 32k latency 100ms")).await

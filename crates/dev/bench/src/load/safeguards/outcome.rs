@@ -2,6 +2,8 @@
 
 use anyhow::{Context, Result, bail};
 
+use super::measurement::Measurement;
+
 /// The name of the step that records a `member update`. Its failure is no outage.
 pub(super) const UPDATE: &str = "update";
 /// The prefix of the steps that record whether a stage of a load was served. Their failure is no outage either.
@@ -26,6 +28,8 @@ pub(super) struct CellOutcome {
     pub(super) steps: Vec<Observation>,
     /// The state after the cause has ended.
     pub(super) end: Observation,
+    /// The figures, which only the cell of a sweep has.
+    pub(super) measurements: Vec<Measurement>,
 }
 
 impl CellOutcome {
@@ -65,6 +69,14 @@ impl CellOutcome {
 
     /// The text in the table.
     pub(super) fn summary(&self) -> String {
+        if self.measurements.is_empty() {
+            return self.availability();
+        }
+        let figures = self.measurements.iter().map(ToString::to_string);
+        figures.chain((!self.is_flawless()).then(|| self.availability())).collect::<Vec<_>>().join(", ")
+    }
+
+    fn availability(&self) -> String {
         let (updates, steps): (Vec<_>, Vec<_>) = self.steps.iter().partition(|seen| seen.step == UPDATE);
         let update = if updates.iter().any(|seen| seen.writing == 0) { ", NO UPDATE" } else { "" };
         let (stages, steps): (Vec<&Observation>, Vec<_>) =
@@ -88,7 +100,11 @@ impl CellOutcome {
         let word = |Observation { step, started, writing, is_health_true }: &Observation| {
             format!("{step}:{started}:{writing}:{is_health_true}")
         };
-        self.observations().map(word).collect::<Vec<_>>().join(" ")
+        self.observations()
+            .map(word)
+            .chain(self.measurements.iter().map(Measurement::encode))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Reverses [`encode`](Self::encode).
@@ -100,8 +116,10 @@ impl CellOutcome {
             let (started, writing) = (started.parse()?, writing.parse()?);
             Ok(Observation { step: step.to_owned(), started, writing, is_health_true: health.parse()? })
         };
-        let mut steps = line.split_whitespace().map(observation).collect::<Result<Vec<_>>>()?;
-        Ok(Self { end: steps.pop().context("the trial printed nothing")?, steps })
+        let (figures, steps): (Vec<_>, Vec<_>) = line.split_whitespace().partition(|word| word.contains('='));
+        let mut steps = steps.into_iter().map(observation).collect::<Result<Vec<_>>>()?;
+        let measurements = figures.into_iter().map(Measurement::decode).collect::<Result<_>>()?;
+        Ok(Self { end: steps.pop().context("the trial printed nothing")?, steps, measurements })
     }
 }
 
@@ -114,7 +132,7 @@ mod tests {
         let other = CellOutcome::decode("cut:3:2:true down:2:0:true end:3:3:true").unwrap();
         for (line, expected) in [
             ("cut:3:2:true down:2:0:true end:3:3:true", None),
-            ("cut:3:3:true down:2:2:true end:3:3:true", None),
+            ("cut:3:3:true down:2:2:true end:3:3:true put=wait=900", None),
             ("cut:3:0:true down:2:2:true end:3:3:true", Some("cut: 0 write, not 2")),
             ("cut:3:3:true down:2:2:true end:3:2:true", Some("end: 2 write, not 3")),
             ("cut:3:2:true down:2:0:false end:3:3:true", Some("down: health is false")),

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::measurement::Measurement;
 use super::outcome::{CellOutcome, Observation};
 use super::probe;
 use crate::cgroup;
@@ -69,6 +70,7 @@ pub(super) struct Trial<'a> {
     pub(super) variables: Vec<&'static str>,
     members: Vec<TrialMember>,
     steps: Vec<Observation>,
+    measurements: Vec<Measurement>,
     log: File,
 }
 
@@ -78,7 +80,8 @@ impl<'a> Trial<'a> {
         let network = Network::create(&flags.data).await?;
         fs::create_dir_all(&flags.out)?;
         let log = File::create(flags.out.join("steps.log"))?;
-        Ok(Self { flags, network, variables: Vec::new(), members: Vec::new(), steps: Vec::new(), log })
+        let (members, steps, measurements) = Default::default();
+        Ok(Self { flags, network, variables: Vec::new(), members, steps, measurements, log })
     }
 
     /// Starts a cluster, and waits until all members take writes.
@@ -186,6 +189,20 @@ impl<'a> Trial<'a> {
         self.note(&format!("the trial has killed m{member}"))
     }
 
+    /// The process id of a member.
+    pub(super) fn pid(&self, member: u8) -> Result<u32> {
+        Ok(self.process(member)?.id())
+    }
+
+    /// Sends a signal to a member.
+    pub(super) fn signal(&self, member: u8, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(self.process(member)?), signal)?)
+    }
+
+    fn process(&self, member: u8) -> Result<&Child> {
+        self.members[usize::from(member)].process.as_ref().context("the member is stopped")
+    }
+
     /// Restarts a member. Observes the cluster afterwards, and also meanwhile if the others are a majority.
     pub(super) async fn restart(&mut self, member: u8, role: &str) -> Result<()> {
         self.stop(member).await?;
@@ -273,10 +290,18 @@ impl<'a> Trial<'a> {
         self.note(&format!("{step}: {}", if has_succeeded { "succeeded" } else { "FAILED" }))
     }
 
+    /// Records a figure of a sweep.
+    pub(super) fn measure(&mut self, measurement: Measurement) -> Result<()> {
+        self.note(&measurement.to_string())?;
+        self.measurements.push(measurement);
+        Ok(())
+    }
+
     /// Observes whether the cluster recovers. The trial disarms no alarm.
     pub(super) async fn finish(mut self) -> Result<CellOutcome> {
         self.revive()?;
-        Ok(CellOutcome { end: self.observation("recovery", LONG_PATIENCE).await?, steps: self.steps })
+        let end = self.observation("recovery", LONG_PATIENCE).await?;
+        Ok(CellOutcome { steps: self.steps, end, measurements: self.measurements })
     }
 
     async fn observation(&mut self, step: &str, patience: Duration) -> Result<Observation> {

@@ -1,0 +1,9 @@
+// scripts/kubernetes-tests puts this module in the place of etcd's server.
+module go.etcd.io/etcd/server/v3
+
+go 1.26
+
+require (
+	go.etcd.io/etcd/client/pkg/v3 v3.7.0
+	go.uber.org/zap v1.27.1
+)

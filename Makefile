@@ -10,6 +10,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.4)
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare prepare-tests build quick-build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
+.PHONY: release-check test-kubernetes
 .PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
@@ -72,6 +73,12 @@ test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=CO
 
 test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT of the last release; both need `make dist`.
 	@$(CARGO) xtask hosts "$(or $(FROM),$(error set FROM to a checkout of the last release))" "$(or $(TO),.)"
+
+test-kubernetes: $(if $(SERVER),,build) ## Run the storage tests of Kubernetes against this build, or against SERVER=BINARY; needs Go.
+	@scripts/kubernetes-tests "$(or $(SERVER),target/release/etcd-rs)"
+
+release-check: ## Run or resume all checks of a release: FROM=COMMIT or FROM=BINARY of the last one; ONLY="sim chaos" selects steps.
+	@exec scripts/release-check "$(FROM)" $(ONLY)
 
 lint: ## Check formatting, lints, documentation, generated code, house rules, dependencies and workflows.
 	@scripts/prepare lint

@@ -156,7 +156,7 @@ impl State {
 
     /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.
     fn answer(&self, client: &Subscriber, header: ResponseHeader) -> bool {
-        let (mut reached, mut passed) = (i64::MAX, 0);
+        let (mut reached, mut passed, mut subscriptions) = (i64::MAX, 0, Vec::new());
         for (watch_id, topic) in &*client.watches() {
             let Some((source, subscription)) = self.subscription(topic, (client.id, *watch_id)) else {
                 return false;
@@ -168,6 +168,7 @@ impl State {
             }
             reached = reached.min(source.progress);
             passed = passed.max(source.passed(subscription));
+            subscriptions.push(subscription);
         }
         if reached < passed.max(1) {
             return false;
@@ -175,6 +176,7 @@ impl State {
         if reached < i64::MAX && client.has_room() {
             let header = Some(ResponseHeader { revision: reached, ..header });
             client.push(encode(&WatchResponse { header, ..WatchResponse::default() }), NO_WATCH);
+            subscriptions.iter().for_each(|subscription| subscription.told.set(reached));
         }
         true
     }

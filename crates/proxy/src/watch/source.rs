@@ -1,5 +1,6 @@
 //! A watch of a member, and the watches of clients that get its events.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -79,6 +80,8 @@ pub(super) struct Subscription {
     /// Events below this revision are not for this client.
     pub(super) next: i64,
     wants_progress: bool,
+    /// The revision of the last progress notification that the client has got for this watch.
+    pub(super) told: Cell<i64>,
 }
 
 impl Source {
@@ -89,7 +92,7 @@ impl Source {
         created: Option<oneshot::Sender<bool>>,
     ) -> Self {
         let Resume { watch_id, topic, next, wants_progress } = resume;
-        let subscription = Subscription { client: client.clone(), next, wants_progress };
+        let subscription = Subscription { client: client.clone(), next, wants_progress, told: Cell::new(0) };
         Self {
             topic,
             link: 0,
@@ -153,14 +156,15 @@ impl Source {
                 && subscription.client.has_room()
             {
                 subscription.client.push(bytes.clone(), *watch_id);
+                subscription.told.set(revision);
             }
         }
     }
 
     /// The last revision of which a watch must get no more events. Progress for an earlier revision would make
-    /// a client that reconnects ask for such events.
+    /// a client that reconnects ask for such events. Another link or member may be behind it.
     pub(super) fn passed(&self, subscription: &Subscription) -> i64 {
-        self.last.max(subscription.next.max(self.first.unwrap_or(0)) - 1)
+        self.last.max(subscription.next.max(self.first.unwrap_or(0)) - 1).max(subscription.told.get())
     }
 
     /// Queues the events of a response for the clients. Returns how many were sent more than once.
@@ -214,7 +218,7 @@ impl Source {
     /// their clients need only later events than those that were compacted.
     pub(super) fn canceled(self, Received { response, bytes }: &Received) -> Vec<(Arc<Subscriber>, Resume)> {
         let mut restarts = Vec::new();
-        for ((_, watch_id), Subscription { client, next, wants_progress }) in self.clients {
+        for ((_, watch_id), Subscription { client, next, wants_progress, .. }) in self.clients {
             if self.created.is_some() {
                 client.push(bytes.clone(), NO_WATCH);
             } else if response.compact_revision != 0 && next > self.position {

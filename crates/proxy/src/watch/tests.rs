@@ -43,7 +43,7 @@ impl World {
         let client = Arc::new(Subscriber::new(self.hub.next_id(), ConnectionId::default(), memory.clone()));
         client.watches().insert(0, topic.clone());
         let (created, _) = tokio::sync::oneshot::channel();
-        self.hub.open(Resume { watch_id: 0, topic, next, wants_progress: false }, &client, Some(created));
+        self.hub.open(Resume { watch_id: 0, topic, next, wants_progress: true }, &client, Some(created));
         self.latest(Opened { id: 0, link: 0, client, memory })
     }
 
@@ -320,6 +320,31 @@ async fn progress_is_asked_for_again_and_never_goes_behind_an_event() {
     world.progress(&watch, 12);
     world.hub.tick(watch.link);
     assert_eq!((watch.progress(), asked()), (vec![12], 3));
+}
+
+/// Regression: a member that was behind the last one made the progress of a watch go back.
+#[tokio::test]
+async fn no_kind_of_progress_goes_behind_an_earlier_notification() {
+    for (first, second) in [(false, false), (false, true), (true, false), (true, true)] {
+        let world = World::new().await;
+        let watch = world.open(0);
+        let notify = |is_requested, revision| {
+            if is_requested {
+                world.hub.request_progress(&watch.client);
+                world.progress(&watch, revision);
+            } else {
+                world.receive(&watch, WatchResponse { watch_id: watch.id, ..at(revision) });
+            }
+        };
+        world.created(&watch, 10);
+        notify(first, 12);
+        world.reconnect(&watch);
+        world.created(&watch, 11);
+        notify(second, 11);
+        notify(second, 13);
+        let told = watch.progress();
+        assert!(told.is_sorted() && told.ends_with(&[13]) && told.starts_with(&[12]), "{told:?}");
+    }
 }
 
 /// Regression: each answer visited all watches of the link, while the hub was locked.

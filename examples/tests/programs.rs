@@ -1,17 +1,17 @@
 //! Runs the examples, and checks what they print.
 
 use std::env;
-use std::path::Path;
 use std::process::Command;
 
 use server::Server;
 
 /// The output of an example. `cargo test` builds all examples, unless it is limited to single test files.
 fn printed(example: &str, arguments: &[&str], endpoint: &str) -> String {
-    // Tests are in target/PROFILE/deps, examples in target/PROFILE/examples.
+    // Examples are in PROFILE/examples. Tests are below PROFILE/deps, or in Cargo's newer layout below PROFILE/build.
     let test = env::current_exe().expect("the test has a path");
-    let profile = test.parent().and_then(Path::parent).expect("tests are in target/PROFILE/deps");
-    let program = profile.join("examples").join(example);
+    let mut places = test.ancestors().map(|dir| dir.join("examples").join(example));
+    let program =
+        places.find(|program| program.is_file()).unwrap_or_else(|| panic!("{example} is not built"));
     let output = Command::new(&program).args(arguments).env("ETCD_ENDPOINT", endpoint).output();
     let output = output.unwrap_or_else(|error| panic!("running {}: {error}", program.display()));
     assert!(output.status.success(), "{example}: {}", String::from_utf8_lossy(&output.stderr));

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::{env, fs};
@@ -49,7 +49,8 @@ pub fn programs() -> &'static Programs {
         )
         .expect("SIGINT can be handled");
         let mut directory = given_directory().unwrap_or_else(|| build(&["--bin", "etcd-rs-ctl"]));
-        if directory.join("deps").is_dir() {
+        // Cargo lists the sources of each binary beside it.
+        if directory.join("etcd-rs-ctl.d").exists() {
             directory = link_as_shipped(&directory);
         }
         let program = |name| directory.join(name);
@@ -82,12 +83,14 @@ fn link_as_shipped(built: &Path) -> PathBuf {
 
 /// Builds these targets with the profile of this test, and returns their directory.
 fn build(targets: &[&str]) -> PathBuf {
-    // The test is at target/PROFILE/deps/TEST; a doc test is elsewhere.
     let test = env::current_exe().expect("a running program has a path");
-    let profile = test.parent().and_then(Path::parent).filter(|_| test.to_string_lossy().contains("/deps/"));
-    let release = profile.is_some_and(|directory| directory.ends_with("release"));
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(workspace()).args(["build", "--quiet", "--locked"]);
+    cargo.current_dir(workspace()).args([
+        "build",
+        "--quiet",
+        "--locked",
+        "--message-format=json-render-diagnostics",
+    ]);
     // With an example, Cargo selects the features of the tests, so it compiles no dependency again.
     cargo.args(["--workspace", "--example", "keep_alive"]).args(targets);
     // Cargo has set these for the test. A build script that reads one would run again.
@@ -96,12 +99,24 @@ fn build(targets: &[&str]) -> PathBuf {
             cargo.env_remove(name);
         }
     }
-    if release {
+    if is_release(&test) {
         cargo.arg("--release");
     }
-    let status = cargo.status().expect("cargo runs this test, so it can be run");
-    assert!(status.success(), "building {targets:?} failed");
-    profile.map_or_else(|| workspace().join("target/debug"), Path::to_owned)
+    let output = cargo.stderr(Stdio::inherit()).output().expect("cargo runs this test, so it can be run");
+    assert!(output.status.success(), "building {targets:?} failed");
+    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<serde_json::Value>();
+    let mut examples =
+        messages.map_while(Result::ok).filter(|message| message["target"]["kind"][0] == "example");
+    // The example is in a directory below the binaries.
+    let directory =
+        examples.find_map(|it| Some(Path::new(it["executable"].as_str()?).parent()?.parent()?.into()));
+    directory.expect("cargo names the file of the example")
+}
+
+/// A test is below `PROFILE/deps`, or in Cargo's newer layout below `PROFILE/build`. A doc test is elsewhere.
+fn is_release(test: &Path) -> bool {
+    let below_profile = test.ancestors().find(|dir| dir.ends_with("deps") || dir.ends_with("build"));
+    below_profile.and_then(Path::parent).is_some_and(|profile| profile.ends_with("release"))
 }
 
 /// The preloaded library that simulates power failures. It is next to our programs, or built by cargo.
@@ -173,4 +188,19 @@ pub fn tool(name: &str) -> PathBuf {
 
 pub(crate) fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_profile_of_a_test_is_found_in_both_layouts_of_cargo() {
+        for place in ["deps/api-0123", "build/etcd-rs-e2e/0123/out/api-0123"] {
+            for profile in ["debug", "release"] {
+                let test = format!("/release/build/target/{profile}/{place}");
+                assert_eq!(is_release(Path::new(&test)), profile == "release", "{test}");
+            }
+        }
+    }
 }

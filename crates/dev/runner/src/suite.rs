@@ -15,14 +15,15 @@ pub(crate) struct Test {
     program: PathBuf,
     /// The directory of the crate.
     directory: PathBuf,
+    /// The directory of the programs under test.
+    built: Option<PathBuf>,
 }
 
 impl Test {
     pub(crate) fn command(&self, real_etcd: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.args(["--exact", &self.name, "--nocapture"]).current_dir(&self.directory);
-        // The program is in `deps`, below the programs under test.
-        command.envs(self.program.ancestors().nth(2).map(|built| ("ETCD_RS_BIN", built)));
+        command.envs(self.built.iter().map(|built| ("ETCD_RS_BIN", built)));
         command.env("ETCD_REAL", real_etcd).env("PROPTEST_RNG_SEED", "1");
         command
     }
@@ -30,8 +31,9 @@ impl Test {
 
 /// Asks each test program in Cargo's messages for its tests.
 pub(crate) fn list(messages: &str) -> Result<Vec<Test>> {
-    let messages = messages.lines().filter_map(|line| serde_json::from_str(line).ok());
-    let programs: BTreeMap<_, _> = messages.filter_map(|message| test_program(&message)).collect();
+    let messages: Vec<Value> = messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let programs: BTreeMap<_, _> = messages.iter().filter_map(test_program).collect();
+    let built = messages.iter().find_map(binary_directory);
     let mut tests = Vec::new();
     for (program, (label, directory)) in programs {
         let listed = Command::new(&program).args(["--list", "--format=terse"]).output();
@@ -41,7 +43,7 @@ pub(crate) fn list(messages: &str) -> Result<Vec<Test>> {
             let id = format!("{label}::{name}");
             let group = group(&id).with_context(|| format!("groups.txt has no pattern for {id}"))?;
             let (name, program, directory) = (name.to_owned(), program.clone(), directory.clone());
-            tests.push(Test { id, group, name, program, directory });
+            tests.push(Test { id, group, name, program, directory, built: built.clone() });
         }
     }
     tests.sort_by(|a, b| a.id.cmp(&b.id));
@@ -56,6 +58,12 @@ fn test_program(message: &Value) -> Option<(PathBuf, (String, PathBuf))> {
     let name = if target["kind"][0] == "test" { target["name"].as_str()? } else { "src" };
     let label = format!("{}/{name}", directory.file_name()?.display());
     Some((program.into(), (label, directory.to_owned())))
+}
+
+/// The directory of a binary. The place of a test program says nothing about it, and differs between versions of Cargo.
+fn binary_directory(message: &Value) -> Option<PathBuf> {
+    let is_binary = message["target"]["kind"][0] == "bin" && message["profile"]["test"] == false;
+    Some(Path::new(message["executable"].as_str().filter(|_| is_binary)?).parent()?.to_owned())
 }
 
 fn rules() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -81,6 +89,22 @@ mod tests {
     #[test]
     fn each_rule_names_a_group_of_the_makefile() {
         assert!(rules().all(|(group, _)| ["quick", "full", "old"].contains(&group)));
+    }
+
+    /// Regression: the directory was derived from `deps/`, which Cargo's newer layout lacks.
+    #[test]
+    fn only_a_binary_names_the_directory_of_the_programs() {
+        let messages = [
+            ("custom-build", false, None),
+            ("bin", true, Some("/t/debug/build/ctl/0123/out/ctl-0123")),
+            ("test", true, Some("/t/debug/deps/api-0123")),
+            ("example", false, Some("/t/debug/examples/lock")),
+            ("bin", false, Some("/t/debug/etcd-rs-ctl")),
+        ]
+        .map(|(kind, test, executable)| {
+            serde_json::json!({"target": {"kind": [kind]}, "profile": {"test": test}, "executable": executable})
+        });
+        assert_eq!(Vec::from_iter(messages.iter().filter_map(binary_directory)), [Path::new("/t/debug")]);
     }
 
     #[test]

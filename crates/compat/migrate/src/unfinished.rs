@@ -54,8 +54,14 @@ pub(crate) fn check_free(data_dir: &Path, wal_dir: Option<&Path>) -> Result<()> 
 /// Keeps other attempts out of `data_dir` while the returned file is open.
 pub(crate) fn lock(data_dir: &Path) -> Result<File> {
     let dir = File::open(data_dir).map_err(Error::io(format!("open {}", data_dir.display())))?;
-    // Any other error means that the file system has no locks for directories.
-    if matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
+    // Any other error means that the file system has no locks.
+    let is_held = |attempt| matches!(attempt, Err(TryLockError::WouldBlock));
+    // On NFS, the lock of a directory excludes no other host. But an attempt also locks the member that it writes, which
+    // a conversion in place does one level deeper.
+    let is_written =
+        |part: &Path| File::open(part.join("LOCK")).is_ok_and(|file| is_held(file.try_lock_shared()));
+    let part = path(data_dir);
+    if is_held(dir.try_lock()) || is_written(&part) || is_written(&path(&part)) {
         return Err(Error::DataDir(format!("another restore or migration writes to {}", data_dir.display())));
     }
     Ok(dir)
@@ -113,6 +119,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let _first = lock(dir.path()).unwrap();
         assert!(lock(dir.path()).unwrap_err().to_string().contains("another restore"));
+    }
+
+    /// Regression: on NFS, a restore on another host deleted the files of a running one.
+    #[test]
+    fn an_attempt_that_holds_only_its_member_is_respected_until_it_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        for part in [path(dir.path()), path(&path(dir.path()))] {
+            let first = DataDir::create(&part).unwrap();
+            assert!(lock(dir.path()).unwrap_err().to_string().contains("another restore"));
+            drop(first);
+            lock(dir.path()).unwrap();
+        }
     }
 
     /// Regression: a member started empty beside an interrupted restore.

@@ -1,12 +1,14 @@
 //! The names and the lock of a database's directory.
 
-use std::fs::{File, TryLockError};
+use std::fs::TryLockError;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use backend::{Error, Result};
+use durable::DirectoryLock;
 
 pub(crate) const JOURNAL: &str = "db-journal";
+pub(crate) const LOCK: &str = "db-lock";
 pub(crate) const STATE: &str = "db-state";
 pub(crate) const RESERVE: &str = "db-reserve";
 /// An empty file that exists while a restore is incomplete.
@@ -16,16 +18,15 @@ pub(crate) const RESTORING: &str = "db-restoring";
 #[derive(Debug)]
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl Directory {
     /// Creates the directory if it is missing. Waits for a database that is still closing, unless the caller `gives_up`.
     pub(crate) fn lock(dir: &Path, gives_up: &dyn Fn() -> bool) -> Result<Self> {
         durable::create_dirs(dir, 0o700).map_err(failure("create", dir))?;
-        let file = File::open(dir).map_err(failure("open", dir))?;
-        match durable::lock_directory(&file, gives_up) {
-            Ok(()) => Ok(Self { path: dir.to_owned(), _lock: file }),
+        match DirectoryLock::acquire(dir, LOCK, gives_up) {
+            Ok(lock) => Ok(Self { path: dir.to_owned(), _lock: lock }),
             Err(TryLockError::Error(error)) => Err(failure("lock", dir)(error)),
             Err(TryLockError::WouldBlock) => Err(Error::InUse { path: dir.to_owned() }),
         }

@@ -15,7 +15,7 @@ use snapshot::buckets::{KEY, LEASE};
 use snapshot::each_in_bucket;
 
 use super::Disk;
-use super::directory::{Directory, JOURNAL, RESERVE, RESTORING, STATE, failure};
+use super::directory::{Directory, JOURNAL, LOCK, RESERVE, RESTORING, STATE, failure};
 use super::journal::JOURNAL_BYTES;
 use super::journal_file::JournalFile;
 use crate::snapshot_file::{Cancellable, snapshot_failure};
@@ -65,6 +65,7 @@ impl Restore {
         };
         let disk = fill().inspect_err(|_| {
             if clear(&dir).is_ok() && was_empty && !is_cancelled() {
+                drop(fs::remove_file(dir.join(LOCK)));
                 drop(unmark());
             }
         })?;
@@ -72,13 +73,15 @@ impl Restore {
     }
 }
 
-/// The root of a new ext4 counts as empty.
+/// The root of a new ext4 counts as empty, and so does a directory that was only locked.
 fn check_empty(dir: &Path) -> Result<()> {
     let mut entries = match dir.read_dir() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(failure("read", dir)).map_err(Error::storage)?,
     };
-    if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
+    if entries
+        .all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found" || entry.file_name() == LOCK))
+    {
         Ok(())
     } else {
         Err(not_empty(dir))

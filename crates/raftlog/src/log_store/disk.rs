@@ -159,8 +159,10 @@ fn failed(operation: &'static str, dir: &Path) -> impl FnOnce(io::Error) -> Erro
 
 /// Locks the log in `dir` by its open lock file, and refuses a newer format. Returns whether the file has a
 /// format.
-fn lock(dir: &Path, file: &mut File) -> Result<bool> {
-    match file.try_lock() {
+///
+/// NFS grants an exclusive lock only on a file that is open for writing. A shared lock also excludes every writer.
+fn lock(dir: &Path, file: &mut File, is_writable: bool) -> Result<bool> {
+    match if is_writable { file.try_lock() } else { file.try_lock_shared() } {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(Error::Locked { path: dir.to_owned() }),
         Err(TryLockError::Error(error)) => return Err(failed("locking", dir)(error)),
@@ -207,7 +209,7 @@ impl RocksDisk {
         durable::create_dirs(&path, 0o777).map_err(failed("creating the directory", dir))?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
         let mut file = file.map_err(failed("creating the lock file", dir))?;
-        let has_format = lock(dir, &mut file)?;
+        let has_format = lock(dir, &mut file, true)?;
         if let Some((_, imitations)) = inspect(dir)? {
             imitations.remove().map_err(failed("opening", dir))?;
         }
@@ -228,11 +230,14 @@ impl RocksDisk {
 
     /// Like [`open`](Self::open), but changes no file. The result is `None` if there is no log yet.
     pub(crate) fn open_read_only(dir: &Path) -> Result<Option<Self>> {
-        let mut file = match File::open(dir.join(LOCK)) {
+        // Two readers would use the same temporary copies, so a reader that may write excludes the others.
+        let writable = File::options().read(true).write(true).open(dir.join(LOCK));
+        let is_writable = writable.is_ok();
+        let mut file = match writable.or_else(|_| File::open(dir.join(LOCK))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             file => Some(file.map_err(failed("opening the lock file", dir))?),
         };
-        file.as_mut().map(|file| lock(dir, file)).transpose()?;
+        file.as_mut().map(|file| lock(dir, file, is_writable)).transpose()?;
         inspect(dir)?.map(|(db, _)| Self::new(dir, db, None, file)).transpose()
     }
 
@@ -430,6 +435,8 @@ fn db_options(path: &Path) -> Options {
     options.set_max_manifest_file_size(256 << 10);
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_background_jobs(2);
+    // By default, RocksDB starts 16 threads for each family.
+    options.set_max_file_opening_threads(1);
     // Large entries fill hundreds of files, which are read again only for a member that lags.
     options.set_max_open_files(OPEN_FILES);
     options.set_log_level(LogLevel::Warn);

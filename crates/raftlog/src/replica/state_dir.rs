@@ -9,13 +9,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use durable::PartialFile;
+use durable::{DirectoryLock, PartialFile};
 
 use super::machine_writer::fill;
 use crate::application::Applied;
 use crate::error::Error;
 
 pub(super) const NAME: &str = "raftlog-machine";
+const LOCK: &str = "raftlog-machine.lock";
 const SAVING: &str = "raftlog-machine.tmp";
 const INSTALLING: &str = "raftlog-machine.new";
 
@@ -24,7 +25,7 @@ pub(super) struct StateDir {
     /// The directory stays open, so that the sync after a rename needs no file descriptor.
     names: File,
     /// The lock of the directory, until it is closed. A save holds the mutex.
-    lock: Mutex<Option<File>>,
+    lock: Mutex<Option<DirectoryLock>>,
     /// The position of the file.
     saved: Mutex<Applied>,
 }
@@ -37,15 +38,14 @@ impl StateDir {
         let failed =
             |error: io::Error| Error::Io { operation: "opening", path: path(), message: error.to_string() };
         durable::create_dirs(dir, 0o700).map_err(failed)?;
-        let file = File::open(dir).map_err(failed)?;
-        durable::lock_directory(&file, is_cancelled).map_err(|error| match error {
+        let lock = DirectoryLock::acquire(dir, LOCK, is_cancelled).map_err(|error| match error {
             TryLockError::WouldBlock => Error::Locked { path: path() },
             TryLockError::Error(error) => failed(error),
         })?;
-        // A killed process may not have synced the name, and the log is purged up to this state.
-        file.sync_all().map_err(failed)?;
         let names = File::open(dir).map_err(failed)?;
-        Ok(Self { dir: path(), names, lock: Mutex::new(Some(file)), saved: Mutex::default() })
+        // A killed process may not have synced the name, and the log is purged up to this state.
+        names.sync_all().map_err(failed)?;
+        Ok(Self { dir: path(), names, lock: Mutex::new(Some(lock)), saved: Mutex::default() })
     }
 
     pub(super) fn path(&self) -> PathBuf {
@@ -144,7 +144,7 @@ mod tests {
             };
             state_dir.save(write).unwrap();
             assert_eq!(fs::read_to_string(state_dir.path()).unwrap(), winner);
-            assert_eq!((state_dir.saved(), fs::read_dir(dir.path()).unwrap().count()), (at(saved.max(9)), 1));
+            assert_eq!((state_dir.saved(), fs::read_dir(dir.path()).unwrap().count()), (at(saved.max(9)), 2));
         }
     }
 }

@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 #[doc(hidden)]
-pub use self::directory_lock::lock_directory;
+pub use self::directory_lock::DirectoryLock;
 #[doc(hidden)]
 pub use self::{
     paced_writer::{MissingSpace, PacedWriter},

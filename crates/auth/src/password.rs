@@ -17,6 +17,7 @@ use std::thread;
 
 use bcrypt::Version;
 use futures_channel::oneshot;
+use resources::ThreadBudget;
 
 use self::turns::{Turn, Turns};
 use self::verified::{Tag, Tags, Verified};
@@ -39,14 +40,13 @@ pub struct Passwords {
 }
 
 impl Passwords {
-    /// Uses up to half of the cores, but at least one. A cost outside 4 to 31 is replaced by
+    /// Uses up to half of the cores, but at least one and at most eight. A cost outside 4 to 31 is replaced by
     /// [`DEFAULT_BCRYPT_COST`].
     ///
     /// # Errors
     /// The operating system returns no random numbers.
     pub fn new(cost: u32) -> Result<Self> {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
-        Self::with_turns(cost, (cores / 2).max(1))
+        Self::with_turns(cost, (ThreadBudget::of_process().cores / 2).max(1))
     }
 
     fn with_turns(cost: u32, turns: usize) -> Result<Self> {

@@ -70,8 +70,11 @@ fn run(program: Program) -> Outcome {
         Program::Ctl => global::environment(std::env::vars_os()),
         Program::Utl => global::Environment::default(),
     };
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::error)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(resources::ThreadBudget::of_process().blocking())
+        .enable_all()
+        .build()
+        .map_err(Failure::error)?;
     let is_v2 = environment.get("ETCDCTL_API").is_some_and(|version| version == "2");
     let outcome = if is_v2 {
         runtime.block_on(v2::run(args))

@@ -53,7 +53,7 @@ struct IndexLoad<'a> {
 
 /// Builds the index of the live keys, if it fits into `bytes_max`.
 pub(crate) fn tree(backend: &dyn Backend, revision: i64, bytes_max: usize) -> Result<Tree> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let threads = resources::ThreadBudget::of_process().cores.min(THREADS_MAX);
     let dividers = backend.dividers(Table::Index, threads)?;
     // All entries of a key belong to one part.
     let starts: Vec<_> = dividers.iter().filter_map(|entry| Some(index_entry::split(entry)?.0)).collect();

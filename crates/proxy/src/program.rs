@@ -135,14 +135,18 @@ impl Command {
     /// A generic function would be compiled in the caller's crate, and both proxies with it.
     fn run_erased(self, ready: Box<dyn FnOnce() + '_>) -> ExitCode {
         serve::raise_file_limit();
-        let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        let start_guard = serve::StartGuard::install();
+        let runtime = match serve::program_runtime() {
             Ok(runtime) => runtime,
             Err(error) => {
                 eprintln!("cannot start threads: {error}");
                 return ExitCode::FAILURE;
             }
         };
-        let outcome = runtime.block_on(self.serve(ready));
+        let outcome = runtime.block_on(self.serve(|| {
+            drop(start_guard);
+            ready();
+        }));
         // Open connections end with the process.
         runtime.shutdown_background();
         match outcome {

@@ -7,6 +7,7 @@
 //! | memory of requests | [`Partial`] | A large request waits; at last, requests are refused. |
 //! | memory of responses | [`Share`] | The request waits; [slow clients](ReadPace) are cut off. |
 //! | threads for reads | [`Admission::run`] | The request waits. |
+//! | streamed ranges | [`Admission::reserve_list`] | The request waits; [slow clients](ReadPace) are cut off. |
 //! | snapshots | [`Admission::snapshots`] | The request waits. |
 //! | threads for passwords | a [`Pool`] of the authenticator | The request waits. |
 //! | queued proposals | [`FairQueue`] | The connection with the most bytes is refused. |
@@ -20,8 +21,9 @@
 //! estimate ──► reserve memory ──► wait for a thread ──► read ──► shrink the share ──► send in pieces ──► release
 //! ```
 //!
-//! There is no deadlock, because a request waits for memory only while it holds nothing, and a turn for a thread is
-//! held while waiting for neither memory nor a client.
+//! There is no deadlock, because a request waits for memory only while it holds none, and a turn for a thread is
+//! held while waiting for neither memory nor a client. Streamed ranges and snapshots do block a thread while they wait
+//! for their clients. The [`ThreadBudget`] has more threads than all limits here, so the Raft log always finds one.
 //!
 //! The crate `serve` limits the heads of calls and the bytes that a connection has accepted for sending.
 
@@ -37,6 +39,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use api::status::{self, Status};
 use bytes::Bytes;
 use host::Host;
+use resources::ThreadBudget;
 use tokio::time::Instant;
 
 pub(crate) use self::fair_queue::FairQueue;
@@ -56,8 +59,6 @@ pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const BACKLOG_MAX: u64 = 5000;
 /// The default limit for the requests that are being received or handled, in bytes.
 const REQUEST_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// The number of concurrent snapshots. Each blocks a thread until its client has read it.
-const SNAPSHOTS_MAX: usize = 4;
 
 /// The limits of a member.
 #[derive(Debug)]
@@ -68,6 +69,8 @@ pub(crate) struct Admission {
     requests: RequestMemory,
     medium: ResponseClass,
     large: ResponseClass,
+    /// The threads of the ranges that are sent while they are read.
+    lists: Pool,
     pub(crate) snapshots: Pool,
     /// When a client was last cut off that still read its response.
     last_cut: Mutex<Option<Instant>>,
@@ -83,16 +86,19 @@ struct ResponseClass {
 impl Admission {
     /// `response_bytes` is the memory for all responses. Medium responses get a quarter.
     pub(crate) fn new(host: Host, response_bytes: usize) -> Self {
-        // One connection gets half of the threads, so it can use all cores.
-        let threads = 2 * host.cores().max(2);
-        let class = |bytes| ResponseClass { memory: Pool::new(bytes), threads: Pool::new(threads) };
+        let budget = match host.is_simulated() {
+            true => ThreadBudget::new(host.cores(), None, None),
+            false => ThreadBudget::of_process(),
+        };
+        let class = |bytes| ResponseClass { memory: Pool::new(bytes), threads: Pool::new(budget.readers()) };
         Self {
             host,
             response_bytes: response_bytes.into(),
             requests: RequestMemory::new(REQUEST_BYTES_MAX, ReceiveWindows::default()),
             medium: class(response_bytes / 4),
             large: class(response_bytes - response_bytes / 4),
-            snapshots: Pool::new(SNAPSHOTS_MAX),
+            lists: Pool::new(budget.lists),
+            snapshots: Pool::new(ThreadBudget::SNAPSHOTS),
             last_cut: Mutex::new(None),
         }
     }
@@ -125,15 +131,11 @@ impl Admission {
         }
     }
 
-    /// Like [`reserve`](Self::reserve), for the buffers of a large response that is sent while it is read. Each such
-    /// response parks a thread, so a smallest share limits their number to 96.
-    pub(crate) async fn reserve_buffers(&self, connection: ConnectionId, bytes: usize) -> Share {
-        Share::new(
-            self.large
-                .memory
-                .acquire(connection, bytes.max(self.response_bytes.load(Ordering::Relaxed) / 128))
-                .await,
-        )
+    /// Like [`reserve`](Self::reserve), for the buffers of a large response that is sent while it is read. The permit
+    /// is for the thread that waits for the client.
+    pub(crate) async fn reserve_list(&self, connection: ConnectionId, bytes: usize) -> (PoolPermit, Share) {
+        let thread = self.lists.acquire(connection, 1).await;
+        (thread, Share::new(self.large.memory.acquire(connection, bytes).await))
     }
 
     /// Counts a response that was converted from reserved ones, until the returned bytes are dropped. This does not
@@ -267,8 +269,27 @@ mod tests {
     async fn a_connection_leaves_threads_for_the_others() {
         let admission = Admission::new(Host::REAL, MIB);
         let running: Vec<_> = std::iter::from_fn(|| admission.turn(ONE).now_or_never()).collect();
-        assert_eq!(running.len(), Host::REAL.cores().max(2));
+        assert_eq!(running.len(), ThreadBudget::of_process().cores.max(2));
         assert_eq!(admission.compute(OTHER, || 7).await, Ok(7));
+    }
+
+    /// Regression: only the memory for responses limited the lists, so slow clients could block 96 threads.
+    #[tokio::test(start_paused = true)]
+    async fn slow_lists_leave_threads_for_other_work_and_are_cut_off_only_if_one_waits() {
+        let admission = Admission::new(Host::REAL, 1024 * MIB);
+        let list = |number| admission.reserve_list(ConnectionId::new(number), MIB);
+        let mut lists: Vec<_> = (1..200).map_while(|number| list(number).now_or_never()).collect();
+        assert_eq!(lists.len(), ThreadBudget::of_process().lists);
+        assert!(admission.reserve(OTHER, 20 * MIB).now_or_never().is_some());
+
+        let (mut pace, minute) = (ReadPace::new(&admission, ONE), std::time::Duration::from_secs(60));
+        tokio::time::sleep(minute).await;
+        assert!(!pace.is_too_slow());
+        let mut next = Box::pin(list(200));
+        assert!(tokio::time::timeout(minute, next.as_mut()).await.is_err());
+        assert!(pace.is_too_slow());
+        lists.swap_remove(0);
+        next.await;
     }
 
     /// Regression: one slow export stalled all pages until it was read.

@@ -3,7 +3,6 @@
 //! [`flags`](crate::config::flags) converts the user's input to [`Settings`], and [`Config::check`] validates
 //! them with etcd's error messages.
 
-pub(crate) mod cgroup;
 mod discovery;
 pub mod flags;
 pub mod logging;

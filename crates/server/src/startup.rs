@@ -13,6 +13,7 @@ mod starting;
 pub(crate) mod systemd;
 mod tasks;
 mod temporary;
+mod threads;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -20,9 +21,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::serve::StartGuard;
 use client::ConnectOptions;
 use host::JoinedThread;
 use raftlog::{Dial, Io};
+use resources::ThreadBudget;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::environment::Environment;
@@ -172,19 +175,25 @@ impl Server {
         // less CPU time.
         #[cfg(target_os = "linux")]
         nix::sys::prctl::set_thp_disable(true).ok();
-        let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        threads::log(ThreadBudget::of_process_within(settings.memory_limit_bytes));
+        let start_guard = StartGuard::install();
+        let runtime = match ::serve::program_runtime() {
             Ok(runtime) => runtime,
             Err(error) => {
                 tracing::error!(target: FATAL, %error, "cannot start threads");
                 return ExitCode::FAILURE;
             }
         };
-        let outcome = runtime.block_on(Self::run_until_signal(settings, environment));
+        let outcome = runtime.block_on(Self::run_until_signal(settings, environment, start_guard));
         runtime.shutdown_timeout(Duration::from_secs(1));
         outcome
     }
 
-    async fn run_until_signal(settings: Settings, environment: Environment) -> ExitCode {
+    async fn run_until_signal(
+        settings: Settings,
+        environment: Environment,
+        start_guard: StartGuard,
+    ) -> ExitCode {
         use tokio::signal::unix::{SignalKind, signal};
         let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
         let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
@@ -206,6 +215,7 @@ impl Server {
                 return ExitCode::FAILURE;
             }
         };
+        drop(start_guard);
         notify_systemd();
         let (failure, signal) = tokio::select! {
             _ = interrupt.recv() => (None, "interrupt"),

@@ -49,9 +49,8 @@ pub fn size_thread_pools() {
     shared.set_low_priority_background_threads(2);
 }
 
-/// The cores that this process may use, by its affinity and its cgroup's quota.
 fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
+    resources::ThreadBudget::of_process().cores
 }
 
 /// How many flushes run at once, and how many threads share one compaction. Each takes about a quarter of the CPU time of
@@ -113,6 +112,8 @@ impl Options {
         options.set_paranoid_checks(true);
         options.set_atomic_flush(true);
         options.set_max_open_files(open_files.cast_signed());
+        // By default, RocksDB starts 16 threads for each table.
+        options.set_max_file_opening_threads(threads.into());
         // Each shard closes files for itself, so it must have room for many.
         options.set_table_cache_num_shard_bits((open_files / 32).max(1).ilog2().cast_signed());
         options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager(

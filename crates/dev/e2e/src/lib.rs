@@ -31,6 +31,7 @@ mod mask;
 mod member;
 pub mod nemesis;
 pub mod network;
+pub mod other_host;
 mod ports;
 mod powerfail;
 mod programs;

@@ -212,6 +212,11 @@ impl Member {
         self.place.inside = power_failures.inside(&self.data_dir(), &self.image());
     }
 
+    /// Runs the member's later processes behind this command prefix.
+    pub fn set_inside(&mut self, words: Vec<String>) {
+        self.place.inside = words;
+    }
+
     /// Sets the offset of the member's wall clock in seconds, if the clock can be set.
     pub(crate) fn set_clock(&self, ahead: i64) {
         clock::set(&self.clock(), ahead);

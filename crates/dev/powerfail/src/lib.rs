@@ -1,5 +1,6 @@
 //! Simulates power failures for a program that is started with this library in `LD_PRELOAD`: data that was
-//! not synced is lost. It can also change the program's wall clock (`clock`), and kill the program (`kill`).
+//! not synced is lost. It can also change the program's wall clock (`clock`), kill the program (`kill`), and
+//! imitate NFS, many cores and a task limit (`other_host`).
 //!
 //! The library intercepts the program's calls that write, sync, rename and remove files. Each call still does
 //! its work, and `Disk` records what a real disk would hold after a power failure. The next start of the
@@ -14,6 +15,7 @@ mod clock;
 mod disk;
 mod image;
 mod kill;
+mod other_host;
 mod settings;
 
 use std::cell::Cell;

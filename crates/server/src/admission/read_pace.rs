@@ -58,8 +58,8 @@ impl<'a> ReadPace<'a> {
     /// Whether the response must be aborted.
     pub(crate) fn is_too_slow(&mut self) -> bool {
         let now = Instant::now();
-        let classes = [&self.admission.medium, &self.admission.large];
-        let delayed = || classes.iter().filter_map(|class| class.memory.delayed_since(self.connection)).min();
+        let pools = [&self.admission.medium.memory, &self.admission.large.memory, &self.admission.lists];
+        let delayed = || pools.iter().filter_map(|pool| pool.delayed_since(self.connection)).min();
         let Some(delayed) = (now >= self.due).then(delayed).flatten() else {
             self.delaying_since = None;
             return false;

@@ -6,6 +6,8 @@
 //! program, buffers │ keys ─────► │ old indexes │ value cache │ clients
 //! ```
 
+use resources::MemoryLimits;
+
 use super::{Config, Settings};
 
 const MIB: usize = 1 << 20;
@@ -13,21 +15,6 @@ const MIB: usize = 1 << 20;
 const UNKNOWN_BYTES: usize = 1 << 30;
 /// The recent entries and the write buffers of the log.
 const LOG_BYTES: usize = 12 * MIB;
-
-/// The memory that the kernel grants a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProcessLimits {
-    /// Beyond this the process is killed. Only this limit causes refusals.
-    pub(crate) max: usize,
-    /// Beyond this the process is throttled. It is at most `max`, and sizes the buffers and caches.
-    pub(crate) high: usize,
-}
-
-impl From<usize> for ProcessLimits {
-    fn from(max: usize) -> Self {
-        Self { max, high: max }
-    }
-}
 
 /// The parts that do not follow the keys.
 #[derive(Clone, Copy, Debug)]
@@ -74,10 +61,10 @@ pub(crate) struct Division {
 
 impl MemoryBudget {
     /// `limits` are those of the process, and `state_bytes` the size of the state's files.
-    pub(crate) fn new(settings: &Settings, limits: Option<ProcessLimits>, state_bytes: u64) -> Self {
+    pub(crate) fn new(settings: &Settings, limits: Option<MemoryLimits>, state_bytes: u64) -> Self {
         let (config, default) = (&settings.config, Config::default());
-        let limits = settings.memory_limit_bytes.map(ProcessLimits::from).or(limits);
-        let ProcessLimits { max, high: total } = limits.unwrap_or(UNKNOWN_BYTES.into());
+        let limits = settings.memory_limit_bytes.map(MemoryLimits::from).or(limits);
+        let MemoryLimits { max, high: total } = limits.unwrap_or(UNKNOWN_BYTES.into());
         // The indexes and filters of the files are about this share of them.
         let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(default.cache_bytes);
         let has_blocks = settings.has_cache_bytes || config.cache_bytes != default.cache_bytes;
@@ -106,7 +93,7 @@ impl MemoryBudget {
     }
 
     /// The budget of a running member under new limits; `None` if they are the same. Its buffers keep their sizes.
-    pub(crate) fn resized(self, settings: &Settings, limits: ProcessLimits) -> Option<Self> {
+    pub(crate) fn resized(self, settings: &Settings, limits: MemoryLimits) -> Option<Self> {
         let Self { limit, total, apply, requests, responses, .. } = Self::new(settings, Some(limits), 0);
         ((limit, total) != (self.limit, self.total)).then_some(Self {
             limit,
@@ -256,7 +243,7 @@ mod tests {
     fn a_new_limit_moves_caches_and_refusals_but_memory_high_only_caches() {
         let before = budget(1024 * MIB);
         let resized = |max, high| {
-            before.resized(&Settings::default(), ProcessLimits { max: max * MIB, high: high * MIB })
+            before.resized(&Settings::default(), MemoryLimits { max: max * MIB, high: high * MIB })
         };
         assert!(resized(1024, 1024).is_none());
         for (max, high) in [(4096, 4096), (512, 512), (1024, 256)] {

@@ -72,10 +72,13 @@ impl ListRequest {
         let keys = usize::try_from(if *limit > 0 { keys.min(*limit) } else { keys }).unwrap_or(0);
         let (mut estimate, this) = (BUFFER_BYTES + keys * KEY_BYTES, Arc::new(self));
         loop {
-            let share = this.server.admission.reserve_buffers(this.caller.connection, estimate).await;
+            let (thread, share) = this.server.admission.reserve_list(this.caller.connection, estimate).await;
             let turn = this.server.admission.turn(this.caller.connection).await;
             let (reading, (reply, attempt)) = (Arc::clone(&this), oneshot::channel());
-            this.server.member.host.blocking(move || reading.read(share, turn, reply));
+            this.server.member.host.blocking(move || {
+                let _thread = thread;
+                reading.read(share, turn, reply);
+            });
             match attempt.await.map_err(|_| status::STOPPED)?? {
                 Attempt::Begun(frames) => return Ok(frames),
                 Attempt::Again(bytes) => estimate = bytes,

@@ -15,11 +15,11 @@ use diagnosis::{ClientRate, CpuTime, DiskSpace, History, Listeners, MemberFacts,
 use futures_util::future::{join, join_all};
 use http::Method;
 use raftlog::Dial as _;
+use resources::cgroup;
 use tokio::time::timeout;
 
 use super::{GrpcServer, standby, top};
 use crate::cluster::http_client::fetch;
-use crate::config::cgroup;
 use crate::config::url::Url;
 use crate::net::serve;
 use crate::state::MemberState;

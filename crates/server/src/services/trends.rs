@@ -11,10 +11,10 @@ use diagnosis::{
     Check, CpuTime, ELECTIONS_WINDOW, Fsyncs, Latency, MemberFacts, STALL_SECONDS, Share, Watchers,
 };
 use raftlog::{Histogram, Node};
+use resources::cgroup;
 
 use super::activity::call_totals;
 use super::cpu_meter::{CpuMeter, Times};
-use crate::config::cgroup;
 use crate::grpc::GrpcMetrics;
 use crate::grpc::metrics::CODES;
 use crate::net::security::Security;

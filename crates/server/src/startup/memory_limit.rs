@@ -1,95 +1,30 @@
-//! Finds out how much memory this process may use, and follows that limit while a member runs.
+//! Follows the memory limit of this process while a member runs.
 
-use std::cell::Cell;
-use std::path::Path;
 use std::sync::Arc;
+
+use resources::MemoryLimits;
 
 use crate::admission::Admission;
 use crate::clock::SLOW_TICK;
-use crate::config::memory_budget::ProcessLimits;
-use crate::config::{Settings, cgroup};
+use crate::config::Settings;
 use crate::state::MemberState;
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
 #[doc(hidden)]
 #[must_use]
 pub fn of_process() -> Option<usize> {
-    read().map(|limits| limits.high)
-}
-
-pub(super) fn read() -> Option<ProcessLimits> {
-    // A lack of file descriptors must not look like a removed limit.
-    let is_complete = Cell::new(true);
-    let limits = lowest(|path| {
-        std::fs::read_to_string(path).unwrap_or_else(|error| {
-            if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)) {
-                is_complete.set(false);
-            }
-            String::new()
-        })
-    });
-    limits.filter(|_| is_complete.get())
+    MemoryLimits::of_process().map(|limits| limits.high)
 }
 
 /// Divides the memory again whenever the limits change, as when Kubernetes resizes a pod in place.
 pub(super) async fn follow(settings: Arc<Settings>, member: Arc<MemberState>, admission: Arc<Admission>) {
     while settings.memory_limit_bytes.is_none() && !member.host.is_simulated() {
         member.clock.tick(SLOW_TICK).await;
-        if let Ok(Some(limits)) = member.host.blocking(read).await
+        if let Ok(Some(limits)) = member.host.blocking(MemoryLimits::of_process).await
             && let Some(budget) = member.memory.last().budget.resized(&settings, limits)
         {
             admission.resize(budget.requests, budget.responses);
             member.set_memory_budget(budget);
         }
-    }
-}
-
-fn lowest(read: impl Fn(&Path) -> String) -> Option<ProcessLimits> {
-    let number = |path: &Path| read(path).trim().parse::<usize>().ok();
-    let field = |path: &Path, name: &str| cgroup::field(&read(path), name);
-    let machine = cgroup::machine_memory(&read(cgroup::MEMINFO.as_ref()));
-    let (mut max, mut high, groups) = (Vec::from_iter(machine), Vec::new(), read(cgroup::OWN.as_ref()));
-    for dir in cgroup::dirs(&groups, "") {
-        max.extend(number(&dir.join("memory.max")));
-        high.extend(number(&dir.join("memory.high")));
-    }
-    let dirs = || cgroup::dirs(&groups, "memory");
-    max.extend(dirs().filter_map(|dir| number(&dir.join("memory.limit_in_bytes"))));
-    // This includes the parents that a container does not see.
-    max.extend(dirs().find_map(|dir| field(&dir.join("memory.stat"), "hierarchical_memory_limit")));
-    let max = max.into_iter().min()?;
-    Some(ProcessLimits { max, high: high.into_iter().fold(max, usize::min) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lowest_limit_counts_in_both_versions_of_cgroups() {
-        for (groups, file, text, expected) in [
-            ("0::/\n", "memory.max", "500\n", 500),
-            ("0::/\n", "memory.max", "max\n", 8192),
-            ("0::/a/b:c\n", "a/b:c/memory.high", "500\n", 500),
-            ("0::/a/b\n", "a/memory.max", "500\n", 500),
-            ("0::/a/b\n", "other/memory.max", "500\n", 8192),
-            ("5:cpu:/\n4:memory:/docker/a\n", "memory/memory.limit_in_bytes", "500\n", 500),
-            ("4:memory:/task/a\n", "memory/memory.stat", "rss 7\nhierarchical_memory_limit 500\n", 500),
-            ("4:memory:/a\n", "memory/a/memory.limit_in_bytes", "9223372036854771712\n", 8192),
-        ] {
-            let read = |path: &Path| match path.to_str().unwrap() {
-                "/proc/meminfo" => "MemTotal:  8 kB\nMemFree:  1 kB\n",
-                "/proc/self/cgroup" => groups,
-                _ if path == Path::new("/sys/fs/cgroup").join(file) => text,
-                _ => "",
-            };
-            let max = if file.ends_with("high") { 8192 } else { expected };
-            assert_eq!(
-                lowest(|path| read(path).to_owned()),
-                Some(ProcessLimits { max, high: expected }),
-                "{groups} {file}"
-            );
-        }
-        assert_eq!(lowest(|_| String::new()), None);
     }
 }

@@ -1,9 +1,13 @@
 //! The program `etcd-rs`.
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
-use super::Server;
-use crate::config::{flags, logging};
+use resources::ThreadBudget;
+
+use super::{Server, threads};
+use crate::config::flags;
+use crate::config::logging::{self, FATAL};
 
 /// Runs the program `etcd-rs` with the arguments and the environment of the process: parses the flags, sets up
 /// logging and runs a member, or a proxy if the arguments begin with the name of one. The proxies need the default
@@ -20,9 +24,17 @@ pub fn main() -> ExitCode {
     };
     if let Err(error) = logging::init(&settings.config) {
         tracing::warn!(error = error.to_string(), "failed to verify flags");
+        if !tracing::dispatcher::has_been_set() {
+            // The log lacks its thread.
+            drop(writeln!(std::io::stderr(), "{error}"));
+        }
         return ExitCode::FAILURE;
     }
     notices.log();
+    if let Err(error) = threads::try_out(ThreadBudget::of_process_within(settings.memory_limit_bytes)) {
+        tracing::error!(target: FATAL, %error, "cannot start threads; allow 100 tasks with pids.max, TasksMax or ulimit -u");
+        return ExitCode::FAILURE;
+    }
     // The threads belong to the process, so an embedded server leaves them to its host.
     backend::size_thread_pools();
     Server::run_with(settings)

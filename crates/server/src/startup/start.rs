@@ -12,6 +12,7 @@ use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
 use raftlog::{Dial, MemoryLog, Node};
+use resources::MemoryLimits;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::ports::Ports;
@@ -19,7 +20,7 @@ use super::root_password::RootPassword;
 use super::running_member::{GONE, RunningMember, Threads};
 use super::starting::{Joined, Serving, Starting, limits};
 use super::tasks::Tasks;
-use super::{Environment, Server, check_files, memory_limit};
+use super::{Environment, Server, check_files};
 use crate::apply::Applier;
 use crate::audit::{AuditFile, AuditLog};
 use crate::cluster::bootstrap;
@@ -113,7 +114,7 @@ async fn open(
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers, restorer)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
-    let limits = if host.is_simulated() { None } else { memory_limit::read() };
+    let limits = if host.is_simulated() { None } else { MemoryLimits::of_process() };
     let limit = limits.map(|limits| limits.max);
     let (shared, mut budget) =
         (Arc::clone(&config), MemoryBudget::new(settings, limits, state_size.total_bytes));

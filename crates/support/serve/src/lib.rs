@@ -8,9 +8,10 @@
 //! socket ──► TLS ──► Guarded ──► hyper ──► Calls ──► hyper ──► JoinedWrites ──► socket
 //! ```
 //!
-//! The programs also share the frames of [`grpc`], the text format of [`prometheus`], and a client for [`http1`].
+//! The programs also share the frames of [`grpc`], the text format of [`prometheus`], a client for [`http1`], and
+//! the start of their runtime.
 //!
-//! The simulator runs this crate, so it starts no threads and uses only tokio's clock.
+//! The simulator runs this crate, so a port starts no threads and uses only tokio's clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
@@ -23,6 +24,7 @@ mod guard;
 pub mod http1;
 mod listener;
 mod port;
+mod program;
 pub mod prometheus;
 mod request;
 #[doc(hidden)]
@@ -34,6 +36,8 @@ pub use listener::{Accepted, Listen, TcpSource, Wire};
 #[doc(hidden)]
 pub use port::Upgrade;
 pub use port::{ClientMemory, MemoryLimit, Port, Reservation, Respond, metrics, metrics_during};
+#[doc(hidden)]
+pub use program::{StartGuard, program_runtime};
 #[doc(hidden)]
 pub use request::CertificateUri;
 pub use request::{CommonName, ConnectionId, Encrypted, Origin, is_grpc};

@@ -11,7 +11,9 @@ use bytes::Bytes;
 use db::{Db, RangeOptions};
 use etcd_rs_e2e::linear::{self, Answer, Call, Event, Found, Request, Return, Step, StepResult};
 use etcd_rs_e2e::random::Source;
-use etcd_rs_e2e::{CONDITION_TIMEOUT, PowerFailures, SmallDisk, eventually, free_port, incompressible};
+use etcd_rs_e2e::{
+    CONDITION_TIMEOUT, PowerFailures, SmallDisk, eventually, free_port, incompressible, other_host,
+};
 use futures_util::future::join_all;
 use raftlog::{Config, Machine, Replica};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -174,6 +176,46 @@ async fn a_db_on_a_disk_that_fills_loses_nothing_that_was_seen() {
         fill_or_free(false);
     }
     assert!(refusals > 0);
+}
+
+/// Opens a `Db` and a `Replica` below `dir`, reports the outcomes, and keeps them until the input ends.
+async fn open_both(dir: &Path) {
+    let db = Db::open(dir.join("db")).await;
+    // With a log of its own, each replica depends on the lock of the machine's directory.
+    let log_dir = Some(dir.join(std::process::id().to_string()));
+    let config = Config { log_dir, ..Config::single(1, 7, dir.join("replica")) };
+    let replica = Replica::builder(config).open(Register(vec!["none".to_owned()])).await;
+    let db = db.inspect_err(|error| println!("=> {error}"));
+    let replica = replica.inspect_err(|error| println!("=> {error:?}"));
+    if let (Ok(db), Ok(replica)) = (db, replica) {
+        db.put("a", "1").await.unwrap();
+        replica.propose("1").await.unwrap();
+        println!("=> open");
+        io::stdin().read_line(&mut String::new()).unwrap();
+    }
+}
+
+/// Regression: both locked only their directory, which on NFS excludes no other host.
+#[tokio::test]
+async fn on_nfs_a_db_and_a_replica_exclude_another_host() {
+    if let Ok(dir) = std::env::var(ARGUMENTS) {
+        return open_both(Path::new(&dir)).await;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let start = || {
+        let test = "on_nfs_a_db_and_a_replica_exclude_another_host";
+        Embedder::start_inside(&other_host::inside(&["NFS=1"]), test, dir.path().to_str().unwrap())
+    };
+    let mut first = start();
+    assert_eq!(first.line().await.unwrap(), "open");
+    let mut second = start();
+    // RocksDB's own lock would name the directory of the state.
+    let refusal = second.line().await.unwrap();
+    assert!(
+        refusal.contains(&format!("{}/db", dir.path().display())) && !refusal.contains("db-state"),
+        "{refusal}"
+    );
+    assert!(second.line().await.unwrap().starts_with("Locked"));
 }
 
 /// All values of one key. The number of values is the revision.

@@ -8,6 +8,7 @@ mod db_disk;
 mod descriptors;
 mod disk;
 mod embedded;
+mod other_hosts;
 mod paced_writes;
 mod power;
 mod replica_disk;

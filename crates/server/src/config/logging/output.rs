@@ -134,10 +134,8 @@ impl Rotated {
             }
             let (path, old_bytes_max) = (self.path.clone(), self.old_bytes_max);
             *self = Self { old_bytes_max, ..Self::open_with_mode(path.clone(), self.rotation, self.mode)? };
-            std::thread::spawn(move || {
-                // If this fails, too many files remain, and the next rotation tries again.
-                drop(tidy(&path, rotation, old_bytes_max));
-            });
+            // If this fails, too many files remain, and the next rotation tries again.
+            drop(std::thread::Builder::new().spawn(move || drop(tidy(&path, rotation, old_bytes_max))));
         }
         self.file.write_all(lines)?;
         self.bytes += lines.len() as u64;

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 /// Lists the cgroups of this process.
-pub(crate) const OWN: &str = "/proc/self/cgroup";
-pub(crate) const MEMINFO: &str = "/proc/meminfo";
+pub const OWN: &str = "/proc/self/cgroup";
+/// Has the memory of the machine.
+pub const MEMINFO: &str = "/proc/meminfo";
 
 /// The directories of a group in the text of [`OWN`] and of its parents, innermost first. The `controller` is empty for
 /// cgroup v2. In a container, the mount itself may be the group.
-pub(crate) fn dirs<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<Item = PathBuf> + 'a {
+pub fn dirs<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<Item = PathBuf> + 'a {
     let groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
     groups
         .filter(move |(controllers, _)| controllers.split(',').any(|name| name == controller))
@@ -17,17 +18,17 @@ pub(crate) fn dirs<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<It
 }
 
 /// The number that follows `name`.
-pub(crate) fn field(text: &str, name: &str) -> Option<usize> {
+pub fn field(text: &str, name: &str) -> Option<usize> {
     text.split_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
 }
 
 /// The memory of the machine, from the text of [`MEMINFO`].
-pub(crate) fn machine_memory(meminfo: &str) -> Option<usize> {
+pub fn machine_memory(meminfo: &str) -> Option<usize> {
     field(meminfo, "MemTotal:")?.checked_mul(1024)
 }
 
 /// For each group: in how many scheduler periods it was throttled, and in how many it ran under a CPU limit.
-pub(crate) fn throttling(read: impl Fn(&Path) -> Option<String>) -> Vec<[usize; 2]> {
+pub fn throttling(read: impl Fn(&Path) -> Option<String>) -> Vec<[usize; 2]> {
     let groups = read(OWN.as_ref()).unwrap_or_default();
     let stats = dirs(&groups, "").chain(dirs(&groups, "cpu")).filter_map(|dir| read(&dir.join("cpu.stat")));
     stats.map(|stat| ["nr_throttled", "nr_periods"].map(|name| field(&stat, name).unwrap_or(0))).collect()

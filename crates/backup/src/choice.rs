@@ -45,6 +45,8 @@ impl Catalog {
             let (is_related, overlaps) = (other.id.has_lineage_of(best.id), other.last_time() > begin);
             let is_beside =
                 overlaps && other.last_time() >= end.time.min(time).saturating_sub(SILENCE_MILLIS);
+            // Users may have changed without a revision.
+            let is_as_far = times::is_future(end.time) && other.end().revision == end.revision;
             if times::is_future(end.time) && !is_related {
                 return Err(ambiguous(
                     "a chain ends in the future, so a clock is or was wrong",
@@ -52,7 +54,8 @@ impl Catalog {
                 ));
             } else if overlaps && other.id.cluster != best.id.cluster {
                 return Err(ambiguous("two clusters were saved here at the same time", &[other, best]));
-            } else if is_beside || (is_related && other.end().revision > best.first_revision()) {
+            } else if is_beside || (is_related && (other.end().revision > best.first_revision() || is_as_far))
+            {
                 found.push(other);
             } else if is_successor(other) && other.written > best.written {
                 return Err(ambiguous(WRONG_CLOCK, &[other, best]));
@@ -88,9 +91,12 @@ pub(crate) fn ambiguous(what: &str, chains: &[&Chain]) -> Error {
 /// Of the candidates for the newest state, which have one history, the chain with the highest revision.
 pub(crate) fn furthest<'a>(chains: &[&'a Chain]) -> Result<&'a Chain> {
     let newest = chains[0];
-    let furthest =
-        chains.iter().copied().max_by_key(|it| (it.end().revision, it.last_time())).unwrap_or(newest);
-    match newest.last_time() - furthest.last_time() > LAG_MILLIS && newest.written > furthest.written {
+    let order = |it: &&Chain| (it.end().revision, !times::is_future(it.last_time()), it.last_time());
+    let furthest = chains.iter().copied().max_by_key(order).unwrap_or(newest);
+    let is_later =
+        newest.last_time() - furthest.last_time() > LAG_MILLIS && newest.written > furthest.written;
+    // Within a lineage the revisions never descend, so no clock has a say. That of a directory is the writer's own.
+    match is_later && !newest.id.has_lineage_of(furthest.id) {
         true => Err(ambiguous("a later chain ends with an earlier revision", &[furthest, newest])),
         false => Ok(furthest),
     }

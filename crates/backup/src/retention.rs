@@ -1,5 +1,7 @@
 //! Which objects are no longer needed.
 
+use std::collections::VecDeque;
+
 use crate::catalog::Chain;
 use crate::name::{Kind, Name};
 use crate::{Catalog, times};
@@ -13,6 +15,24 @@ pub(crate) struct Retention {
     /// When a user has chosen the window; 0 for the default.
     #[prost(int64, tag = "2")]
     pub(crate) chosen: i64,
+}
+
+/// A wall clock that ignores a jump ahead until the window has passed. By then, all objects from before the jump have expired.
+#[derive(Debug, Default)]
+pub(crate) struct SteadyClock {
+    /// The monotonic time and the wall time of the readings within the window, and of the last one before it.
+    readings: VecDeque<(i64, i64)>,
+}
+
+impl SteadyClock {
+    /// Takes a reading of both clocks, and returns the earliest time that any reading implies. All are in milliseconds.
+    pub(crate) fn now(&mut self, monotonic: i64, wall: i64, window: i64) -> i64 {
+        self.readings.push_back((monotonic, wall));
+        while self.readings.get(1).is_some_and(|(then, _)| monotonic - then > window) {
+            self.readings.pop_front();
+        }
+        self.readings.iter().map(|(then, wall)| wall + (monotonic - then)).fold(wall, i64::min)
+    }
 }
 
 /// The objects of a chain that have expired.
@@ -43,15 +63,19 @@ impl Chain {
 }
 
 impl Catalog {
-    /// The start of the window that ends `now`. A time without snapshots counts as at most `gap_max`, so neither an outage
-    /// nor a clock that jumps ahead moves the whole backup out of the window.
+    /// The start of the window that ends `now`. A time without snapshots that exceeds `gap_max` is an outage, or a clock
+    /// that has jumped ahead. The last such time does not count. Earlier ones count as `gap_max`, so that a backup which
+    /// runs only now and then still expires.
     pub(crate) fn cutoff(&self, now: i64, retention: i64, gap_max: i64) -> i64 {
         let snapshots = self.chains.iter().flat_map(|chain| &chain.snapshots);
         let mut times: Vec<i64> = snapshots.map(|it| it.name.until).filter(|time| *time <= now).collect();
         times.sort_unstable();
-        let (mut reached, mut left) = (now, retention);
+        let (mut reached, mut left, mut long_gap) = (now, retention, 0);
         for time in times.into_iter().rev() {
-            let gap = reached.saturating_sub(time).min(gap_max);
+            let gap = match reached.saturating_sub(time) {
+                gap if gap > gap_max => std::mem::replace(&mut long_gap, gap_max),
+                gap => gap,
+            };
             if gap >= left {
                 break;
             }

@@ -365,14 +365,30 @@ fn snapshots_at(times: &[i64]) -> Catalog {
     Catalog::new(times.iter().map(|time| (name(time).to_string(), 1)).collect())
 }
 
+/// Regression: the jump counted as two intervals, so two snapshots expired early.
 #[test]
-fn a_clock_that_jumps_ahead_does_not_empty_the_window() {
+fn a_clock_that_jumps_ahead_does_not_move_the_window() {
     let daily: Vec<i64> = (1..=10).map(|day| day * 1000).collect();
     assert_eq!(snapshots_at(&daily).cutoff(10_500, 7000, 2000), 3500);
     for now in [13_000, 20_000, 365_000] {
-        assert_eq!(snapshots_at(&daily).cutoff(now, 7000, 2000), 5000, "{now}");
+        assert_eq!(snapshots_at(&daily).cutoff(now, 7000, 2000), 3000, "{now}");
         let with_new_snapshot = snapshots_at(&[&daily[..], &[now]].concat());
-        assert_eq!(with_new_snapshot.cutoff(now, 7000, 2000), 5000, "{now}");
+        assert_eq!(with_new_snapshot.cutoff(now, 7000, 2000), 3000, "{now}");
+    }
+    // A backup that runs only now and then still expires.
+    assert_eq!(snapshots_at(&daily).cutoff(10_000, 250, 100), 6950);
+}
+
+/// Regression: a jump of less than two snapshot intervals counted in full.
+#[test]
+fn a_running_backup_follows_a_jump_ahead_only_after_the_window() {
+    for jump in [-5000, 0, 300, 1_000_000] {
+        let mut clock = retention::SteadyClock::default();
+        for elapsed in (0..3000).step_by(100) {
+            let wall = 10_000 + elapsed + if elapsed >= 500 { jump } else { 0 };
+            let expected = if elapsed > 1500 { wall } else { wall.min(10_000 + elapsed) };
+            assert_eq!(clock.now(elapsed, wall, 1000), expected, "{jump} at {elapsed}");
+        }
     }
 }
 

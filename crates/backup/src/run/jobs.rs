@@ -105,9 +105,10 @@ impl Jobs {
         check_encryption(&self.backup, &outline).await?;
         blocking(move || store.delete_abandoned()).await;
         self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
-        let (now, gap_max) = (times::now(), times::millis(snapshot_interval).saturating_mul(2));
+        let (now, gap_max) = (self.policy.now(), times::millis(snapshot_interval).saturating_mul(2));
         let neighbours = Neighbours::find(&outline, own, now);
-        self.monitor.other_writers(&neighbours.writers);
+        // The time of the retention lags after a jump of the clock.
+        self.monitor.other_writers(&Neighbours::find(&outline, own, times::now()).writers);
         let Some(retention) = self.policy.retention() else { return Ok(neighbours) };
         let cutoff_max = neighbours.overlap_end.map_or(i64::MAX, |end| end - 1);
         let expired = |millis| outline.expired(outline.cutoff(now, millis, gap_max).min(cutoff_max));

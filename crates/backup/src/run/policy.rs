@@ -4,14 +4,14 @@
 //! process only ever takes a longer retention from another process.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::GoDuration;
 
 use super::{Monitor, RunOptions};
 use crate::catalog::Chain;
 use crate::keys::Key;
-use crate::retention::Retention;
+use crate::retention::{Retention, SteadyClock};
 use crate::segment::Segment;
 use crate::{Backup, Catalog, Error, Result, times};
 
@@ -22,6 +22,9 @@ pub(super) struct Policy {
     retention: Mutex<Option<Retention>>,
     is_inherited: bool,
     started: i64,
+    /// The monotonic time of `started`.
+    origin: Instant,
+    clock: Mutex<SteadyClock>,
 }
 
 impl Policy {
@@ -38,7 +41,18 @@ impl Policy {
         } else {
             recorded
         };
-        Ok(Self { retention: Mutex::new(retention), is_inherited: options.inherit_retention, started })
+        let (retention, is_inherited) = (Mutex::new(retention), options.inherit_retention);
+        let policy =
+            Self { retention, is_inherited, started, origin: Instant::now(), clock: Mutex::default() };
+        policy.now();
+        Ok(policy)
+    }
+
+    /// The time by which objects expire.
+    pub(super) fn now(&self) -> i64 {
+        let window = self.retention().map_or(i64::MAX, |retention| retention.millis);
+        let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        clock.now(times::millis(self.origin.elapsed()), times::now(), window)
     }
 
     pub(super) fn retention(&self) -> Option<Retention> {

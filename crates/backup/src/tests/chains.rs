@@ -75,6 +75,29 @@ fn a_clock_that_is_behind_does_not_hide_the_newest_chain() {
     assert!(newest(1).unwrap_err().to_string().contains("a clock is or was wrong"));
 }
 
+/// Regression: the chain that ended in the future counted as the newest, also by the times of its files.
+#[tokio::test]
+async fn a_clock_that_was_ahead_does_not_hide_later_revisions() {
+    // By now, the first of these times has passed.
+    for ahead in [600_000, times::now() + 365 * 86_400_000] {
+        let (mut first, second) = (in_lineage(0, 0), in_lineage(0, 0));
+        (4..=LAST).for_each(|revision| first.observation(revision).time += ahead);
+        let early = [vec![first.snapshot(1)], first.segments(&[0, 5, 9])].concat();
+        let saved =
+            Saved::new(&[early.clone(), vec![second.snapshot(6)], second.segments(&[10, 25])].concat());
+        let file = fs::File::open(saved.path(&early[2].0)).unwrap();
+        file.set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(600)).unwrap();
+        for target in [Target::Latest, Target::Time(observed(LAST))] {
+            assert_eq!(saved.revision(&second, target).await.unwrap(), LAST, "{ahead} {target:?}");
+        }
+        // A time after both chains looks the same if the second clock was behind. Its last revision is then too late.
+        let now = saved.revision(&second, Target::Time(times::now())).await;
+        let is_refused = |error: Error| error.to_string().contains("a clock is or was wrong");
+        assert_eq!(now.map_err(is_refused), if ahead == 600_000 { Err(true) } else { Ok(LAST) });
+        assert_eq!(saved.revision(&first, Target::Time(observed(2))).await.unwrap(), 2);
+    }
+}
+
 /// Regression: the chain of a wiped cluster replaced the last state with data.
 #[test]
 fn the_last_state_of_each_lineage_stays() {

@@ -19,12 +19,11 @@ help: ## List these commands.
 prepare: ## Install what the build needs besides Rust, where it is missing.
 	@scripts/prepare
 
-# All programs are one file, which goes by its name. The file that Cargo writes beside it lists its sources as a rule
-# for make.
+# All programs are one file, which goes by its name.
 build: prepare ## Build the server and the tools, optimised, into target/release.
 	@if [ ! -e target/release/etcd-rs-ctl ]; then \
 		echo "Building etcd-rs. The first build with full optimisation takes much longer than that of make run."; \
-	elif ! make -q -f target/release/etcd-rs-ctl.d >/dev/null 2>&1; then \
+	elif ! scripts/is-fresh target/release/etcd-rs-ctl; then \
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
 	@$(COMMIT) $(CARGO) build --release --locked --package etcd-rs-ctl --bin etcd-rs-ctl
@@ -138,12 +137,8 @@ chaos: prepare ## Inject faults into clusters under load: SECONDS=300 SEED=7 ARG
 fuzz: prepare ## Fuzz the decoders: SECONDS=60 each, or TARGETS="a b" alone.
 	scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-install: build ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bin (PREFIX=/usr/local).
-	mkdir -p "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin"
-	install -m 755 target/release/etcd-rs-ctl "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
-	strip -S "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs"
-	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-ctl"
-	ln -sf etcd-rs "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin/etcd-rs-utl"
+install: ## Install etcd-rs, etcd-rs-ctl and etcd-rs-utl into $(PREFIX)/bin (PREFIX=/usr/local); under sudo, only copy `make build`.
+	@scripts/install-build "$(DESTDIR)$(or $(PREFIX),/usr/local)/bin"
 
 dist: ## Make a static program and its packages in dist/: tarball, deb, RPM, image; ARCH=arm64 in dist/arm64/.
 	@scripts/prepare dist

@@ -6,6 +6,7 @@
 mod bootstrap;
 mod contrib;
 mod docs;
+mod from_source;
 mod helm;
 mod init;
 mod mistakes;

@@ -22,17 +22,25 @@ jobs:
       image: rust:1.95.0-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       # Go builds the etcd with which the tests compare.
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - uses: actions/cache@v5
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/ccache
+            ~/.cache/etcd-rs
+            target
+          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/*', '.github/workflows/*') }}
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: .ci/run

@@ -20,12 +20,16 @@ jobs:
       image: rust:1.95.0-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - name: Check that the tag names the version
+        run: |
+          version=$(cargo pkgid --locked --package etcd-rs-ctl | sed 's/.*[@#]//')
+          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "The tag must be v$version." >&2; exit 1; }
       - run: make dist ARCH=${{ matrix.arch }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: dist-${{ matrix.arch || 'amd64' }}
           path: dist/${{ matrix.arch }}
@@ -40,7 +44,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
       # Both builds have a SHA256SUMS, and the Debian package with etcd's names.
       - name: Merge the architectures
         run: |

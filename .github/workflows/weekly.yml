@@ -1,4 +1,4 @@
-# Runs the searches that take too long for each change, and looks for new advisories.
+# Runs the searches that take too long for each change, looks for new advisories, and tests the newest Rust.
 name: weekly
 
 on:
@@ -15,22 +15,27 @@ jobs:
       fail-fast: false
       matrix:
         target: [sim, chaos, fuzz, check-advisories]
+        rust: [1.95.0]
+        include:
+          # The newest stable Rust.
+          - { target: test, rust: "1" }
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:${{ matrix.rust }}-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$PWD"
-      - run: make ${{ matrix.target }}
+      # Each run simulates the next thousand seeds.
+      - run: make ${{ matrix.target }} FROM=$((GITHUB_RUN_NUMBER * 1000 + 1))
       - if: failure() && matrix.target == 'fuzz'
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: failing-inputs
           path: fuzz/artifacts

@@ -5,7 +5,7 @@ use changes::Record;
 use crate::catalog::Chain;
 use crate::choice::{LAG_MILLIS, WRONG_CLOCK, ambiguous};
 use crate::name::{Name, Object};
-use crate::{Backup, Error, Result, Target};
+use crate::{Backup, Catalog, ChainId, Error, Point, Result, Target};
 
 /// A writer that runs has an observation in each period of this many milliseconds.
 const POLL_MILLIS: i64 = 1000;
@@ -45,6 +45,37 @@ impl Backup {
                 best.revision, other.revision
             ))),
         }
+    }
+
+    /// The observations of a chain before and after a time. They are far apart if no writer was following the source.
+    ///
+    /// # Errors
+    /// The store failed, or the object with the later observation is broken.
+    #[doc(hidden)]
+    pub async fn observations_around(
+        &self,
+        catalog: &Catalog,
+        id: ChainId,
+        time: i64,
+    ) -> Result<Option<[Point; 2]>> {
+        let Some(chain) = catalog.chains.iter().find(|chain| chain.id == id) else { return Ok(None) };
+        let before = self.sightings_in(chain, time).await?.into_iter().max_by_key(|it| it.time);
+        let later = chain.segments.iter().filter(|it| it.name.until > time.max(it.name.since));
+        let (Some(before), Some(object)) = (before, later.min_by_key(|it| it.name.until)) else {
+            return Ok(None);
+        };
+        let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
+        while let Some(record) = segment.next_record()? {
+            match record {
+                Record::Revision(next) => revision = next.revision,
+                Record::Observation(next) if next.time > time => {
+                    let before = Point { chain: id, revision: before.revision, time: before.time };
+                    return Ok(Some([before, Point { chain: id, revision, time: next.time }]));
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 
     async fn sightings<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Vec<Sighting<'a>>> {

@@ -33,6 +33,23 @@ async fn a_point_comes_from_the_writer_that_was_present() {
 }
 
 #[tokio::test]
+async fn the_observations_around_a_time_show_a_pause_however_the_catching_up_is_cut() {
+    let mut paused = in_lineage(0, 0);
+    paused.records.retain(|it| !matches!(it, Record::Observation(it) if (3000..12_000).contains(&it.time)));
+    for cut in 1..16 {
+        let saved = Saved::new(&[vec![paused.snapshot(1)], paused.segments(&[0, cut, 16])].concat());
+        let catalog = saved.backup.catalog().await.unwrap();
+        for (time, revisions) in
+            [(2000, Some([1, 2])), (7000, Some([2, 12])), (13_000, Some([12, 13])), (14_000, None)]
+        {
+            let found = saved.backup.observations_around(&catalog, paused.chain, time).await.unwrap();
+            let expected = revisions.map(|both| both.map(|revision| (revision, observed(revision))));
+            assert_eq!(found.map(|both| both.map(|it| (it.revision, it.time))), expected, "{cut} {time}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn chains_that_differ_need_a_choice() {
     let (first, second) = (in_lineage(0, 0), in_lineage(1, 12));
     let saved = Saved::new(&[first.objects(), second.objects()].concat());

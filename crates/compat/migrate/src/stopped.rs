@@ -27,6 +27,9 @@ use crate::{DataDir, Identity, export, open_for_replay};
 const REMEDY: &str = ". `etcd-rs-utl snapshot save` takes another location of the log with --wal-dir. With \
                       --allow-loss it saves what is left, without the most recent writes";
 
+/// Has the arguments and the result of [`DataDir::copy_stopped`].
+type CopyFiles = fn(&Path, Option<&Path>, &Path) -> Result<Option<DataDir>>;
+
 /// How the log of a stopped member is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -66,6 +69,25 @@ impl StoppedMember {
     /// # Errors
     /// A file is missing or damaged, the directory is from a newer version, or `scratch` has too little space.
     pub async fn read(member: &Path, options: &LogOptions, scratch: &Path) -> Result<Option<Self>> {
+        Self::read_with(member, options, scratch, DataDir::copy_stopped).await
+    }
+
+    /// Like [`read`](Self::read), for the member itself. It has locked its directory, and has not opened its databases.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    #[doc(hidden)]
+    pub async fn read_locked(member: &Path, options: &LogOptions, scratch: &Path) -> Result<Self> {
+        let copy: CopyFiles = |member, log_parent, to| DataDir::copy_locked(member, log_parent, to).map(Some);
+        Ok(Self::read_with(member, options, scratch, copy).await?.expect("this copy waits for no lock"))
+    }
+
+    async fn read_with(
+        member: &Path,
+        options: &LogOptions,
+        scratch: &Path,
+        copy: CopyFiles,
+    ) -> Result<Option<Self>> {
         let expected = match &options.wal_dir {
             Some(dir) => Some(dir.clone()),
             None => DataDir::log_parent(member)?,
@@ -74,7 +96,7 @@ impl StoppedMember {
         let found =
             expected.as_deref().filter(|dir| !matches!(dir.join("log/CURRENT").try_exists(), Ok(false)));
         let to = scratch.join("member");
-        let Some(copy) = DataDir::copy_stopped(member, found, &to)? else { return Ok(None) };
+        let Some(copy) = copy(member, found, &to)? else { return Ok(None) };
         let log_parent = expected.as_deref().unwrap_or(member);
         // The operator knows the original files, not the copies.
         let describe = |error: &dyn Display| {

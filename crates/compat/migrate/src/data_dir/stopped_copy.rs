@@ -53,6 +53,11 @@ impl DataDir {
         if locks.iter().any(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))) {
             return Ok(None);
         }
+        Self::copy_locked(member, log_parent, to).map(Some)
+    }
+
+    /// Like [`copy_stopped`](Self::copy_stopped), for a caller that has locked the files.
+    pub(crate) fn copy_locked(member: &Path, log_parent: Option<&Path>, to: &Path) -> Result<Self> {
         private_dir(to)?;
         let is_log =
             |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(LOG_FILES));
@@ -61,7 +66,7 @@ impl DataDir {
             copy(log_parent, to, &is_log)?;
         }
         copied_over::prefer_newer_files(to, Some(to))?;
-        Ok(Some(Self { state: to.join("state"), member: to.to_owned(), initialized: true, lock: lock(to)? }))
+        Ok(Self { state: to.join("state"), member: to.to_owned(), initialized: true, lock: lock(to)? })
     }
 }
 

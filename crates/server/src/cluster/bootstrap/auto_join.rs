@@ -284,7 +284,7 @@ impl Newcomer<'_, '_> {
                 self.join(&clusters).await?
             }
             RestoreAction::CheckBackup => {
-                self.restorer.check_backup(self.data_dir).await;
+                self.restorer.check_backup(self.data_dir, first == self.config.name).await;
                 Round::Checked
             }
             RestoreAction::Wait(obstacle) => Round::Waiting(self.explain(obstacle, founders.err())),

@@ -22,10 +22,21 @@
 //! the same restore, or the restored cluster runs. The first member offers it only after it has exported the point. A
 //! late offer may move the data of a member too early, which costs availability but never creates a second cluster.
 //!
+//! **A request drops only the writes that it names.** A request without a revision may lie in a [gap] of the backup. So
+//! each listed member compares its own data with the backup, and offers nothing while it has writes from that gap. No
+//! member moves its data without the offers of all others, so the newest data decides. The comparison uses no message. It
+//! stays true however long the process pauses: the process holds the directory's lock and serves nothing, and a backup
+//! only grows at its end. A new process compares again, so a late offer never stands for the data that a member moves.
+//! A member of an earlier release offers without a comparison, but still waits for the others.
+//!
+//! **A request that can complete does.** A member repeats the comparison, so it goes on when the backup has saved the last
+//! writes. Otherwise it logs a request with a revision, which needs no comparison. Empty and damaged data stop nothing.
+//!
 //! **A crash leaves no half state.** The founder imports into a directory with the name of the new cluster id, stores
 //! its identity, and then [moves the state](place_state). A start without that identity discards the directory.
 
 mod export;
+mod gap;
 pub(super) mod policy;
 
 use std::fs;
@@ -33,12 +44,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ::migrate::data_dir::private_dir;
-use ::migrate::{DataDir, Founder, MemberRecord, Origin, RestoreOptions};
+use ::migrate::{DataDir, Founder, LogOptions, MemberRecord, Origin, RestoreOptions, StoppedMember};
 use api::{ClusterId, MemberId};
 use host::Host;
 use tokio::time::Instant;
 
 use self::export::Exported;
+use self::gap::BackupGap;
 use self::policy::{Beginning, MemberData, PeerState, RestoreAction, RestoreFacts, saved_number};
 use crate::cluster::ids::{is_restored, request_number, restored_cluster_id};
 use crate::config::Settings;
@@ -71,6 +83,8 @@ pub(crate) struct Restorer<'a> {
     started: Duration,
     /// The data of this member, until it is moved aside.
     data: Option<MemberData>,
+    /// The revision of that data, once a comparison has needed it.
+    revision: Option<i64>,
     /// The last listing of the backup, with its time.
     listing: Option<(Instant, std::result::Result<Vec<u64>, String>)>,
     is_checked: bool,
@@ -104,6 +118,7 @@ impl<'a> Restorer<'a> {
             request,
             started: host.unix_time(),
             data: None,
+            revision: None,
             listing: None,
             is_checked: false,
             has_seen_data: false,
@@ -174,7 +189,9 @@ impl<'a> Restorer<'a> {
 
     pub(super) fn listing_error(&self) -> String {
         let error = self.listing.as_ref().and_then(|(_, listed)| listed.as_ref().err());
-        format!("cannot list the backup, which may have data: {}", error.map_or("", String::as_str))
+        let is_directory = self.settings.backup_location.starts_with('/');
+        let hint = if is_directory { ". If the backup is on a share, mount it" } else { "" };
+        format!("cannot list the backup, which may have data: {}{hint}", error.map_or("", String::as_str))
     }
 
     /// The lowest number that neither the backup nor the settings have.
@@ -184,7 +201,7 @@ impl<'a> Restorer<'a> {
 
     /// What the operator can do while all listed members are empty, and no request applies to them.
     pub(super) fn choices(&self) -> String {
-        let (Settings { backup_location, restore_from, restore_hint, .. }, clusters) =
+        let (Settings { backup_location, restore_from, .. }, clusters) =
             (self.settings, self.saved_clusters());
         let is_done = saved_number(clusters) >= Some(self.request.number);
         let unused = match (self.request.number, self.request.cluster) {
@@ -200,13 +217,8 @@ impl<'a> Restorer<'a> {
                  the request"
             );
         };
-        let command = |point: &str| {
-            let request = format!("{}{point}@cluster={cluster:x}", self.next_number());
-            match restore_hint.as_str() {
-                "" => format!("restart every member with ETCD_RESTORE_REQUEST={request}"),
-                hint => format!("run `{}`", hint.replace("{}", &request)),
-            }
-        };
+        let command =
+            |point: &str| self.command(&format!("{}{point}@cluster={cluster:x}", self.next_number()));
         format!(
             "the backup has data{unused}. If this is a copy of another cluster, give it its own backup location first, or it \
              will write into {backup_location}. To restore the newest point of {}, {}. To begin empty, {}",
@@ -214,6 +226,14 @@ impl<'a> Restorer<'a> {
             command(""),
             command("@empty"),
         )
+    }
+
+    /// How the operator makes a request.
+    fn command(&self, request: &str) -> String {
+        match self.settings.restore_hint.as_str() {
+            "" => format!("restart every member with ETCD_RESTORE_REQUEST={request}"),
+            hint => format!("run `{}`", hint.replace("{}", request)),
+        }
     }
 
     fn plan(&self, beginning: Beginning) -> RestorePlan {
@@ -273,14 +293,79 @@ impl<'a> Restorer<'a> {
         Ok(None)
     }
 
-    /// Exports the requested point, and deletes the file. Pauses after a failure.
-    pub(super) async fn check_backup(&mut self, data_dir: &DataDir) {
+    /// Compares the member's data with the backup. The first member also exports the point. Pauses after a failure.
+    pub(super) async fn check_backup(&mut self, data_dir: &DataDir, is_first: bool) {
         let plan = self.plan(Beginning::Requested);
         tracing::info!(location = plan.location, "checking the backup before the data is moved aside");
-        let exported = self.export(&plan, data_dir).await;
-        match exported.and(clear(data_dir)) {
+        let mut checked = Box::pin(self.compare(&plan, data_dir)).await;
+        if checked.is_ok() && is_first {
+            checked = self.export(&plan, data_dir).await.map(drop);
+        }
+        match checked.and(clear(data_dir)) {
             Ok(()) => (self.is_checked, self.backoff) = (true, RETRY_INTERVAL),
             Err(error) => self.back_off(&format!("{error}. The data of this member is unchanged")).await,
+        }
+    }
+
+    /// Fails if this member has writes that the request asks for, and that the backup lacks.
+    async fn compare(&mut self, plan: &RestorePlan, data_dir: &DataDir) -> Result<()> {
+        let Some(MemberData { cluster, .. }) = self.data.filter(|_| plan.request.revision.is_none()) else {
+            return Ok(());
+        };
+        let (ranges, time) =
+            export::survey(self.settings, plan, self.started).await.map_err(Error::Config)?;
+        // A clone gives up its own data on purpose.
+        let is_clone =
+            !self.settings.restore_from.is_empty() && ranges.iter().all(|[from, _]| from.cluster != cluster);
+        let Some(gap) = BackupGap::find(&ranges, time, cluster).filter(|_| !is_clone) else { return Ok(()) };
+        let found = match self.revision {
+            Some(revision) => Ok(revision),
+            None => self.read_revision(data_dir).await,
+        };
+        self.revision = found.as_ref().ok().copied();
+        let own = match found {
+            Ok(revision) if !gap.drops(revision) => return Ok(()),
+            Ok(revision) => format!("this member has later writes, up to revision {revision}"),
+            Err(error) => format!("this member may have later writes, but cannot read its data: {error}"),
+        };
+        let BackupGap { before, after, .. } = gap;
+        let extent = match after {
+            Some(after) => format!("has no time between {} and {}", before.text, after.text),
+            None => format!("ends with {}", before.text),
+        };
+        let mut older = format!("{}@to-revision={}@chain={}", self.number(), before.revision, before.chain);
+        let is_kept =
+            |option: &&str| ["bump-revision=", "skip-hash-check"].iter().any(|it| option.starts_with(it));
+        older.extend(self.request_text().split('@').filter(is_kept).flat_map(|option| ["@", option]));
+        Err(Error::Config(format!(
+            "the backup {extent}, and {own}. To keep those writes, remove the request from every member. To discard them, \
+             {}",
+            self.command(&format!("{older}@cluster={cluster:x}"))
+        )))
+    }
+
+    /// The revision of the member's data, including the end of its log; 0 if the data is damaged. This reads a copy, for
+    /// which the member needs about as much space as for the restored state.
+    async fn read_revision(&self, data_dir: &DataDir) -> Result<i64> {
+        let (member, scratch, mut options) =
+            (data_dir.member.clone(), work_dir(data_dir), LogOptions::default());
+        options.allow_loss = true;
+        clear(data_dir)?;
+        private_dir(&scratch)?;
+        let runtime = tokio::runtime::Handle::current();
+        let read = Host::REAL.blocking(move || {
+            let stopped = runtime.block_on(StoppedMember::read_locked(&member, &options, &scratch));
+            stopped.map(|stopped| stopped.reader().revision())
+        });
+        match read.await.map_err(|_| Error::Task { name: "restore", how: "panicked" })? {
+            Err(::migrate::Error::DataDir(error)) if !error.contains("No space left on device") => {
+                tracing::warn!(
+                    error,
+                    "the data of this member is damaged, so it is not compared with the backup"
+                );
+                Ok(0)
+            }
+            read => Ok(read?),
         }
     }
 

@@ -1,7 +1,9 @@
 //! The members restore their backup as docs/disaster.md says, and leave it alone in the harmless situations.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
+use std::time::SystemTime;
 
 use e2e::{eventually, programs, run_alone};
 use serde_json::Value;
@@ -134,6 +136,87 @@ fn a_restore_that_cannot_complete_moves_no_data_and_can_be_withdrawn() {
         assert_eq!(color(&mut release).await, "blue");
         assert_ne!(position(&release).await[0], old);
     });
+}
+
+/// Regression: a request beyond the end of a stopped backup replaced intact data with an older state.
+#[test]
+fn a_request_beyond_the_backup_waits_until_it_names_the_older_point() {
+    run_alone(async {
+        let mut release = install("tls.enabled=false").await;
+        let request = |release: &mut Release, request: &str| {
+            let values = format!("tls.enabled=false,restore.request={request}");
+            release.upgrade_except(&[BACKUP, &values], &["etcd-backup"]);
+        };
+        let [old, saved] = position(&release).await;
+        release.stop("etcd-backup");
+        // The first member lacks the write. The others are killed, so only their logs have it.
+        release.stop(VOTERS[0]);
+        let put = async || release.ctl(VOTERS[1], "put color red").status.success().then_some(());
+        eventually("a write", put).await;
+        for point in ["", "@now"] {
+            let named = release.log(VOTERS[2]).matches("has later writes").count();
+            release.uninstall();
+            request(&mut release, &format!("1{point}"));
+            let is_named = || release.log(VOTERS[2]).matches("has later writes").count() > named;
+            eventually("the gap", async || is_named().then_some(())).await;
+        }
+        waits(&mut release, VOTERS[2], &format!("the backup ends with revision {saved} ")).await;
+        request(&mut release, "");
+        assert_eq!(color(&mut release).await, "red");
+        assert_eq!(position(&release).await[0], old);
+
+        let log = release.log(VOTERS[2]);
+        request(&mut release, advised(&log));
+        assert_eq!(color(&mut release).await, "blue");
+    });
+}
+
+/// A restarted backup catches up, but cannot know when the writes were made.
+#[test]
+fn a_request_for_a_time_in_a_pause_of_the_backup_waits() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        release.stop("etcd-backup");
+        ctl(&release, VOTERS[0], "put color red").await;
+        let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        // A pause of up to ten seconds counts as none.
+        let time = now() + 12;
+        eventually("the requested time", async || (now() > time).then_some(())).await;
+        release.upgrade(&[BACKUP, SINGLE]);
+        release.ready().await;
+        save(&release, "green").await;
+        release.upgrade(&[BACKUP, SINGLE, &format!("restore.request=1@{time}")]);
+        waits(&mut release, VOTERS[0], "the backup has no time between").await;
+    });
+}
+
+/// The first request that a log advises.
+fn advised(log: &str) -> &str {
+    let mut requests = log.split(' ').filter_map(|word| word.strip_prefix("restore.request="));
+    requests.find(|request| request.contains('@')).unwrap()
+}
+
+#[test]
+fn a_stopped_backup_restores_an_idle_member_and_a_damaged_one() {
+    run_alone(async {
+        let mut release = install(SINGLE).await;
+        release.stop("etcd-backup");
+        release.upgrade_except(&[BACKUP, SINGLE, "restore.request=1@now"], &["etcd-backup"]);
+        assert_eq!(color(&mut release).await, "blue");
+        ctl(&release, VOTERS[0], "put color red").await;
+        release.uninstall();
+        damage(&release.path(&format!("data-{}/data/member/state", VOTERS[0])));
+        release.upgrade_except(&[BACKUP, SINGLE, "restore.request=2"], &["etcd-backup"]);
+        assert_eq!(color(&mut release).await, "blue");
+    });
+}
+
+/// Overwrites each file below a path.
+fn damage(path: &Path) {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.for_each(|entry| damage(&entry.unwrap().path())),
+        Err(_) => fs::write(path, "damaged").unwrap(),
+    }
 }
 
 /// Regression: the request blocked the snapshot, or moved it aside and served an empty store.
@@ -272,6 +355,13 @@ fn a_copy_does_not_write_into_the_backup_that_it_restores() {
         ]);
         assert_eq!(color(&mut release).await, "blue");
         save(&release, "green").await;
+        // A refresh discards the clone's own writes, although the backup that it reads lacks them.
+        release.upgrade(&[
+            BACKUP,
+            SINGLE,
+            "backup.url=s3://staging,restore.from=s3://bucket,restore.request=2",
+        ]);
+        assert_eq!(color(&mut release).await, "blue");
         assert_eq!(ctl(&release, VOTERS[0], &list).await, before);
     });
 }

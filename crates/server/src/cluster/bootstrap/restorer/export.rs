@@ -6,14 +6,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[cfg(feature = "program")]
-use backup::{Backup, Keys, Point, RestoreOptions, Store, Target, times};
+use backup::{Backup, Keys, Point, Range, RestoreOptions, Store, Target, times};
 
 use super::RestorePlan;
+use super::gap::{SavedPoint, SavedRange};
 use crate::cluster::ids::request_number;
 use crate::config::Settings;
 
 #[cfg(not(feature = "program"))]
 const UNSUPPORTED: &str = "reading a backup needs the feature `program` of etcd-rs-server";
+
+/// A running backup observes the cluster each second, and loses less than this many milliseconds of writes.
+const PAUSE_MILLIS: i64 = 10_000;
 
 /// A point of a backup, as a snapshot.
 pub(super) struct Exported {
@@ -31,6 +35,71 @@ pub(super) async fn clusters(location: &str) -> Result<Vec<u64>, String> {
     #[cfg(not(feature = "program"))]
     let clusters = Err(UNSUPPORTED);
     clusters.map_err(|error| error.to_string())
+}
+
+/// What the backup of a plan can restore, and the time that its request names. A relative time refers to `now`.
+pub(super) async fn survey(
+    settings: &Settings,
+    plan: &RestorePlan,
+    now: Duration,
+) -> Result<(Vec<SavedRange>, Option<i64>), String> {
+    #[cfg(feature = "program")]
+    let surveyed = list_ranges(settings, plan, now).await;
+    #[cfg(not(feature = "program"))]
+    let surveyed = Err(UNSUPPORTED);
+    surveyed.map_err(|error| error.to_string())
+}
+
+/// A backup that was stopped may catch up in the same chain. It then has the revisions of that pause, but not their times.
+/// So a range is split at the pause in which the requested time lies.
+#[cfg(feature = "program")]
+async fn list_ranges(
+    settings: &Settings,
+    plan: &RestorePlan,
+    now: Duration,
+) -> backup::Result<(Vec<SavedRange>, Option<i64>)> {
+    let saved = |point: Point| SavedPoint {
+        cluster: point.chain.cluster,
+        chain: point.chain.to_string(),
+        revision: point.revision,
+        time: point.time,
+        text: point.to_string(),
+    };
+    let (time, store) = (requested_time(plan, now)?, Store::open(&plan.location)?);
+    let (catalog, mut ranges) = (store.catalog().await?, Vec::new());
+    for Range { from, to, .. } in catalog.ranges() {
+        let mut pause = None;
+        if let Some(time) = time.filter(|time| (from.time..to.time).contains(time)) {
+            let backup = Backup::new(store.clone(), keys(settings)?, PathBuf::new());
+            pause = match backup.observations_around(&catalog, from.chain, time).await {
+                // The export reports an object that the point needs.
+                Err(backup::Error::Broken { .. }) => None,
+                found => found?.filter(|[before, _]| time - before.time > PAUSE_MILLIS),
+            };
+        }
+        match pause {
+            Some([before, after]) => ranges.extend([[from, before], [after, to]]),
+            None => ranges.push([from, to]),
+        }
+    }
+    Ok((ranges.into_iter().map(|range| range.map(saved)).collect(), time))
+}
+
+#[cfg(feature = "program")]
+fn keys(settings: &Settings) -> backup::Result<Keys> {
+    settings.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)
+}
+
+#[cfg(feature = "program")]
+fn requested_time(plan: &RestorePlan, now: Duration) -> backup::Result<Option<i64>> {
+    let now = i64::try_from(now.as_millis()).unwrap_or_default();
+    match plan.request.time.as_deref().map(|text| times::parse(text, now)).transpose()? {
+        Some(time) if time > now + times::SKEW_MILLIS => {
+            let time = times::format(time);
+            Err(backup::Error::Invalid(format!("{time} is in the future; a time without a zone is UTC")))
+        }
+        time => Ok(time),
+    }
 }
 
 /// Writes the point of a plan into `directory`. A relative time refers to `now`.
@@ -54,22 +123,14 @@ async fn write_snapshot(
     now: Duration,
     directory: &Path,
 ) -> backup::Result<Exported> {
-    let (request, now) = (&plan.request, i64::try_from(now.as_millis()).unwrap_or_default());
-    let mut options = RestoreOptions::default();
+    let (request, mut options) = (&plan.request, RestoreOptions::default());
     options.chain.clone_from(&request.chain);
     options.skip_hash_check = request.skip_hash_check;
-    options.target = match request.time.as_deref().map(|text| times::parse(text, now)).transpose()? {
-        Some(time) if time > now + times::SKEW_MILLIS => {
-            let time = times::format(time);
-            return Err(backup::Error::Invalid(format!(
-                "{time} is in the future; a time without a zone is UTC"
-            )));
-        }
+    options.target = match requested_time(plan, now)? {
         Some(time) => Target::Time(time),
         None => request.revision.map_or(Target::Latest, Target::Revision),
     };
-    let keys = settings.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)?;
-    let backup = Backup::new(Store::open(&plan.location)?, keys, directory.to_owned());
+    let backup = Backup::new(Store::open(&plan.location)?, keys(settings)?, directory.to_owned());
     let restored = backup.restore_with_syntax(&options, "@chain=CHAIN in the request").await?;
     let (point, mut highest) = (restored.point(), restored.highest_revision());
     if options.target == Target::Latest && options.chain.is_none() && highest > point.revision {

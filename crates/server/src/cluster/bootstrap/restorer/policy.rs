@@ -1,7 +1,7 @@
 //! What a starting member does about a restore, as a pure function of the facts.
 //!
 //! ```text
-//! old data ──► offers the restore ──all listed members offer it──► moves its data aside ─┐
+//! old data ──no gap in the backup──► offers the restore ──all listed members offer it──► moves its data aside
 //! no data ───► offers the restore ──all listed members are empty and offer it──► the first one restores
 //! ```
 
@@ -65,7 +65,7 @@ pub(super) struct RestoreFacts<'a, 'p> {
     pub(super) may_bootstrap: bool,
     /// Whether this member has the first name in the list.
     pub(super) is_first: bool,
-    /// Whether this process has exported the requested point.
+    /// Whether this process has completed [`RestoreAction::CheckBackup`].
     pub(super) is_checked: bool,
     /// Whether this member or a listed one has waited with data, now or earlier in this process.
     pub(super) has_seen_data: bool,
@@ -110,7 +110,7 @@ pub(crate) enum RestoreAction<'a> {
     Serve,
     /// Joins a running cluster.
     Join,
-    /// Exports the requested point as a trial.
+    /// Compares the member's data with the backup. The first member also exports the requested point as a trial.
     CheckBackup,
     Wait(RestoreObstacle<'a>),
     /// Tells the others that this member is ready. The name is that of a member which is not.
@@ -126,7 +126,7 @@ pub(super) fn saved_number(clusters: &[u64]) -> Option<u64> {
 
 impl RestoreFacts<'_, '_> {
     fn needs_check(&self) -> bool {
-        self.is_first && !self.is_checked && !self.request.is_empty
+        !self.is_checked && !self.request.is_empty
     }
 }
 
@@ -145,7 +145,7 @@ pub(super) fn decide<'p>(facts: &RestoreFacts<'_, 'p>, backup: Option<&[u64]>) -
         Ok(beginning) => beginning,
         Err(obstacle) => return RestoreAction::Wait(obstacle),
     };
-    if facts.needs_check() && (facts.data.is_some() || holder.is_some()) {
+    if facts.needs_check() && (facts.data.is_some() || facts.is_first && holder.is_some()) {
         return RestoreAction::CheckBackup;
     }
     match waiting.find(|(.., restores)| *restores != Some(beginning.restores())).map(|(name, ..)| name) {
@@ -169,7 +169,7 @@ pub(super) fn decide_without_backup<'p>(facts: &RestoreFacts<'_, 'p>) -> Option<
         (Some(_), _) if is_done => RestoreAction::MoveAside,
         (None, _) if is_joinable => RestoreAction::Join,
         // The first member reports a wrong request at once, while the others may still serve.
-        (Some(_), _) if facts.needs_check() => return None,
+        (Some(_), _) if facts.is_first && facts.needs_check() => return None,
         (_, Some((url, other))) if other.is_replaced_by(request) => {
             RestoreAction::Wait(RestoreObstacle::OldCluster(url))
         }

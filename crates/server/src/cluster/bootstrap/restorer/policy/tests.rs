@@ -58,6 +58,8 @@ struct Site {
     machines: [Machine; 3],
     backup: Option<&'static [u64]>,
     auto_restore: bool,
+    /// The member that has writes from a gap of the backup.
+    ahead: Option<usize>,
     /// The cluster that this run has begun. Its first member alone is a quorum.
     begun: Option<u64>,
 }
@@ -73,7 +75,7 @@ impl Site {
             let data = cluster.map(|cluster| MemberData { cluster, earlier_request: 0 });
             Machine { volume, data, process: None, has_moved: false }
         });
-        Self { machines, backup, auto_restore, begun: None }
+        Self { machines, backup, auto_restore, ahead: None, begun: None }
     }
 
     /// Restarts the members with these requests, and lets them take turns until nothing changes.
@@ -152,7 +154,7 @@ impl Site {
                 let joined = leading.find(|data| !data.is_replaced_by(request));
                 data = joined.map(|data| MemberData::first_run(data.cluster, request));
             }
-            RestoreAction::CheckBackup => process.is_checked = has_point,
+            RestoreAction::CheckBackup => process.is_checked = has_point && self.ahead != Some(own),
             RestoreAction::Serve | RestoreAction::Wait(_) => {}
             RestoreAction::Offer(beginning, _) => process.offer = Some(beginning),
             RestoreAction::MoveAside => (data, has_moved) = (None, true),
@@ -227,6 +229,29 @@ fn a_new_request_moves_data_only_if_it_completes_and_can_be_withdrawn_until_then
             assert_eq!(without_request(after), without_request(before), "{after:#?}");
         }
     });
+}
+
+/// Regression: only the first member looked at the backup, and no member compared it with its data.
+#[test]
+fn unsaved_writes_on_any_member_keep_all_data_in_place() {
+    let (request, empty) = (RestoreRequest::parse("2").unwrap(), RestoreRequest::parse("2@empty").unwrap());
+    for (mut before, ahead) in sites().flat_map(|site| [0, 1, 2].map(|ahead| (site.clone(), ahead))) {
+        if before.machines[ahead].volume != Volume::Old {
+            continue;
+        }
+        let mut saved = before.clone();
+        before.ahead = Some(ahead);
+        for order in [[0, 1, 2], [2, 1, 0]] {
+            let mut after = before.clone();
+            after.run([&request; 3], order);
+            assert_eq!((after.begun, moved(&after).count()), (None, 0), "{after:#?}");
+            assert_eq!(without_request(&after), without_request(&before), "{after:#?}");
+        }
+        // This request asks for no writes.
+        before.run([&empty; 3], [0, 1, 2]);
+        saved.run([&empty; 3], [0, 1, 2]);
+        assert_eq!(before.machines, saved.machines);
+    }
 }
 
 /// Regression: the request blocked the data of a later `snapshot restore`, or replaced it by an empty store.

@@ -33,5 +33,12 @@ stop
 dpkg --remove etcd-rs-as-etcd etcd-rs
 test "$(orders)" = 'stop etcd-rs-backup.service etcd-rs.service'
 test -d /var/lib/etcd-rs/node1
+
+# Regression: the next system user got the id of the purged one, and could read the keys.
+echo secret | install -m 640 -g etcd-rs /dev/stdin /etc/etcd-rs/backup.key
 dpkg --purge etcd-rs-as-etcd etcd-rs
+useradd --system --user-group next
+test "$(stat -c %U:%G:%a /etc/etcd-rs/backup.key)" = root:etcd-rs:640
+rm /etc/etcd-rs/backup.key
+rmdir /etc/etcd-rs
 test "$(traces)" = "$before"

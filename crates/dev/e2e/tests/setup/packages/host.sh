@@ -29,10 +29,9 @@ cat >root/mnt/functions <<'END'
 set -eux
 cd /mnt
 
-# Every file that mentions the package, and its user.
+# Every file that mentions the package.
 traces() {
     find /etc /usr/bin /usr/lib/systemd /usr/share /var/lib -xdev -path /var/lib/dpkg -prune -o -name '*etcd*' -print
-    getent passwd etcd-rs || true
 }
 # Prints the orders that have started or stopped a service since the last call.
 orders() {

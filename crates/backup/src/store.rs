@@ -2,6 +2,7 @@
 
 mod ca_bundle;
 mod cloud;
+mod ends;
 mod listing;
 mod place;
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -126,6 +126,101 @@ fn keys_are_private_and_those_of_the_cas_have_no_copy() {
 }
 
 #[test]
+fn secrets_that_all_users_can_read_become_private_again() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    let modes = [
+        ("authorities/ca.key", 0o644, 0o600),
+        ("root/bucket.env", 0o666, 0o600),
+        ("a/root-password", 0o444, 0o400),
+        ("a/server.key", 0o640, 0o640),
+        ("a/server.crt", 0o644, 0o644),
+    ];
+    for (name, before, _) in modes {
+        fs::set_permissions(workstation.path(name), fs::Permissions::from_mode(before)).unwrap();
+    }
+    assert_eq!(workstation.init("prod").1.matches("is private now").count(), 3);
+    for (name, _, after) in modes {
+        assert_eq!(workstation.path(name).metadata().unwrap().mode() & 0o777, after, "{name}");
+    }
+}
+
+/// Regression: the shell ran `bucket.env`, and so read other secrets than systemd does on the hosts.
+#[test]
+fn the_credentials_for_the_bucket_stay_text() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    // The line of 0.1.4.
+    let line = workstation.read("root/env").lines().find(|line| line.contains("awk")).unwrap().to_owned();
+    let released = r#"if [ -e "$etcd_client_dir/bucket.env" ]; then set -a; . "$etcd_client_dir/bucket.env"; set +a; fi"#;
+    workstation.edit("root/env", &line, released);
+    fs::remove_file(workstation.path("root/bucket.awk")).unwrap();
+    workstation.init("prod");
+    for (text, secret) in [
+        ("AWS_KEY=plain\r\n", "plain"),
+        ("export AWS_KEY=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
+        (" AWS_KEY = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
+        ("AWS_KEY='a\\\nb'\"'\"\n", "a\\\nb'"),
+        ("AWS_KEY=a\\ b\\\nc\n#AWS_KEY=no\n;AWS_KEY=no\n", "a bc"),
+        ("exit 1\nPATH=\nAWS_$(exit)=\nAWS_KEY='open", "open\n"),
+    ] {
+        fs::write(workstation.path("root/bucket.env"), text).unwrap();
+        for shell in ["sh", "bash"] {
+            let mut command = Command::new(shell);
+            command.args(["-ec", ". ./root/env; printenv AWS_KEY"]).current_dir(workstation.path(""));
+            let output = command.output().unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&output.stdout),
+                format!("{secret}\n"),
+                "{text:?}: {output:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_a_new_backup_directory_or_one_with_a_backup_is_marked() {
+    let workstation = Workstation::new();
+    let share = workstation.0.path().join("share");
+    let is_marked = || {
+        let location = workstation.setting("a", "BACKUP_LOCATION");
+        [share.join(".mounted").is_dir(), location.ends_with("/share/.mounted/..'")]
+    };
+    assert!(workstation.init(&format!("{THREE} --backup {}", share.display())).0.contains("cannot write to"));
+    fs::create_dir(&share).unwrap();
+    workstation.init("prod");
+    assert_eq!(is_marked(), [false, false], "it may be a bare mount point");
+    fs::create_dir(share.join("cdf818194e3a8c32-a907536d1011")).unwrap();
+    assert!(workstation.init("prod").0.contains("prod/c "));
+    assert_eq!(is_marked(), [true, true]);
+
+    fs::remove_dir_all(&share).unwrap();
+    fs::create_dir(&share).unwrap();
+    workstation.init("prod d=10.0.0.4 e=10.0.0.5");
+    assert_eq!(is_marked(), [false, true], "the share is not mounted");
+    workstation.init("prod --backup s3://bucket/prod");
+    workstation.init(&format!("prod --backup {}", share.display()));
+    assert_eq!(is_marked(), [true, true]);
+}
+
+#[test]
+fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
+    let workstation = Workstation::with_cluster("");
+    let (released, current) = (include_str!("init/install-0.1.4"), workstation.read("a/install"));
+    let scripts = [released.to_owned(), released.replace('\n', "\r\n"), format!("{released}true\n")];
+    for (member, script) in ["a", "b", "c"].iter().zip(&scripts) {
+        fs::write(workstation.path(&format!("{member}/install")), script).unwrap();
+    }
+    let (steps, warnings) = workstation.init("prod");
+    assert!(
+        steps.contains("prod/b ") && warnings.contains("kept your edit of prod/c/install"),
+        "{steps}{warnings}"
+    );
+    assert_eq!(
+        ["a/install", "b/install", "c/install"].map(|name| workstation.read(name)).each_ref(),
+        [&current, &current, &scripts[2]]
+    );
+}
+
+#[test]
 fn a_second_run_changes_nothing() {
     let flags = "--backup s3://bucket/prod --client shop,proxy= --kubernetes";
     let workstation = Workstation::with_cluster(flags);
@@ -168,8 +263,9 @@ fn invalid_requests_write_nothing() {
     ] {
         workstation.expect_refusal(line, reason);
     }
-    workstation
-        .init("./x=y/prod a..b=db1,*.example.com,10.0.0.9 b=db2,10.0.0.9 c=localhost --backup file:///b");
+    workstation.init(
+        "./x=y/prod a..b=db1,*.example.com,10.0.0.9 b=db2,10.0.0.9 c=localhost --backup file:///nonexistent",
+    );
 }
 
 #[test]
@@ -202,7 +298,7 @@ fn an_added_member_gets_the_secrets_and_the_others_keep_their_edits() {
 
 #[test]
 fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
-    let workstation = Workstation::with_cluster("--backup /backups");
+    let workstation = Workstation::with_cluster("--backup /nonexistent/backups");
     let certificate = workstation.read("c/peer.crt");
     assert!(workstation.init("prod c=10.0.0.9").0.contains("member remove"));
     assert_ne!(workstation.read("c/peer.crt"), certificate);
@@ -275,7 +371,7 @@ fn a_trusted_ca_is_never_replaced() {
 /// A directory in the place of a temporary file ends the run just before it writes that file.
 #[test]
 fn a_run_that_was_interrupted_at_any_file_can_be_repeated() {
-    let line = "prod a=10.0.0.1 b=10.0.0.2 --backup /backups";
+    let line = "prod a=10.0.0.1 b=10.0.0.2 --backup /nonexistent/backups";
     let complete = Workstation::new();
     complete.init(line);
     let names: Vec<String> = complete.files().into_keys().collect();

@@ -24,7 +24,11 @@ pub use facts::{
     Share, SurveyedMember, Watchers, is_counted, member_name,
 };
 #[doc(hidden)]
-pub use report::{add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems};
+pub use report::{
+    add_backup, add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems,
+};
+#[doc(hidden)]
+pub use rules::backup::{BackupFacts, SavedEnd};
 #[doc(hidden)]
 pub use rules::{OUTSIDE, is_filling};
 #[doc(hidden)]

@@ -7,7 +7,8 @@ use api::etcdrs::v1::{CheckClusterResponse, Finding};
 use serde_json::{Value, json};
 
 use crate::facts::{Certificate, Check, ClusterFacts, MemberFacts, SurveyedMember};
-use crate::rules::{RULES, Rule, endpoints, unchecked};
+use crate::rules::backup::BackupFacts;
+use crate::rules::{OUTSIDE, RULES, Rule, endpoints, unchecked};
 use crate::visits::Visit;
 
 /// The findings of a cluster, worst first.
@@ -85,6 +86,15 @@ pub fn add_visits(report: &mut CheckClusterResponse, visits: &[Visit], now: i64)
     certificates
         .retain(|new| !report.findings.iter().any(|old| old.text.contains(&format!("{:?}", new.subject))));
     add_own_certificates(report, certificates, now);
+}
+
+/// Replaces the check `backup`, which no member can run, with what a client has found. The error is why it could not look.
+pub fn add_backup(report: &mut CheckClusterResponse, facts: &Result<BackupFacts, String>) {
+    let [name, _] = OUTSIDE;
+    report.findings.retain(|finding| finding.check != name);
+    report.passed.push(name.to_owned());
+    let finding = facts.as_ref().map_or_else(|why| Some(unchecked(why)), BackupFacts::finding);
+    add(report, name, Vec::from_iter(finding));
 }
 
 /// Lists the checks that an older member has not run.

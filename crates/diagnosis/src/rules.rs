@@ -1,6 +1,7 @@
 //! The table of checks. `docs/check.md` lists them, and `etcd-rs-ctl check cluster --help` their thresholds.
 
 mod availability;
+pub(crate) mod backup;
 mod certificates;
 pub(crate) mod endpoints;
 mod load;

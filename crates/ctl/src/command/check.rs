@@ -2,6 +2,7 @@
 
 mod agreement;
 mod cluster;
+mod continuous_backup;
 mod load;
 mod memory;
 mod metrics_page;

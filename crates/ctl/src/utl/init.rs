@@ -13,13 +13,15 @@ mod host_address;
 mod next_steps;
 mod plan;
 mod request;
+mod secrets;
+pub(crate) mod share;
 mod update;
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use self::file_changes::failed;
-use self::request::InitRequest;
+use self::request::{AUTHORITIES, InitRequest};
 use self::update::DirectoryUpdate;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -70,8 +72,15 @@ fn run(invocation: &Invocation) -> Outcome {
         durable::create_dirs(directory, 0o700).map_err(failed(directory))?;
     }
     let _lock = lock(directory)?;
-    let update = DirectoryUpdate::prepare(&request)?;
+    let mut update = DirectoryUpdate::prepare(&request)?;
+    if update.unmarked_share().is_some_and(|share| share::mark(share).is_ok()) {
+        update = DirectoryUpdate::prepare(&request)?;
+    }
     update.changes.write()?;
+    let holders = update.plan.members.keys().chain(update.clients.keys()).map(String::as_str);
+    for name in holders.chain([AUTHORITIES]) {
+        update.warnings.extend(secrets::protect(&directory.join(name)));
+    }
     for warning in &update.warnings {
         err_line(format!("Warning: {warning}"));
     }

@@ -10,7 +10,7 @@ use diagnosis::Certificate;
 use tls::Validity;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{probe, visits};
+use super::{continuous_backup, probe, visits};
 use crate::command::du::is_json;
 use crate::command::{Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -33,7 +33,8 @@ pub(super) static COMMAND: Command =
         "Reports what is slow, running out or unsafe on any member, worst first. It\n\
          changes no data, needs only one endpoint, and takes less than 10 seconds.\n\
          It tries each given and advertised client URL. It also works against etcd,\n\
-         from the status and metrics of its members.\n\
+         from the status and metrics of its members. If the variable BACKUP names the\n\
+         location of the continuous backup, it compares that with the live revision.\n\
          \n\
          The exit status is 1 with a warning or critical finding, 2 if no endpoint can\n\
          be used, and higher after a mistake in the command line. Advice and unchecked\n\
@@ -67,6 +68,7 @@ pub(super) static COMMAND: Command =
          \x20             rejected in a minute\n\
          compaction    none for a day: advice, and a warning from half the quota\n\
          clocks        1 minute off; advice from 10 s\n\
+         backup        lacks a revision for 8 s, and has saved nothing for a minute\n\
          \n\
          (*) A heavy load may be intended, so this is advice unless writes are slow.\n\
          \n\
@@ -109,8 +111,14 @@ async fn run(invocation: Invocation) -> Outcome {
     let (mut session, _) = invocation.session().map_err(no_finding)?;
     session.globals.set_default("dial-timeout", DIAL_TIMEOUT);
     let is_json = is_json(&session, "check cluster")?;
-    let both = async { tokio::try_join!(examine(&session.globals), visits::all(&session.globals)) };
-    let ((mut report, is_partial), visits) = Box::pin(both).await.map_err(no_finding)?;
+    let globals = &session.globals;
+    let all = async {
+        tokio::try_join!(examine(globals), visits::all(globals), continuous_backup::compare(globals))
+    };
+    let ((mut report, is_partial), visits, backup) = Box::pin(all).await.map_err(no_finding)?;
+    if let Some(backup) = &backup {
+        diagnosis::add_backup(&mut report, backup);
+    }
     if !is_partial {
         diagnosis::add_visits(&mut report, &visits, probe::now());
     }
@@ -123,7 +131,7 @@ async fn run(invocation: Invocation) -> Outcome {
     if is_json {
         out_line(diagnosis::json(&report).to_string())?;
     } else {
-        out(text(&report))?;
+        out(text(&report, backup.is_some_and(|facts| facts.is_err())))?;
     }
     if report.findings.iter().any(diagnosis::is_problem) { Err(Failure::silent(1)) } else { Ok(()) }
 }
@@ -202,7 +210,7 @@ fn is_late(error: &Error) -> bool {
     matches!(error, Error::DeadlineExceeded) || statuses.into_iter().any(|known| error.is(known))
 }
 
-fn text(report: &CheckClusterResponse) -> String {
+fn text(report: &CheckClusterResponse, is_backup_unreadable: bool) -> String {
     let subject = |checks: &str, Finding { members, text, .. }: &Finding| match &members[..] {
         [] => format!("[{checks}] {text}"),
         _ => format!("[{checks}] {}: {text}", members.join(", ")),
@@ -236,7 +244,9 @@ fn text(report: &CheckClusterResponse) -> String {
         finding.severity() != Severity::Unchecked || diagnosis::OUTSIDE.contains(&&*finding.check)
     };
     text + &match report.findings.iter().filter(|finding| diagnosis::is_problem(finding)).count() {
-        0 if report.findings.iter().all(is_known) => "No problems found.\n".to_owned(),
+        0 if !is_backup_unreadable && report.findings.iter().all(is_known) => {
+            "No problems found.\n".to_owned()
+        }
         0 => "No problems found in what could be checked.\n".to_owned(),
         1 => "1 problem found.\n".to_owned(),
         problems => format!("{problems} problems found.\n"),
@@ -276,6 +286,6 @@ mod tests {
 UNCHECKED  [cpu, disk] a\x1b b: text
 1 problem found.
 ";
-        assert_eq!(text(&report), expected);
+        assert_eq!(text(&report, false), expected);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::plan::ClusterPlan;
 use super::request::{API_SERVER, InitRequest, ROOT};
 use super::update::DirectoryUpdate;
 
@@ -13,6 +14,13 @@ pub(super) fn text(request: &InitRequest, update: &DirectoryUpdate) -> String {
     let path = |name: &str| quoted(&update.changes.path(name));
     if request.backup.is_some() && update.plan.bucket_settings().is_some() {
         paragraphs.push(format!("Put the credentials for the bucket into {}.\n", path("root/bucket.env")));
+    }
+    if let Some(share) = update.unmarked_share().filter(|_| !update.plan.is_marked) {
+        paragraphs.push(format!(
+            "This workstation cannot write to {}. If that is a share, mount it on each new host before you install the\n\
+             host's directory. A new host cannot tell a missing share from an empty backup.\n",
+            quoted(share)
+        ));
     }
     paragraphs.extend(members(request, update));
     paragraphs.extend(update.clients.iter().filter_map(|(name, user)| client(request, update, name, user)));
@@ -49,9 +57,9 @@ fn has_new_key(update: &DirectoryUpdate, name: &str) -> bool {
 fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
     let DirectoryUpdate { changes, old, plan, .. } = update;
     let source = format!(". {}", quoted(&changes.path("root/env")));
-    let concerns_all =
-        old.as_ref().is_none_or(|old| (&old.backup, old.kubernetes) != (&plan.backup, plan.kubernetes))
-            || (changes.is_empty() && request.members.is_empty() && request.clients.is_empty());
+    let settings = |plan: &ClusterPlan| (plan.backup.clone(), plan.is_marked, plan.kubernetes);
+    let concerns_all = old.as_ref().is_none_or(|old| settings(old) != settings(plan))
+        || (changes.is_empty() && request.members.is_empty() && request.clients.is_empty());
     let (mut paragraphs, mut commands, mut others) = (Vec::new(), String::new(), Vec::new());
     for (name, address) in &plan.members {
         if let Some(before) =
@@ -62,7 +70,8 @@ fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
                  etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n"
             ));
         }
-        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) {
+        let has_new_script = changes.names_in(name).any(|file| file == "install");
+        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) || has_new_script {
             // A shell would take the brackets of an IPv6 address for a pattern.
             let (directory, target) = (changes.path(name), format!("{}:", address.bracketed()));
             commands += &format!("  scp -r {} {}\n", quoted(&directory), quoted(target.as_ref()));

@@ -1,11 +1,20 @@
 //! What `init` knows about a cluster, and the settings that follow from it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::host_address::HostAddress;
 use super::request::ROOT;
+use super::share;
+
+/// The line of root's `env` that exports the credentials for the bucket.
+pub(super) const BUCKET_EXPORT: &str = "if [ -e \"$etcd_client_dir/bucket.env\" ]; then \
+    eval \"$(LC_ALL=C awk -f \"$etcd_client_dir/bucket.awk\" <\"$etcd_client_dir/bucket.env\")\"; fi";
+/// That line in 0.1.4, which ran the credentials as shell commands.
+pub(super) const RELEASED_BUCKET_EXPORT: &str =
+    r#"if [ -e "$etcd_client_dir/bucket.env" ]; then set -a; . "$etcd_client_dir/bucket.env"; set +a; fi"#;
 
 /// The input of all generated settings. A run compares its plan with the stored one to tell its own values from edits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,10 +23,18 @@ pub(super) struct ClusterPlan {
     /// Each member, with the address in its URLs.
     pub(super) members: BTreeMap<String, HostAddress>,
     pub(super) backup: Option<String>,
+    /// Whether the backup is a directory with the mark of a [`share`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_marked: bool,
     pub(super) kubernetes: bool,
 }
 
 impl ClusterPlan {
+    /// The location of the backup, unless that is a bucket.
+    pub(super) fn backup_directory(&self) -> Option<&Path> {
+        self.backup.as_deref().map(Path::new).filter(|path| path.is_absolute())
+    }
+
     pub(super) fn endpoints(&self) -> String {
         let urls = self.members.values().map(|address| format!("https://{}:2379", address.bracketed()));
         urls.collect::<Vec<_>>().join(",")
@@ -75,9 +92,13 @@ ETCD_MEMORY_LIMIT_BYTES=1GiB
 "
         );
         let backup = self.backup.as_ref().map(|location| {
+            let (location, note) = match self.is_marked {
+                true => (share::through_mark(location), "\n# This path exists only while the share is mounted."),
+                false => (location.clone(), ""),
+            };
             format!(
                 "
-# If all members lose their data, they wait for ETCD_RESTORE_REQUEST instead of bootstrapping an empty cluster.
+# If all members lose their data, they wait for ETCD_RESTORE_REQUEST instead of bootstrapping an empty cluster.{note}
 ETCD_BACKUP_LOCATION='{location}'
 ETCD_BACKUP_KEY_FILE=/etc/etcd-rs/backup.key
 "
@@ -128,8 +149,8 @@ export ETCDCTL_KEY=\"$etcd_client_dir/client.key\"
         if let Some(location) = self.backup.as_ref().filter(|_| name == ROOT) {
             settings += &format!(
                 "
-# For `etcd-rs-ctl backup`.
-if [ -e \"$etcd_client_dir/bucket.env\" ]; then set -a; . \"$etcd_client_dir/bucket.env\"; set +a; fi
+# For `etcd-rs-ctl backup` and `check cluster`.
+{BUCKET_EXPORT}
 export BACKUP='{location}'
 "
             );

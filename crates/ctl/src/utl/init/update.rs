@@ -6,7 +6,7 @@
 //! MEMBER/        ca.crt, server.*, peer-ca.crt, peer.*, root-password, etcd-rs.env, install
 //!                with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
 //! CLIENT/        ca.crt, client.*, env
-//! root/          a client that also has root-password, grant, backup.key and bucket.env
+//! root/          a client that also has root-password, grant, backup.key, bucket.env and bucket.awk
 //! ```
 //!
 //! The certificates say who the members and clients are, so the directories of `make-certs` need no conversion.
@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
+use std::path::Path;
 
 use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
@@ -26,9 +27,15 @@ use super::env_file;
 use super::file_changes::{FileChanges, PRIVATE, PUBLIC, SCRIPT, failed};
 use super::host_address::HostAddress;
 use super::next_steps::quoted;
-use super::plan::ClusterPlan;
+use super::plan::{BUCKET_EXPORT, ClusterPlan, RELEASED_BUCKET_EXPORT};
 use super::request::{API_SERVER, AUTHORITIES, InitRequest, PLAN_FILE, ROOT, is_name};
+use super::share;
 use crate::failure::{Failure, Outcome};
+
+const INSTALL: &str = include_str!("scripts/install");
+/// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
+const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.1.5.";
+const RELEASED_INSTALLS: [&str; 1] = ["86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4"];
 
 /// A CA, and the name of its files without the extension.
 type NamedAuthority = (&'static str, CertificateAuthority);
@@ -67,12 +74,16 @@ impl DirectoryUpdate {
         let client_ca = open_authority(&mut changes, &holders, "ca", "etcd client authority")?;
         let peer_ca = open_authority(&mut changes, &holders, "peer-ca", "etcd peer authority")?;
         let new_token = || hex(&digest(&SHA256, &peer_ca.1.file).as_ref()[..8]);
-        let plan = ClusterPlan {
+        let mut plan = ClusterPlan {
             token: old.as_ref().map_or_else(new_token, |old| old.token.clone()),
             members: holders.advertised_addresses()?,
             backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
+            is_marked: false,
             kubernetes,
         };
+        // The mark counts also while this workstation does not mount the share.
+        plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
+            || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
         let clients = holders.clients.clone();
         let mut update =
             Self { changes, warnings: BTreeSet::new(), old, plan, clients, renews: request.renew };
@@ -96,6 +107,12 @@ impl DirectoryUpdate {
             update.store_plan()?;
         }
         Ok(update)
+    }
+
+    /// The backup's directory, if it needs its mark. An empty one may be a bare mount point, unless it is new in this run.
+    pub(super) fn unmarked_share(&self) -> Option<&Path> {
+        let is_new = self.old.as_ref().is_none_or(|old| old.backup != self.plan.backup);
+        self.plan.backup_directory().filter(|it| !share::is_marked(it) && (is_new || share::has_backup(it)))
     }
 
     fn warn_about_members(&mut self, request: &InitRequest, is_takeover: bool) {
@@ -135,7 +152,26 @@ impl DirectoryUpdate {
         self.certificate(name, "server", &holder(""), client_ca)?;
         self.certificate(name, "peer", &holder(name), peer_ca)?;
         self.settings(&format!("{name}/etcd-rs.env"), |plan| plan.member_settings(name))?;
-        self.changes.create(&format!("{name}/install"), include_str!("scripts/install"), SCRIPT);
+        self.install_script(&format!("{name}/install"))
+    }
+
+    /// Creates the script, or replaces that of an earlier release unless the user has edited it.
+    fn install_script(&mut self, name: &str) -> Outcome {
+        let stored =
+            self.changes.read(name)?.map(|file| String::from_utf8_lossy(&file).replace("\r\n", "\n"));
+        let is_released =
+            |script: &str| RELEASED_INSTALLS.contains(&&*hex(digest(&SHA256, script.as_bytes()).as_ref()));
+        match stored {
+            Some(script) if script.contains(INSTALL_VERSION) => {}
+            Some(script) if !is_released(&script) => {
+                let path = self.changes.path(name);
+                self.warnings.insert(format!(
+                    "kept your edit of {}, which lacks the checks of this release. Move it aside, and run init again",
+                    path.display()
+                ));
+            }
+            _ => self.changes.replace(name, INSTALL, SCRIPT),
+        }
         Ok(())
     }
 
@@ -144,6 +180,9 @@ impl DirectoryUpdate {
         self.certificate(name, "client", &holder, client_ca)?;
         let directory = self.changes.path(name);
         let absolute = quoted(&std::path::absolute(&directory).map_err(failed(&directory))?);
+        if name == ROOT && self.plan.backup.is_some() {
+            self.changes.create(&format!("{ROOT}/bucket.awk"), include_str!("scripts/bucket.awk"), PRIVATE);
+        }
         self.settings(&format!("{name}/env"), |plan| Some(plan.client_settings(name, &absolute)))
     }
 
@@ -231,11 +270,11 @@ impl DirectoryUpdate {
             return Ok(());
         };
         let old = self.old.as_ref().and_then(&generate).unwrap_or_default();
-        if old == new {
+        if old == new && !String::from_utf8_lossy(&file).contains(RELEASED_BUCKET_EXPORT) {
             return Ok(());
         }
         let current = String::from_utf8(file).map_err(|error| self.changes.invalid(name, error))?;
-        let merged = env_file::merge(&current, &old, &new);
+        let merged = env_file::merge(&current.replace(RELEASED_BUCKET_EXPORT, BUCKET_EXPORT), &old, &new);
         for line in merged.conflicts {
             let path = self.changes.path(name);
             self.warnings.insert(format!("kept your edit in {}, instead of {line}", path.display()));

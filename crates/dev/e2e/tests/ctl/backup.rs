@@ -1,5 +1,6 @@
 //! `backup` against running members of etcd-rs and of a real etcd. The crate `backup` tests broken objects.
 
+mod check_cluster;
 mod commands;
 mod faults;
 mod freshness;

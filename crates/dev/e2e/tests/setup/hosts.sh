@@ -1,5 +1,5 @@
 # Stands for the hosts of production.md, in a shell with its own user, mount and network namespaces. Each host has its
-# own /etc, /var/lib and /var/cache, and the programs in hosts/ in place of systemd and sudo.
+# own /etc, /var/lib and /var/cache, and the programs in hosts/ in place of systemd, sudo and runuser.
 
 create_host() { # ADDRESS
     local host=hosts/$1
@@ -11,7 +11,13 @@ create_host() { # ADDRESS
     cp "$ROOT"/contrib/*.env "$host/etc/etcd-rs/"
 }
 
-scp() { cp -rL "$2" "hosts/${3%:}/home/"; } # -r DIRECTORY ADDRESS:
+scp() { # [-r] FROM TO, one of which begins with ADDRESS:
+    local path paths=()
+    for path in "${@: -2}"; do
+        if [[ $path == *:* ]]; then paths+=("hosts/${path%%:*}/home/${path#*:}"); else paths+=("$path"); fi
+    done
+    cp -rL "${paths[@]}"
+}
 
 ssh() { # -t ADDRESS COMMAND
     # shellcheck disable=SC2016 # The host's shell expands the variables.

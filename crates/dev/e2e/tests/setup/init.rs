@@ -30,6 +30,11 @@ fn install_replaces_only_the_member_of_the_package_and_keeps_edits() {
 }
 
 #[test]
+fn install_arms_no_request_and_takes_no_mount_point_for_a_backup() {
+    run_script("install_restore.sh");
+}
+
+#[test]
 fn init_and_make_certs_work_on_the_directories_of_each_other() {
     run_script("takeover.sh");
 }

@@ -20,12 +20,26 @@ ssh -t one 'systemctl start etcd-rs'
 etcd-rs-ctl put color red
 etcd-rs-utl init prod node1=127.0.0.2
 
-# A member that someone has set up by hand stays. The package's own member gives way, and keeps its data.
+# A member that someone has set up by hand stays.
 echo ETCD_LOG_LEVEL=warn >>$etc/etcd-rs.env
 refuses prod/node1 'set up for another member'
 sed -i 's/^ETCD_LOG_LEVEL/#&/' $etc/etcd-rs.env
+
+# Regression: the package's own member gave way although it held keys. An empty one does, and its files stay.
+refuses prod/node1 'holds 1 key,'
+ssh -t one 'systemctl stop etcd-rs'
+[[ $(deploy prod/node1 2>&1) == *'holds 1 key,'* ]]
+ssh -t one 'systemctl start etcd-rs'
+etcd-rs-ctl export '' | grep color
+etcd-rs-ctl del color
+etcd-rs-ctl user add root:secret
+etcd-rs-ctl auth enable
+refuses prod/node1 'may hold keys'
+etcd-rs-ctl --user root:secret auth disable
+chmod 755 hosts/one/home/node1
 deploy prod/node1
-[ "$(etcd-rs-utl snapshot status hosts/one/lib/etcd-rs/node1 | cut -d, -f3)" = ' 1' ]
+[ -d hosts/one/lib/etcd-rs/node1/member ]
+[ "$(stat --format=%a hosts/one/home/node1)" = 750 ]
 [ "$(stat --format=%a $etc/{etcd-rs.env,server.key,root-password} | xargs)" = '600 640 640' ]
 mv prod moved
 . moved/root/env
@@ -74,7 +88,7 @@ etcd-rs-utl init prod --backup s3://bucket/prod
 cp -r prod/node1 hosts/one/home/
 [[ $(ssh -t one node1/install 2>&1) == *'bucket.env is a link'* ]]
 rm -r hosts/one/home/node1 prod/*/bucket.env
-etcd-rs-utl init prod --backup /var/lib/backups
+etcd-rs-utl init prod --backup /var/lib/only-on-the-host
 deploy prod/node1
 etcd-rs-ctl backup new-key prod/node1/backup.key
 deploy prod/node1

@@ -34,7 +34,7 @@ fn boot(number: u8) -> Result<Host, String> {
     install(&host, "new")?;
     // `init` must not need it.
     host.run("rm /usr/bin/openssl")?;
-    eventually(|| host.run("etcd-rs-ctl put color of-the-package"))?;
+    eventually(|| host.run("etcd-rs-ctl endpoint health"))?;
     Ok(host)
 }
 
@@ -43,7 +43,6 @@ fn bootstrap(workstation: &Host, members: &[Host; 3]) -> Result<(), String> {
     workstation.run(&format!("etcd-rs-utl init prod {addresses} --backup {BACKUP}"))?;
     workstation.write("/root/prod/root/bucket.env", bucket::variables())?;
     members.iter().try_for_each(|host| deploy(workstation, host))?;
-    equal("the package's key", &ctl(workstation, "get color")?, "")?;
     contains(&ctl(workstation, "auth status")?, "true")?;
     members[0].run("test -d /var/lib/etcd-rs/node1/member")?;
     workstation.run("busybox wget -O - http://db3.example.com:2381/readyz")?;
@@ -81,10 +80,7 @@ fn restore(workstation: &Host, members: &[Host; 3]) -> Result<(), String> {
     let time = run("date --utc +%FT%T.%NZ")?;
     save(workstation, "wrong")?;
     shell(workstation, "root", &format!("echo ETCD_RESTORE_REQUEST=1@{time} | tee -a prod/*/etcd-rs.env"))?;
-    for host in members {
-        deploy(workstation, host)?;
-        host.run("systemctl restart --no-block etcd-rs")?;
-    }
+    members.iter().try_for_each(|host| deploy(workstation, host))?;
     members.iter().try_for_each(|host| host.run("systemctl start etcd-rs").map(drop))?;
     equal("the restored value", &ctl(workstation, "get color --print-value-only")?, "green")
 }

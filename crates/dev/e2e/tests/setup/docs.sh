@@ -153,6 +153,17 @@ wait_for_hosts() {
     done
 }
 
+# Builds the cluster of production.md, with a directory as its backup.
+start_production_cluster() {
+    local member members=(node1=10.0.0.1 node2=10.0.0.2 node3=db3.example.com)
+    start_hosts "${members[@]#*=}"
+    mkdir share
+    etcd-rs-utl init prod "${members[@]}" --backup "$PWD/share"
+    for member in "${members[@]}"; do scp -r "prod/${member%=*}" "${member#*=}:" && ssh -t "${member#*=}" "${member%=*}/install"; done
+    . prod/root/env
+    wait_for_hosts
+}
+
 # Leaves a host as it is after the installation of the package.
 lose_host() { # ADDRESS
     ssh -t "$1" 'systemctl stop etcd-rs' && rm -r "hosts/$1" && create_host "$1"

@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
@@ -294,6 +295,87 @@ fn an_added_member_gets_the_secrets_and_the_others_keep_their_edits() {
     }
     assert!(workstation.read("root/env").contains("https://10.0.0.5:2379"));
     assert!(!workstation.path("0/etcd-rs-backup.env").exists(), "the backup stays on its host");
+}
+
+/// Regression: a new member lacked the revocation list of the others.
+#[test]
+fn an_added_member_gets_the_edits_that_all_members_have() {
+    let workstation = Workstation::with_cluster("");
+    let bundle = workstation.read("a/ca.crt") + &Workstation::with_cluster("").read("a/ca.crt");
+    for (member, line_end) in [("a", "\n"), ("b", "\r\n"), ("c", "")] {
+        let (name, write) = (format!("{member}/etcd-rs.env"), |name: &str, text: &str| {
+            fs::write(workstation.path(name), text).unwrap()
+        });
+        workstation.edit(&name, "1GiB", "4GiB");
+        workstation.edit(&name, "ETCD_AUTH_ROOT", "#ETCD_AUTH_ROOT");
+        let added =
+            format!("ETCD_WAL_DIR=/{member}\nETCD_ENABLE_V2=true\nETCD_CLIENT_CRL_FILE=/crl.pem{line_end}");
+        write(&name, &(workstation.read(&name) + &added));
+        for (file, text) in [("crl.pem", "revoked"), ("ca.crt", &bundle), ("own.pem", member)] {
+            write(&format!("{member}/{file}"), text);
+        }
+    }
+    workstation.init("prod d=10.0.0.4");
+    workstation.init("prod e=10.0.0.5");
+    for member in ["d", "e"] {
+        let settings = ["NAME", "MEMORY_LIMIT_BYTES", "ENABLE_V2", "CLIENT_CRL_FILE"];
+        assert_eq!(
+            settings.map(|name| workstation.setting(member, name)),
+            [member, "4GiB", "true", "/crl.pem"]
+        );
+        assert_eq!(workstation.setting(member, "INITIAL_CLUSTER").split(',').count(), 5);
+        let text = workstation.read(&format!("{member}/etcd-rs.env"));
+        assert!(text.contains("#ETCD_AUTH_ROOT") && !text.contains("WAL_DIR"), "{text}");
+        let files = ["crl.pem", "ca.crt"].map(|file| workstation.read(&format!("{member}/{file}")));
+        assert_eq!(files, ["revoked", &bundle]);
+        assert!(!workstation.path(&format!("{member}/own.pem")).exists());
+    }
+}
+
+#[test]
+fn the_edits_of_a_sole_member_about_itself_stay_its_own() {
+    let workstation = Workstation::new();
+    workstation.init("prod a=10.0.0.1");
+    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
+    workstation.edit("a/etcd-rs.env", "/var/lib/etcd-rs/cluster/a", "/data/a");
+    workstation.edit("a/etcd-rs.env", "http://10.0.0.1:2381", "http://10.0.0.1:9100");
+    workstation.init("prod b=10.0.0.2 c=10.0.0.3");
+    assert_eq!(
+        ["MEMORY_LIMIT_BYTES", "DATA_DIR", "LISTEN_METRICS_URLS"].map(|name| workstation.setting("b", name)),
+        ["4GiB", "/var/lib/etcd-rs/cluster/b", "http://10.0.0.2:2381"]
+    );
+}
+
+/// Regression: after a copy that followed the links, the members kept the old credentials.
+#[test]
+fn new_credentials_replace_copies_but_not_the_edits_of_members() {
+    // What the members have, and when that was written; root's `new` has the time 2. Then what they get.
+    for (texts, seconds, expected) in [
+        (["new"; 3], 3, ["new"; 3]),
+        (["../root/bucket.env"; 3], 3, ["new"; 3]),
+        (["old"; 3], 1, ["new"; 3]),
+        (["own"; 3], 3, ["own"; 3]),
+        (["old", "old", "own"], 1, ["old", "old", "own"]),
+    ] {
+        let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+        let [root, a, b, c] = ["root", "a", "b", "c"].map(|name| format!("{name}/bucket.env"));
+        let members = [a, b, c];
+        for (name, text, seconds) in
+            members.iter().zip(texts).map(|(name, text)| (name, text, seconds)).chain([(&root, "new", 2)])
+        {
+            fs::remove_file(workstation.path(name)).unwrap();
+            fs::write(workstation.path(name), text).unwrap();
+            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+            fs::File::open(workstation.path(name)).unwrap().set_modified(time).unwrap();
+        }
+        let (_, warnings) = workstation.init("prod");
+        for (name, expected) in members.iter().zip(expected) {
+            assert_eq!(workstation.read(name), expected);
+            assert_eq!(workstation.path(name).is_symlink(), expected == "new");
+            assert_eq!(warnings.contains(&format!("kept prod/{name}")), expected != "new", "{warnings}");
+        }
+        assert_eq!(workstation.path("root/bucket.env.replaced").exists(), texts == ["old"; 3]);
+    }
 }
 
 #[test]

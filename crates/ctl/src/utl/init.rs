@@ -5,6 +5,7 @@
 
 mod authority;
 mod certificate;
+mod common_edits;
 mod env_file;
 mod file_changes;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -38,8 +39,8 @@ pub(crate) static COMMAND: Command = Command {
            An ADDRESS is an IP address or a host name. Clients and peers use the first one. Also list each address that\n\
            the member connects from, because its peers verify that address.\n\
            \n\
-           A later run remembers the earlier ones, and keeps the CAs and your edits. The directory may also come from\n\
-           `make-certs --cluster`. For example:\n\
+           A later run remembers the earlier ones, and keeps the CAs and your edits. A new member gets the edits that all\n\
+           members have. The directory may also come from `make-certs --cluster`. For example:\n\
            \n\
            etcd-rs-utl init prod node1=10.0.0.1 node2=10.0.0.2 node3=db3.example.com --backup s3://bucket/prod\n\
            etcd-rs-utl init prod node4=10.0.0.4\n\

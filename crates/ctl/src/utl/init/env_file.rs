@@ -1,5 +1,7 @@
 //! Updates the variables in a file of `NAME=VALUE` lines that the user may have edited.
 
+use std::collections::BTreeMap;
+
 /// The result of [`merge`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MergedFile {
@@ -39,11 +41,39 @@ pub(super) fn merge(current: &str, old: &str, new: &str) -> MergedFile {
     MergedFile { text: lines.concat(), conflicts }
 }
 
+/// The assignment of each variable that differs between a file and its generated text; `None` for a removed one.
+pub(super) fn edits(current: &str, generated: &str) -> BTreeMap<String, Option<String>> {
+    // The last assignment counts.
+    let assignments = |text: &str| -> BTreeMap<String, String> {
+        text.lines().filter_map(|line| Some((variable(line)?.to_owned(), line.trim().to_owned()))).collect()
+    };
+    let (current, generated) = (assignments(current), assignments(generated));
+    let edited =
+        current.keys().chain(generated.keys()).filter(|name| current.get(*name) != generated.get(*name));
+    edited.map(|name| (name.clone(), current.get(name).cloned())).collect()
+}
+
+/// Makes the [`edits`] of another file in a generated text.
+pub(super) fn with_edits(generated: &str, edits: &BTreeMap<String, Option<String>>) -> String {
+    let (mut text, mut added) = (String::new(), edits.clone());
+    for line in generated.lines() {
+        text += &match variable(line).and_then(|name| added.remove(name)) {
+            None => format!("{line}\n"),
+            Some(None) => format!("#{line}\n"),
+            Some(Some(edited)) => format!("{edited}\n"),
+        };
+    }
+    let added: String = added.into_values().flatten().map(|line| line + "\n").collect();
+    if added.is_empty() { text } else { format!("{text}\n{added}") }
+}
+
 /// The variable that a line assigns.
 fn variable(line: &str) -> Option<&str> {
     let line = line.trim_start();
     let name = line.strip_prefix("export ").unwrap_or(line).split_once('=')?.0.trim();
-    name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_').then_some(name)
+    let is_upper =
+        name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
+    (is_upper || ["http_proxy", "https_proxy", "no_proxy"].contains(&name)).then_some(name)
 }
 
 #[cfg(test)]

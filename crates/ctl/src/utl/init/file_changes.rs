@@ -66,11 +66,9 @@ impl FileChanges {
         }
     }
 
-    /// Adds a symbolic link unless a file has its name.
+    /// Adds a symbolic link, in place of any file with its name.
     pub(super) fn link(&mut self, name: &str, target: String) {
-        if !self.exists(name) {
-            self.changes.push((name.to_owned(), FileChange::Link { target }));
-        }
+        self.changes.push((name.to_owned(), FileChange::Link { target }));
     }
 
     /// The names of the changed files in a subdirectory.
@@ -99,7 +97,13 @@ fn write(path: &Path, change: &FileChange) -> io::Result<()> {
             partial.file().set_permissions(Permissions::from_mode(*mode))?;
             partial.publish(path)
         }
-        FileChange::Link { target } => symlink(target, path).and_then(|()| durable::sync_name(path)),
+        FileChange::Link { target } => {
+            let partial = path.with_extension("part");
+            // An interrupted run may have left one.
+            drop(fs::remove_file(&partial));
+            symlink(target, &partial)?;
+            fs::rename(partial, path).and_then(|()| durable::sync_name(path))
+        }
     }
 }
 

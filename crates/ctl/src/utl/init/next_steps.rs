@@ -70,8 +70,8 @@ fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
                  etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n"
             ));
         }
-        let has_new_script = changes.names_in(name).any(|file| file == "install");
-        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) || has_new_script {
+        let needs_install = changes.names_in(name).any(|file| ["install", "bucket.env"].contains(&file));
+        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) || needs_install {
             // A shell would take the brackets of an IPv6 address for a pattern.
             let (directory, target) = (changes.path(name), format!("{}:", address.bracketed()));
             commands += &format!("  scp -r {} {}\n", quoted(&directory), quoted(target.as_ref()));

@@ -23,6 +23,7 @@ use time::OffsetDateTime;
 
 use super::authority::{CERTIFICATE_LIFETIME, CertificateAuthority};
 use super::certificate::{self, CertificateHolder, StoredCertificate};
+use super::common_edits::CommonEdits;
 use super::env_file;
 use super::file_changes::{FileChanges, PRIVATE, PUBLIC, SCRIPT, failed};
 use super::host_address::HostAddress;
@@ -148,10 +149,22 @@ impl DirectoryUpdate {
     ) -> Outcome {
         let holder =
             |name: &str| CertificateHolder { common_name: name.to_owned(), addresses: addresses.to_vec() };
+        let settings = format!("{name}/etcd-rs.env");
+        let edits = match &self.old {
+            Some(old) if !self.changes.exists(&settings) => CommonEdits::read(&self.changes, old)?,
+            _ => CommonEdits::default(),
+        };
+        for (file, contents) in edits.files {
+            let mode =
+                if Path::new(&file).extension().is_some_and(|it| it == "crt") { PUBLIC } else { PRIVATE };
+            self.changes.create(&format!("{name}/{file}"), contents, mode);
+        }
         // At the client port, a common name would be a user.
         self.certificate(name, "server", &holder(""), client_ca)?;
         self.certificate(name, "peer", &holder(name), peer_ca)?;
-        self.settings(&format!("{name}/etcd-rs.env"), |plan| plan.member_settings(name))?;
+        self.settings(&settings, |plan| {
+            Some(env_file::with_edits(&plan.member_settings(name)?, &edits.variables))
+        })?;
         self.install_script(&format!("{name}/install"))
     }
 
@@ -194,9 +207,7 @@ impl DirectoryUpdate {
         let members: Vec<String> = self.plan.members.keys().cloned().collect();
         if let Some(template) = self.plan.bucket_settings() {
             self.changes.create(&format!("{ROOT}/bucket.env"), template, PRIVATE);
-            for name in &members {
-                self.changes.link(&format!("{name}/bucket.env"), format!("../{ROOT}/bucket.env"));
-            }
+            self.link_credentials(&members)?;
         }
         let settings = |name: &str| format!("{name}/etcd-rs-backup.env");
         // The service stays on its host when a member with an earlier name is added.
@@ -204,6 +215,53 @@ impl DirectoryUpdate {
         let holder = CertificateHolder { common_name: ROOT.to_owned(), addresses: Vec::new() };
         self.certificate(name, "backup-client", &holder, client_ca)?;
         self.settings(&settings(name), ClusterPlan::backup_settings)
+    }
+
+    /// Links each member's `bucket.env` to root's. A copy of the directory may have turned the links into files, which
+    /// then miss root's later edits. Such files are older than root's, and all members have the same.
+    fn link_credentials(&mut self, members: &[String]) -> Outcome {
+        let source = format!("{ROOT}/bucket.env");
+        let target = format!("../{source}");
+        let (wanted, source_path) = (self.changes.read(&source)?, self.changes.path(&source));
+        let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+        let (mut linked, mut files, mut has_link) = (Vec::new(), Vec::new(), false);
+        for name in members.iter().map(|name| format!("{name}/bucket.env")) {
+            if self.changes.path(&name).is_symlink() {
+                has_link = true;
+                continue;
+            }
+            match self.changes.read(&name)? {
+                // Where git cannot create a link, it writes the target into a file.
+                Some(text) if Some(&text) != wanted.as_ref() && text != target.as_bytes() => {
+                    files.push((name, text))
+                }
+                _ => linked.push(name),
+            }
+        }
+        let is_stale = |(name, text): &(String, Vec<u8>)| {
+            *text == files[0].1 && modified(&self.changes.path(name)) <= modified(&source_path)
+        };
+        if !has_link && !files.is_empty() && files.iter().all(is_stale) {
+            let kept = format!("{source}.replaced");
+            self.changes.replace(&kept, files[0].1.clone(), PRIVATE);
+            self.warnings.insert(format!(
+                "the members get the newer {}; their earlier credentials are in {}",
+                source_path.display(),
+                self.changes.path(&kept).display()
+            ));
+            linked.extend(files.drain(..).map(|(name, _)| name));
+        }
+        for (name, _) in files {
+            self.warnings.insert(format!(
+                "kept {}, which differs from {}. To share those credentials, move the file aside and run init again",
+                self.changes.path(&name).display(),
+                source_path.display()
+            ));
+        }
+        for name in linked {
+            self.changes.link(&name, target.clone());
+        }
+        Ok(())
     }
 
     /// Gives the administrator and all members the same secret. `new` is used only if none of them has one.

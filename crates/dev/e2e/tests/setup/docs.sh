@@ -159,7 +159,9 @@ start_production_cluster() {
     start_hosts "${members[@]#*=}"
     mkdir share
     etcd-rs-utl init prod "${members[@]}" --backup "$PWD/share"
-    for member in "${members[@]}"; do scp -r "prod/${member%=*}" "${member#*=}:" && ssh -t "${member#*=}" "${member%=*}/install"; done
+    for member in "${members[@]}"; do
+        scp -r "prod/${member%=*}" "${member#*=}:" && ssh -t "${member#*=}" "${member%=*}/install"
+    done
     . prod/root/env
     wait_for_hosts
 }

@@ -15,7 +15,9 @@ is_saved() { etcd-rs-ctl backup list mnt | grep -q " to $1  "; }
 unmount() { ssh -t one 'systemctl stop etcd-rs-backup' && mv mnt share && mkdir mnt; }
 remount() { ssh -t one 'systemctl stop etcd-rs-backup' && rm -r mnt && mv share mnt; }
 # The backup of a real host may not write into the bare mount point.
-deploy_member() { mv prod/node1/etcd-rs-backup.env . && rm -rf hosts/one/home/node1 && deploy && mv etcd-rs-backup.env prod/node1; }
+deploy_member() {
+    mv prod/node1/etcd-rs-backup.env . && rm -rf hosts/one/home/node1 && deploy && mv etcd-rs-backup.env prod/node1
+}
 
 # The workstation lacks the directory, so the first installation creates it.
 create_host one

@@ -43,6 +43,9 @@ use crate::config::flags::Feature;
 use crate::propose::Proposals;
 use crate::watch_hub::{self, Watches};
 
+/// How many hashes of the store are computed at once. They take spare threads of the [budget](resources::ThreadBudget).
+const HASHES_MAX: usize = 4;
+
 /// The state of a running member. It dereferences to the replicated part, which only the Applier writes.
 pub(crate) struct MemberState {
     replicated: Arc<ReplicatedState>,
@@ -56,6 +59,8 @@ pub(crate) struct MemberState {
     /// The cost of the largest request that the NOSPACE alarm has refused here, and that an empty store would take. The lock is
     /// held while a request raises the alarm, so that concurrent rejected requests raise it only once.
     pub(crate) refused_cost: tokio::sync::Mutex<u64>,
+    /// See [`hash`](Self::hash).
+    hashes: Arc<tokio::sync::Semaphore>,
     pub(crate) disk: Disk,
     pub(crate) memory: Memory,
     /// Set when the flusher should not wait for a full write buffer.
@@ -212,6 +217,23 @@ impl AppliedPosition {
 }
 
 impl MemberState {
+    /// Computes a hash of the store on another thread. The thread stays busy after its client has left, so further hashes
+    /// wait here, and leave threads for the Raft log.
+    ///
+    /// # Errors
+    /// The runtime has shut down.
+    pub(crate) async fn hash<T: Send + 'static>(
+        &self,
+        compute: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, tokio::task::JoinError> {
+        let permit = Arc::clone(&self.hashes).acquire_owned().await;
+        let work = move || {
+            let _permit = permit;
+            compute()
+        };
+        self.host.blocking(work).await
+    }
+
     /// Whether this member refuses most calls, as a learner of etcd does. An observer serves them.
     pub(crate) fn refuses_as_learner(&self) -> bool {
         !self.is_observer && self.members.is_learner()
@@ -249,6 +271,23 @@ mod tests {
     use ::state::Entry;
 
     use super::*;
+
+    /// Regression: the hashes of clients that had left could take all threads, also those that read the Raft log.
+    #[tokio::test]
+    async fn a_hash_waits_without_a_thread_while_those_of_departed_clients_run() {
+        let member = crate::apply::testing::Member::new(1, &Arc::default()).state;
+        let depart = |_| {
+            let (end, ended) = tokio::sync::oneshot::channel::<()>();
+            let hash = futures_util::FutureExt::now_or_never(member.hash(|| ended.blocking_recv()));
+            assert!(hash.is_none());
+            end
+        };
+        let mut ends = Vec::from_iter((0..10).map(depart));
+        ends.retain(|end| !end.is_closed());
+        assert_eq!(ends.len(), HASHES_MAX);
+        ends.pop();
+        assert_eq!(member.hash(|| 7).await.unwrap(), 7);
+    }
 
     /// Index 0 is a valid entry, so a new member must not report a hash for it.
     #[test]

@@ -192,7 +192,7 @@ pub(crate) async fn hash_kv(
     request: &HashKvRequest,
 ) -> Result<HashKvResponse, Failure> {
     let (reader, revision) = (member.reader.clone(), request.revision);
-    let found = member.host.blocking(move || reader.hash_kv(revision));
+    let found = member.hash(move || reader.hash_kv(revision));
     let found = found.await.map_err(|_| status::STOPPED)??;
     Ok(HashKvResponse {
         header: Some(member.header_now()),

@@ -134,8 +134,9 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
 pub(super) async fn hash(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<HashRequest>(raw)?;
     let backend = server.member.backend.get();
-    let work = blocking(server.member.host, move || hash_tables(&*backend));
-    let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await??;
+    let work = server.member.hash(move || hash_tables(&*backend));
+    let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await;
+    let hash = hash.map_err(|_| status::STOPPED)??;
     encode::response(&server.member, &HashResponse { header: Some(server.member.header_now()), hash })
 }
 

@@ -87,6 +87,7 @@ impl Parts {
             checkpointing: watch::Sender::default(),
             authenticator: Authenticator::new(config, clock)?,
             refused_cost: tokio::sync::Mutex::new(0),
+            hashes: Arc::new(tokio::sync::Semaphore::new(super::HASHES_MAX)),
             disk: Disk::new(host, config),
             memory: Memory::new(budget),
             wants_flush: false.into(),

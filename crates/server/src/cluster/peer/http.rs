@@ -163,7 +163,7 @@ async fn hash_kv(source: &PeerSource, request: Request<Incoming>) -> Response<Pe
         Err(why) => return text(StatusCode::BAD_REQUEST, why),
     };
     let reader = source.member.reader.clone();
-    match source.member.host.blocking(move || reader.hash_kv(request.revision)).await {
+    match source.member.hash(move || reader.hash_kv(request.revision)).await {
         Ok(Ok(found)) => json_line(&HashKvResponse {
             header: HashKvHeader { revision: source.member.reader.revision() },
             hash: found.hash,

@@ -27,6 +27,7 @@ build: prepare ## Build the server and the tools, optimised, into target/release
 		echo "Building what has changed in etcd-rs. This takes a few minutes."; \
 	fi
 	@$(COMMIT) $(CARGO) build --release --locked --package etcd-rs-ctl --bin etcd-rs-ctl
+	@: >target/release/etcd-rs-ctl.stamp
 	@ln -sf etcd-rs-ctl target/release/etcd-rs
 	@ln -sf etcd-rs-ctl target/release/etcd-rs-utl
 

@@ -83,9 +83,12 @@ fn sudo_make_install_only_copies_a_current_build() {
     assert!(checkout.run("make build").status.success());
     fs::rename(checkout.path("cargo"), checkout.path("cargo.away")).unwrap();
     assert!(checkout.run(install).status.success() && checkout.path("local/bin/etcd-rs").exists());
-    let source = fs::File::open(checkout.path("source")).unwrap();
-    source.set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
-    checkout.refuses(install, "out of date");
+    for name in ["Cargo.lock", "source"] {
+        let changed = fs::File::create(checkout.path(name)).unwrap();
+        changed.set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
+        checkout.refuses(install, "out of date");
+        changed.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    }
 
     // In a shell of `sudo -i`, root builds in a checkout of its own.
     fs::rename(checkout.path("cargo.away"), checkout.path("cargo")).unwrap();

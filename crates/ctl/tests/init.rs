@@ -7,7 +7,6 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
@@ -304,7 +303,7 @@ fn an_added_member_gets_the_edits_that_all_members_have() {
     let bundle = workstation.read("a/ca.crt") + &Workstation::with_cluster("").read("a/ca.crt");
     for (member, line_end) in [("a", "\n"), ("b", "\r\n"), ("c", "")] {
         let (name, write) = (format!("{member}/etcd-rs.env"), |name: &str, text: &str| {
-            fs::write(workstation.path(name), text).unwrap()
+            fs::write(workstation.path(name), text).unwrap();
         });
         workstation.edit(&name, "1GiB", "4GiB");
         workstation.edit(&name, "ETCD_AUTH_ROOT", "#ETCD_AUTH_ROOT");
@@ -339,7 +338,13 @@ fn the_edits_of_a_sole_member_about_itself_stay_its_own() {
     workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
     workstation.edit("a/etcd-rs.env", "/var/lib/etcd-rs/cluster/a", "/data/a");
     workstation.edit("a/etcd-rs.env", "http://10.0.0.1:2381", "http://10.0.0.1:9100");
+    workstation.edit(
+        "a/etcd-rs.env",
+        "ADVERTISE_CLIENT_URLS=https://10.0.0.1",
+        "ADVERTISE_CLIENT_URLS=https://db1",
+    );
     workstation.init("prod b=10.0.0.2 c=10.0.0.3");
+    assert_eq!(workstation.setting("b", "ADVERTISE_CLIENT_URLS"), "https://10.0.0.2:2379");
     assert_eq!(
         ["MEMORY_LIMIT_BYTES", "DATA_DIR", "LISTEN_METRICS_URLS"].map(|name| workstation.setting("b", name)),
         ["4GiB", "/var/lib/etcd-rs/cluster/b", "http://10.0.0.2:2381"]
@@ -349,24 +354,22 @@ fn the_edits_of_a_sole_member_about_itself_stay_its_own() {
 /// Regression: after a copy that followed the links, the members kept the old credentials.
 #[test]
 fn new_credentials_replace_copies_but_not_the_edits_of_members() {
-    // What the members have, and when that was written; root's `new` has the time 2. Then what they get.
-    for (texts, seconds, expected) in [
-        (["new"; 3], 3, ["new"; 3]),
-        (["../root/bucket.env"; 3], 3, ["new"; 3]),
-        (["old"; 3], 1, ["new"; 3]),
-        (["own"; 3], 3, ["own"; 3]),
-        (["old", "old", "own"], 1, ["old", "old", "own"]),
+    // What the members have, and what they get. Root had `old` at the last run.
+    for (texts, expected) in [
+        (["new"; 3], ["new"; 3]),
+        (["../root/bucket.env"; 3], ["new"; 3]),
+        (["old"; 3], ["new"; 3]),
+        (["own"; 3], ["own"; 3]),
+        (["old", "old", "own"], ["new", "new", "own"]),
     ] {
         let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
         let [root, a, b, c] = ["root", "a", "b", "c"].map(|name| format!("{name}/bucket.env"));
         let members = [a, b, c];
-        for (name, text, seconds) in
-            members.iter().zip(texts).map(|(name, text)| (name, text, seconds)).chain([(&root, "new", 2)])
-        {
+        fs::write(workstation.path(&root), "old").unwrap();
+        workstation.init("prod");
+        for (name, text) in members.iter().zip(texts).chain([(&root, "new")]) {
             fs::remove_file(workstation.path(name)).unwrap();
             fs::write(workstation.path(name), text).unwrap();
-            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
-            fs::File::open(workstation.path(name)).unwrap().set_modified(time).unwrap();
         }
         let (_, warnings) = workstation.init("prod");
         for (name, expected) in members.iter().zip(expected) {
@@ -374,7 +377,6 @@ fn new_credentials_replace_copies_but_not_the_edits_of_members() {
             assert_eq!(workstation.path(name).is_symlink(), expected == "new");
             assert_eq!(warnings.contains(&format!("kept prod/{name}")), expected != "new", "{warnings}");
         }
-        assert_eq!(workstation.path("root/bucket.env.replaced").exists(), texts == ["old"; 3]);
     }
 }
 

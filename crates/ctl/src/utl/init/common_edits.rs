@@ -43,7 +43,9 @@ impl CommonEdits {
                     words.flat_map(|word| [word, word.rsplit_once([':', '.']).map_or(word, |it| it.0)]);
                 stems.any(|stem| own.iter().any(|own| own == stem))
             };
-            common.variables.retain(|_, line| !line.as_deref().is_some_and(is_own));
+            common.variables.retain(|variable, line| {
+                !variable.ends_with("_URLS") && !line.as_deref().is_some_and(is_own)
+            });
             common.files.retain(|file, _| !is_own(file));
         }
         Ok(common)

@@ -101,7 +101,9 @@ fn write(path: &Path, change: &FileChange) -> io::Result<()> {
             let partial = path.with_extension("part");
             // An interrupted run may have left one.
             drop(fs::remove_file(&partial));
-            symlink(target, &partial)?;
+            // exFAT and some shares have no links.
+            symlink(target, &partial)
+                .or_else(|_| fs::copy(path.with_file_name(target), &partial).map(drop))?;
             fs::rename(partial, path).and_then(|()| durable::sync_name(path))
         }
     }

@@ -22,6 +22,15 @@ pub(super) fn text(request: &InitRequest, update: &DirectoryUpdate) -> String {
             quoted(share)
         ));
     }
+    if let Some(share) =
+        update.plan.backup_directory().filter(|_| request.backup.is_some() && update.plan.is_marked)
+    {
+        paragraphs.push(format!(
+            "New members wait until they see the directory .mounted in {}. It exists on this workstation. If the\n\
+             hosts have another share there, create it on that share.\n",
+            quoted(share)
+        ));
+    }
     paragraphs.extend(members(request, update));
     paragraphs.extend(update.clients.iter().filter_map(|(name, user)| client(request, update, name, user)));
     if update.plan.kubernetes && (request.kubernetes.is_some() || has_new_key(update, API_SERVER)) {

@@ -6,7 +6,7 @@
 //! MEMBER/        ca.crt, server.*, peer-ca.crt, peer.*, root-password, etcd-rs.env, install
 //!                with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
 //! CLIENT/        ca.crt, client.*, env
-//! root/          a client that also has root-password, grant, backup.key, bucket.env and bucket.awk
+//! root/          a client that also has root-password, grant, backup.key, bucket.env, its checksum, and bucket.awk
 //! ```
 //!
 //! The certificates say who the members and clients are, so the directories of `make-certs` need no conversion.
@@ -206,8 +206,8 @@ impl DirectoryUpdate {
         self.share_secret("backup.key", backup::Keys::new_line())?;
         let members: Vec<String> = self.plan.members.keys().cloned().collect();
         if let Some(template) = self.plan.bucket_settings() {
-            self.changes.create(&format!("{ROOT}/bucket.env"), template, PRIVATE);
-            self.link_credentials(&members)?;
+            self.changes.create(&format!("{ROOT}/bucket.env"), template.clone(), PRIVATE);
+            self.link_credentials(&members, template.as_bytes())?;
         }
         let settings = |name: &str| format!("{name}/etcd-rs-backup.env");
         // The service stays on its host when a member with an earlier name is added.
@@ -218,48 +218,30 @@ impl DirectoryUpdate {
     }
 
     /// Links each member's `bucket.env` to root's. A copy of the directory may have turned the links into files, which
-    /// then miss root's later edits. Such files are older than root's, and all members have the same.
-    fn link_credentials(&mut self, members: &[String]) -> Outcome {
-        let source = format!("{ROOT}/bucket.env");
-        let target = format!("../{source}");
-        let (wanted, source_path) = (self.changes.read(&source)?, self.changes.path(&source));
-        let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
-        let (mut linked, mut files, mut has_link) = (Vec::new(), Vec::new(), false);
+    /// then miss root's later edits. The checksum from the last run tells such a file from one that the user has edited.
+    fn link_credentials(&mut self, members: &[String], template: &[u8]) -> Outcome {
+        let (source, record) = (format!("{ROOT}/bucket.env"), format!("{ROOT}/.bucket.env.sha256"));
+        let (target, shared) = (format!("../{source}"), self.changes.read(&record)?);
+        let checksum = |text: &[u8]| digest(&SHA256, text).as_ref().to_vec();
+        let wanted = checksum(self.changes.read(&source)?.as_deref().unwrap_or(template));
+        // Where git cannot create a link, it writes the target into a file.
+        let copies = [Some(wanted.clone()), shared.clone(), Some(checksum(target.as_bytes()))];
         for name in members.iter().map(|name| format!("{name}/bucket.env")) {
             if self.changes.path(&name).is_symlink() {
-                has_link = true;
                 continue;
             }
-            match self.changes.read(&name)? {
-                // Where git cannot create a link, it writes the target into a file.
-                Some(text) if Some(&text) != wanted.as_ref() && text != target.as_bytes() => {
-                    files.push((name, text))
-                }
-                _ => linked.push(name),
+            if self.changes.read(&name)?.is_none_or(|text| copies.contains(&Some(checksum(&text)))) {
+                self.changes.link(&name, target.clone());
+            } else {
+                self.warnings.insert(format!(
+                    "kept {}, which differs from {}. To share those credentials, move the file aside and run init again",
+                    self.changes.path(&name).display(),
+                    self.changes.path(&source).display()
+                ));
             }
         }
-        let is_stale = |(name, text): &(String, Vec<u8>)| {
-            *text == files[0].1 && modified(&self.changes.path(name)) <= modified(&source_path)
-        };
-        if !has_link && !files.is_empty() && files.iter().all(is_stale) {
-            let kept = format!("{source}.replaced");
-            self.changes.replace(&kept, files[0].1.clone(), PRIVATE);
-            self.warnings.insert(format!(
-                "the members get the newer {}; their earlier credentials are in {}",
-                source_path.display(),
-                self.changes.path(&kept).display()
-            ));
-            linked.extend(files.drain(..).map(|(name, _)| name));
-        }
-        for (name, _) in files {
-            self.warnings.insert(format!(
-                "kept {}, which differs from {}. To share those credentials, move the file aside and run init again",
-                self.changes.path(&name).display(),
-                source_path.display()
-            ));
-        }
-        for name in linked {
-            self.changes.link(&name, target.clone());
+        if shared.as_ref() != Some(&wanted) {
+            self.changes.replace(&record, wanted, PRIVATE);
         }
         Ok(())
     }

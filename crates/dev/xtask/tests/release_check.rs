@@ -208,3 +208,23 @@ fn a_wrong_argument_starts_no_step() {
         assert!(!run.has_passed && run.calls.is_empty() && run.output.contains(complaint), "{}", run.output);
     }
 }
+
+#[test]
+fn a_second_copy_runs_no_step() {
+    let checkout = Checkout::new();
+    let second = "AT= scripts/release-check last macos 2>&1 | grep 'another release-check'";
+    let run = checkout.check_with("FROM=last ONLY=fuzz", "make fuzz", &format!("{second} || exit 1"));
+    assert_eq!((run.result("fuzz"), run.calls.len()), ("passed", 1), "{}", run.output);
+}
+
+#[test]
+fn a_binary_of_the_own_version_is_not_the_last_release() {
+    let checkout = Checkout::new();
+    checkout
+        .shell(r#"cd repo && echo 'version = "1.2.3"' >Cargo.toml && git add . && git commit -q -m version"#);
+    for (version, result) in [("1.2.3", "failed"), ("1.2.2", "passed")] {
+        let act = format!("echo etcd-rs Version: {version}");
+        let run = checkout.check_with("FROM=../bin/etcd-rs ONLY=last-release", "--version", &act);
+        assert!(run.result("last-release").starts_with(result), "{}", run.output);
+    }
+}

@@ -169,8 +169,9 @@ fn a_conversion_that_is_killed_at_any_file_operation_is_finished_by_the_next_sta
         let (dir, original) = (member.data_dir(), member.scratch().join("original"));
         fs::rename(&dir, &original).unwrap();
         let mut checked = std::collections::BTreeSet::new();
-        let mut was_between_renames = false;
-        for operation in 1.. {
+        let (mut was_between_renames, mut operation, mut misses) = (false, 0, 0);
+        loop {
+            operation += 1;
             drop(fs::remove_dir_all(&dir));
             succeeded(&Command::new("cp").arg("-r").args([&original, &dir]).output().unwrap());
             let mut server = Command::new(&programs().server);
@@ -180,7 +181,13 @@ fn a_conversion_that_is_killed_at_any_file_operation_is_finished_by_the_next_sta
             }
             assert_eq!(PowerFailures::kill_at(&mut server, operation).status().unwrap().signal(), Some(9));
             if dir.join("member/log").exists() {
-                break;
+                if was_between_renames {
+                    break;
+                }
+                // RocksDB's threads change the number of operations a little, so a sweep can miss one moment.
+                (operation, misses) = (operation - 8, misses + 1);
+                assert!(misses < 10, "no kill has come between the two renames");
+                continue;
             }
             was_between_renames |= !dir.join("member").exists();
             if checked.insert(outline(&dir)) {
@@ -191,6 +198,5 @@ fn a_conversion_that_is_killed_at_any_file_operation_is_finished_by_the_next_sta
                 assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "operation {operation}");
             }
         }
-        assert!(was_between_renames);
     });
 }

@@ -224,8 +224,9 @@ fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
 fn a_second_run_changes_nothing() {
     let flags = "--backup s3://bucket/prod --client shop,proxy= --kubernetes";
     let workstation = Workstation::with_cluster(flags);
-    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
     workstation.edit("root/bucket.env", "#AWS_REGION", "AWS_REGION");
+    assert_eq!(workstation.replaced_by("prod"), "root/.bucket.env.sha256");
+    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
     workstation.edit("b/install", "set -eu", "set -eux");
     fs::remove_file(workstation.path("shop/client.key")).unwrap();
     let before = workstation.files();

@@ -100,9 +100,9 @@ static VERSION: Flag = Flag::bool("version", "show the version");
 
 /// The commands that etcdctl does not have. Their names must be complete, so that abbreviations such as `h` and
 /// `u` still mean commands of etcdctl.
-const ADDED: [&str; 12] = [
-    "backup", "cluster", "du", "export", "history", "import", "ls", "quota", "restore", "standby", "top",
-    "undelete",
+const ADDED: [&str; 13] = [
+    "backup", "cluster", "deploy", "du", "export", "history", "import", "ls", "quota", "restore", "standby",
+    "top", "undelete",
 ];
 
 /// The root command of etcdctl.

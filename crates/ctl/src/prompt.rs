@@ -1,4 +1,4 @@
-//! Password prompts.
+//! Prompts for passwords and confirmations.
 
 use std::io::{self, BufRead, Write};
 use std::process::{Command as Process, Stdio};
@@ -11,12 +11,23 @@ pub(crate) fn ask(question: &str) -> io::Result<String> {
     // Disable the echo before the prompt appears, so that an early keystroke is not shown.
     echo("-echo");
     out(question)?;
-    let mut line = String::new();
-    let read = io::stdin().lock().read_line(&mut line);
+    let read = line();
     echo("echo");
     out_line("")?;
-    read?;
+    read
+}
+
+/// The next line of stdin, read without a prompt.
+pub(crate) fn line() -> io::Result<String> {
+    let mut line = String::new();
+    io::stdin().lock().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Asks on stderr, which stays visible if stdout is a pipe. Only `y` and `yes` agree.
+pub(crate) fn agrees(question: &str) -> io::Result<bool> {
+    write!(io::stderr(), "{question} [y/N] ")?;
+    Ok(["y", "yes"].contains(&&*line()?.trim().to_lowercase()))
 }
 
 /// Prompts twice for the password of a new user.

@@ -1,4 +1,4 @@
-//! The commands of `etcd-rs-utl`, which work on files. They use no cluster and no environment variables.
+//! The commands of `etcd-rs-utl`, which work on files or on hosts. They use no environment variables.
 //!
 //! They have the same structure as those of `etcd-rs-ctl` (`command`), with a root command and global flags
 //! of their own.
@@ -7,12 +7,15 @@ pub(crate) mod bbolt;
 mod data_dir;
 pub(crate) mod database;
 mod defrag;
+mod deploy;
 pub(crate) mod hashkv;
+mod hosts;
 pub(crate) mod init;
 pub(crate) mod log;
 pub(crate) mod migrate;
 pub(crate) mod migrate_from_etcd;
 mod required;
+mod restore;
 mod rewrite;
 pub(crate) mod snapshot;
 mod stopped;
@@ -40,11 +43,13 @@ pub(crate) static ROOT: Command = Command::new(
         &bbolt::COMMAND,
         &completion::COMMAND,
         &defrag::COMMAND,
+        &deploy::COMMAND,
         &hashkv::COMMAND,
         &help::COMMAND,
         &init::COMMAND,
         &migrate::COMMAND,
         &migrate_from_etcd::COMMAND,
+        &restore::COMMAND,
         &snapshot::COMMAND,
         &version::COMMAND,
     ]),

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,8 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 const THREE: &str = "prod a=10.0.0.1 b=FD00::2 c=db3.example.com,10.0.0.3";
+
+const DEPLOY: &str = "  etcd-rs-utl deploy prod\n";
 
 /// The working directory of an administrator.
 struct Workstation(TempDir);
@@ -61,6 +63,21 @@ impl Workstation {
         fs::write(self.path(name), self.read(name).replace(from, to)).unwrap();
     }
 
+    /// Replaces a file, as an editor does that saves by renaming.
+    fn write(&self, name: &str, text: &str) {
+        drop(fs::remove_file(self.path(name)));
+        fs::write(self.path(name), text).unwrap();
+    }
+
+    /// Removes what 0.1.4 did not write.
+    fn make_released(&self) {
+        fs::remove_dir_all(self.path("cluster-files")).unwrap();
+        for name in ["cluster.env", "backup.env", "derived.json", "a/.versions", "b/.versions", "c/.versions"]
+        {
+            fs::remove_file(self.path(name)).unwrap();
+        }
+    }
+
     fn setting(&self, member: &str, name: &str) -> String {
         let settings = self.read(&format!("{member}/etcd-rs.env"));
         settings.lines().find_map(|line| line.strip_prefix(&format!("ETCD_{name}="))).unwrap().to_owned()
@@ -80,7 +97,7 @@ impl Workstation {
         files
     }
 
-    /// The existing files that a run replaces.
+    /// The existing files that a run replaces, without the histories.
     fn replaced_by(&self, line: &str) -> String {
         let before = self.files();
         self.init(line);
@@ -88,6 +105,7 @@ impl Workstation {
         before
             .keys()
             .filter(|name| after.get(*name).is_some_and(|file| *file != before[*name]))
+            .filter(|name| !name.ends_with(".versions"))
             .cloned()
             .collect::<Vec<_>>()
             .join(" ")
@@ -99,15 +117,11 @@ fn each_kind_of_address_gives_urls_and_commands() {
     let workstation = Workstation::new();
     let (steps, _) = workstation.init(THREE);
     let cluster = "a=https://10.0.0.1:2380,b=https://[fd00::2]:2380,c=https://db3.example.com:2380";
-    for (member, listened, target) in [
-        ("a", "10.0.0.1", "10.0.0.1:"),
-        ("b", "[fd00::2]", "'[fd00::2]:'"),
-        ("c", "0.0.0.0", "db3.example.com:"),
-    ] {
+    for (member, listened) in [("a", "10.0.0.1"), ("b", "[fd00::2]"), ("c", "0.0.0.0")] {
         assert_eq!(workstation.setting(member, "INITIAL_CLUSTER"), cluster);
         assert_eq!(workstation.setting(member, "LISTEN_PEER_URLS"), format!("https://{listened}:2380"));
-        assert!(steps.contains(&format!("scp -r prod/{member} {target}\n")), "{steps}");
     }
+    assert!(steps.contains(DEPLOY), "{steps}");
     let token = |workstation: &Workstation, member| workstation.setting(member, "INITIAL_CLUSTER_TOKEN");
     assert_eq!(token(&workstation, "a"), token(&workstation, "c"));
     assert_ne!(token(&workstation, "a"), token(&Workstation::with_cluster(""), "a"));
@@ -189,7 +203,7 @@ fn only_a_new_backup_directory_or_one_with_a_backup_is_marked() {
     workstation.init("prod");
     assert_eq!(is_marked(), [false, false], "it may be a bare mount point");
     fs::create_dir(share.join("cdf818194e3a8c32-a907536d1011")).unwrap();
-    assert!(workstation.init("prod").0.contains("prod/c "));
+    assert!(workstation.init("prod").0.contains(DEPLOY));
     assert_eq!(is_marked(), [true, true]);
 
     fs::remove_dir_all(&share).unwrap();
@@ -211,7 +225,7 @@ fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
     }
     let (steps, warnings) = workstation.init("prod");
     assert!(
-        steps.contains("prod/b ") && warnings.contains("kept your edit of prod/c/install"),
+        steps.contains(DEPLOY) && warnings.contains("kept your edit of prod/c/install"),
         "{steps}{warnings}"
     );
     assert_eq!(
@@ -225,8 +239,8 @@ fn a_second_run_changes_nothing() {
     let flags = "--backup s3://bucket/prod --client shop,proxy= --kubernetes";
     let workstation = Workstation::with_cluster(flags);
     workstation.edit("root/bucket.env", "#AWS_REGION", "AWS_REGION");
-    assert_eq!(workstation.replaced_by("prod"), "root/.bucket.env.sha256");
     workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
+    assert_eq!(workstation.replaced_by("prod"), "derived.json");
     workstation.edit("b/install", "set -eu", "set -eux");
     fs::remove_file(workstation.path("shop/client.key")).unwrap();
     let before = workstation.files();
@@ -283,7 +297,7 @@ fn an_added_member_gets_the_secrets_and_the_others_keep_their_edits() {
     workstation.edit("b/etcd-rs.env", "a=https://10.0.0.1", "a=https://db1");
     fs::remove_file(workstation.path("root/backup.key")).unwrap();
     let (steps, warnings) = workstation.init("prod 0=10.0.0.4 1=10.0.0.5");
-    assert!(steps.contains("prod/0 10.0.0.4:") && !steps.contains("prod/a "), "{steps}");
+    assert!(steps.contains(DEPLOY), "{steps}");
     assert!(warnings.starts_with("Warning: kept your edit in prod/b/etcd-rs.env"), "{warnings}");
     assert!(workstation.setting("b", "INITIAL_CLUSTER").starts_with("a=https://db1"));
     assert_eq!(workstation.setting("a", "MEMORY_LIMIT_BYTES"), "4GiB");
@@ -325,7 +339,7 @@ fn an_added_member_gets_the_edits_that_all_members_have() {
         );
         assert_eq!(workstation.setting(member, "INITIAL_CLUSTER").split(',').count(), 5);
         let text = workstation.read(&format!("{member}/etcd-rs.env"));
-        assert!(text.contains("#ETCD_AUTH_ROOT") && !text.contains("WAL_DIR"), "{text}");
+        assert!(!text.contains("ETCD_AUTH_ROOT") && !text.contains("WAL_DIR"), "{text}");
         let files = ["crl.pem", "ca.crt"].map(|file| workstation.read(&format!("{member}/{file}")));
         assert_eq!(files, ["revoked", &bundle]);
         assert!(!workstation.path(&format!("{member}/own.pem")).exists());
@@ -355,28 +369,170 @@ fn the_edits_of_a_sole_member_about_itself_stay_its_own() {
 /// Regression: after a copy that followed the links, the members kept the old credentials.
 #[test]
 fn new_credentials_replace_copies_but_not_the_edits_of_members() {
-    // What the members have, and what they get. Root had `old` at the last run.
-    for (texts, expected) in [
-        (["new"; 3], ["new"; 3]),
-        (["../root/bucket.env"; 3], ["new"; 3]),
-        (["old"; 3], ["new"; 3]),
-        (["own"; 3], ["own"; 3]),
-        (["old", "old", "own"], ["new", "new", "own"]),
+    // What the members have, and what they get. Root had `A=old` at the last run, and has `A=new` now.
+    for (is_released, texts, expected) in [
+        (false, ["A=new"; 3], ["A=new"; 3]),
+        (false, ["A=old"; 3], ["A=new"; 3]),
+        (false, ["A=own"; 3], ["A=own"; 3]),
+        (false, ["A=old", "A=old", "A=own"], ["A=new", "A=new", "A=own"]),
+        (true, ["../root/bucket.env"; 3], ["A=new"; 3]),
+        (true, ["A=old"; 3], ["A=new"; 3]),
+        (true, ["A=new", "A=new", "A=own"], ["A=new", "A=new", "A=own"]),
     ] {
         let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
-        let [root, a, b, c] = ["root", "a", "b", "c"].map(|name| format!("{name}/bucket.env"));
-        let members = [a, b, c];
-        fs::write(workstation.path(&root), "old").unwrap();
+        workstation.write("root/bucket.env", "A=old");
         workstation.init("prod");
-        for (name, text) in members.iter().zip(texts).chain([(&root, "new")]) {
-            fs::remove_file(workstation.path(name)).unwrap();
-            fs::write(workstation.path(name), text).unwrap();
+        if is_released {
+            workstation.make_released();
         }
+        let members = ["a", "b", "c"].map(|name| format!("{name}/bucket.env"));
+        for (name, text) in members.iter().zip(texts) {
+            workstation.write(name, text);
+            fs::File::open(workstation.path(name)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        workstation.write("root/bucket.env", "A=new");
         let (_, warnings) = workstation.init("prod");
         for (name, expected) in members.iter().zip(expected) {
             assert_eq!(workstation.read(name), expected);
-            assert_eq!(workstation.path(name).is_symlink(), expected == "new");
-            assert_eq!(warnings.contains(&format!("kept prod/{name}")), expected != "new", "{warnings}");
+            assert_eq!(warnings.contains(&format!("kept prod/{name}")), expected != "A=new", "{warnings}");
+        }
+    }
+}
+
+#[test]
+fn appended_credentials_reach_the_members_without_another_run() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    fs::remove_file(workstation.path("b/bucket.env")).unwrap();
+    std::os::unix::fs::symlink("../root/bucket.env", workstation.path("b/bucket.env")).unwrap();
+    workstation.init("prod");
+    workstation.edit("root/bucket.env", "#AWS_REGION", "AWS_REGION");
+    for name in ["a/bucket.env", "b/bucket.env"] {
+        assert!(workstation.read(name).contains("\nAWS_REGION") && !workstation.path(name).is_symlink());
+    }
+}
+
+#[test]
+fn members_follow_the_settings_of_the_cluster_unless_they_override_them() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod --client shop");
+    workstation.edit("a/etcd-rs.env", "1GiB", "4GiB");
+    workstation.write("c/crl.pem", "own");
+    let added = "export ETCD_ENABLE_V2=true\nETCD_LISTEN_METRICS_URLS=\nETCD_DATA_DIR=/data";
+    workstation.edit(
+        "cluster.env",
+        "ETCD_MEMORY_LIMIT_BYTES=1GiB",
+        &format!("ETCD_MEMORY_LIMIT_BYTES=2GiB\n{added}"),
+    );
+    workstation.edit("backup.env", "7d", "30d");
+    workstation.write("cluster-files/crl.pem", "first");
+    workstation.write("cluster-files/ca.crt", &workstation.read("a/ca.crt").repeat(2));
+    workstation.write("root/root-password", "changed");
+    let (_, warnings) = workstation.init("prod");
+    assert!(
+        warnings.contains("prod/a/etcd-rs.env, so ETCD_MEMORY_LIMIT_BYTES")
+            && warnings.contains("prod/c/crl.pem")
+    );
+    assert_eq!(warnings.matches("kept").count(), 2, "{warnings}");
+    for (member, limit, list) in [("a", "4GiB", "first"), ("b", "2GiB", "first"), ("c", "2GiB", "own")] {
+        let settings =
+            ["MEMORY_LIMIT_BYTES", "ENABLE_V2", "DATA_DIR"].map(|name| workstation.setting(member, name));
+        assert_eq!(settings, [limit, "true", "/data"]);
+        assert!(!workstation.read(&format!("{member}/etcd-rs.env")).contains("METRICS_URLS"));
+        assert_eq!(
+            ["crl.pem", "root-password"].map(|file| workstation.read(&format!("{member}/{file}"))),
+            [list, "changed"]
+        );
+    }
+    assert!(workstation.read("a/etcd-rs-backup.env").contains("30d"));
+    assert_eq!(workstation.read("shop/ca.crt"), workstation.read("cluster-files/ca.crt"));
+
+    workstation.edit("cluster.env", added, "");
+    fs::remove_file(workstation.path("cluster-files/crl.pem")).unwrap();
+    assert_eq!(workstation.init("prod").1, "");
+    assert_eq!(workstation.setting("b", "DATA_DIR"), "/var/lib/etcd-rs/cluster/b");
+    assert!(
+        workstation.read("b/etcd-rs.env").contains("METRICS_URLS")
+            && !workstation.read("b/etcd-rs.env").contains("V2")
+    );
+    assert_eq!(["b/crl.pem", "c/crl.pem"].map(|name| workstation.path(name).exists()), [false, true]);
+
+    for (text, reason) in [
+        ("A=1\nETCD_ENABLE_V2: true", "line 2 is neither"),
+        ("ETCD_NAME=a", "for each member"),
+        ("A\0", "UTF-8"),
+    ] {
+        workstation.write("cluster.env", text);
+        workstation.expect_refusal("prod", reason);
+    }
+}
+
+/// Regression: the backup's retention left with its member.
+#[test]
+fn no_change_of_members_changes_another_setting() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    workstation.make_released();
+    workstation.edit("a/etcd-rs-backup.env", "7d", "30d");
+    for member in ["b", "c"] {
+        workstation.edit(&format!("{member}/etcd-rs.env"), "1GiB", "4GiB");
+        workstation.write(&format!("{member}/own.pem"), "own");
+    }
+    workstation.init("prod");
+    let sources = || ["cluster.env", "backup.env"].map(|name| workstation.read(name));
+    let before = sources();
+    for (leaving, line) in [("a", "prod"), ("c", "prod"), ("", "prod d=10.0.0.4 e=10.0.0.5"), ("b", "prod")] {
+        if !leaving.is_empty() {
+            fs::remove_dir_all(workstation.path(leaving)).unwrap();
+        }
+        workstation.init(line);
+        workstation.init("prod");
+        assert_eq!(sources(), before);
+    }
+    assert_eq!(workstation.setting("d", "MEMORY_LIMIT_BYTES"), "1GiB");
+    assert!(
+        workstation.read("d/etcd-rs-backup.env").contains("30d") && !workstation.path("d/own.pem").exists()
+    );
+
+    // An edit becomes the cluster's when the last member gets it.
+    for (member, is_common) in [("d", false), ("e", true)] {
+        workstation.edit(&format!("{member}/etcd-rs.env"), "1GiB", "8GiB");
+        workstation.init("prod");
+        assert_eq!(workstation.read("cluster.env").contains("8GiB"), is_common);
+    }
+}
+
+#[test]
+fn a_backup_keeps_its_retention_if_its_settings_have_left_before_the_conversion() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    workstation.make_released();
+    fs::remove_dir_all(workstation.path("a")).unwrap();
+    workstation.init("prod");
+    assert!(!workstation.read("b/etcd-rs-backup.env").contains("--retention"));
+}
+
+#[test]
+fn line_ends_and_permissions_from_git_or_zip_are_no_edits() {
+    let variants: [fn(&str) -> String; 2] =
+        [|text| text.replace('\n', "\r\n"), |text| text.trim_end().to_owned()];
+    for variant in variants {
+        let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+        let history = workstation.read("a/.versions");
+        for (name, (_, text)) in
+            workstation.files().iter().filter(|(name, _)| workstation.path(name).is_file())
+        {
+            workstation.write(name, &variant(text));
+        }
+        let (_, warnings) = workstation.init("prod");
+        assert!(warnings.lines().all(|line| line.ends_with("is private now")), "{warnings}");
+        assert_eq!(workstation.read("a/.versions").trim(), history.trim());
+        for script in ["a/install", "root/grant", "root/env", "root/bucket.awk"] {
+            assert!(!workstation.read(script).contains('\r'), "{script}");
+        }
+        assert_eq!(workstation.path("a/install").metadata().unwrap().mode() & 0o777, 0o700);
+        workstation.edit("cluster.env", "1GiB", "2GiB");
+        workstation.write("root/bucket.env", "A=new");
+        workstation.init("prod d=10.0.0.4 e=10.0.0.5");
+        for member in ["a", "e"] {
+            assert_eq!(workstation.setting(member, "MEMORY_LIMIT_BYTES"), "2GiB");
+            assert_eq!(workstation.read(&format!("{member}/bucket.env")), "A=new");
         }
     }
 }
@@ -390,7 +546,7 @@ fn a_member_moves_to_a_new_address_and_leaves_with_its_directory() {
     assert_eq!(workstation.setting("c", "LISTEN_PEER_URLS"), "https://10.0.0.9:2380");
 
     fs::rename(workstation.path("a"), workstation.path("../a")).unwrap();
-    assert!(workstation.init("prod").0.contains("prod/b "), "the backup needs a new host");
+    assert!(workstation.init("prod").0.contains(DEPLOY));
     assert_eq!(
         workstation.setting("b", "INITIAL_CLUSTER"),
         "b=https://[fd00::2]:2380,c=https://10.0.0.9:2380"
@@ -405,12 +561,15 @@ fn a_backup_and_kubernetes_can_be_added_later() {
     let (steps, _) = workstation.init("prod --kubernetes --backup gs://bucket/prod");
     let servers =
         "--etcd-servers=https://10.0.0.1:2379,https://[fd00::2]:2379,https://db3.example.com:2379\n";
-    assert!(steps.contains(servers) && steps.contains("prod/c "), "{steps}");
+    assert!(steps.contains(servers) && steps.contains(DEPLOY), "{steps}");
     assert_eq!(workstation.setting("a", "AUTO_COMPACTION_RETENTION"), "0");
     let direct = Workstation::with_cluster("--kubernetes --backup gs://bucket/prod");
-    let without_token =
-        |it: &Workstation| it.read("a/etcd-rs.env").replace(&it.setting("a", "INITIAL_CLUSTER_TOKEN"), "");
-    assert_eq!(without_token(&workstation), without_token(&direct));
+    let variables = |it: &Workstation| {
+        let text = it.read("a/etcd-rs.env");
+        let lines = text.lines().filter(|line| line.starts_with("ETCD_") && !line.contains("_TOKEN="));
+        lines.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(variables(&workstation), variables(&direct));
 }
 
 #[test]

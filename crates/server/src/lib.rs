@@ -70,6 +70,8 @@ mod startup;
 mod state;
 mod watch_hub;
 
+#[doc(hidden)]
+pub use cluster::ids::request_number;
 pub use config::flags::Launch;
 #[doc(hidden)]
 pub use config::password_file::PasswordFile;

@@ -5,8 +5,9 @@
 
 mod authority;
 mod certificate;
-mod common_edits;
-mod env_file;
+mod cluster_directory;
+mod derivation;
+pub(crate) mod env_file;
 mod file_changes;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
@@ -16,18 +17,29 @@ mod plan;
 mod request;
 mod secrets;
 pub(crate) mod share;
+mod shared_files;
+mod shared_variables;
 mod update;
+pub(crate) mod versions;
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use self::file_changes::failed;
+use ring::digest::{SHA256, digest};
+
+pub(crate) use self::cluster_directory::{ClusterDirectory, MemberDirectory};
+pub(crate) use self::file_changes::failed;
+pub(crate) use self::next_steps::quoted;
 use self::request::{AUTHORITIES, InitRequest};
+use self::shared_files::{CLUSTER_FILES, link_credentials};
 use self::update::DirectoryUpdate;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use crate::output::{err_line, out};
+
+/// Copies a member's directory into `/etc/etcd-rs`. It runs on hosts of every release, so it is a script.
+pub(crate) const INSTALL: &str = include_str!("init/scripts/install");
 
 pub(crate) static COMMAND: Command = Command {
     name: "init",
@@ -39,8 +51,10 @@ pub(crate) static COMMAND: Command = Command {
            An ADDRESS is an IP address or a host name. Clients and peers use the first one. Also list each address that\n\
            the member connects from, because its peers verify that address.\n\
            \n\
-           A later run remembers the earlier ones, and keeps the CAs and your edits. A new member gets the edits that all\n\
-           members have. The directory may also come from `make-certs --cluster`. For example:\n\
+           The cluster's settings are in cluster.env, backup.env and cluster-files. A later run remembers the earlier\n\
+           ones, keeps the CAs, and derives the members' files again. An edit in a member's directory overrides the\n\
+           cluster's value, and becomes the cluster's once all members have it. The directory may also come from\n\
+           `make-certs --cluster`. For example:\n\
            \n\
            etcd-rs-utl init prod node1=10.0.0.1 node2=10.0.0.2 node3=db3.example.com --backup s3://bucket/prod\n\
            etcd-rs-utl init prod node4=10.0.0.4\n\
@@ -66,26 +80,31 @@ pub(crate) static COMMAND: Command = Command {
 
 fn run(invocation: &Invocation) -> Outcome {
     let request = InitRequest::parse(&invocation.parsed).map_err(Failure::bad_args)?;
+    let update = apply(&request)?;
+    update.print_warnings();
+    Ok(out(next_steps::text(&request, &update))?)
+}
+
+fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
     let directory = &request.directory;
     if !directory.exists() {
         // A request that fails must not leave an empty directory.
-        DirectoryUpdate::prepare(&request)?;
+        DirectoryUpdate::prepare(request)?;
         durable::create_dirs(directory, 0o700).map_err(failed(directory))?;
     }
     let _lock = lock(directory)?;
-    let mut update = DirectoryUpdate::prepare(&request)?;
+    let mut update = DirectoryUpdate::prepare(request)?;
     if update.unmarked_share().is_some_and(|share| share::mark(share).is_ok()) {
-        update = DirectoryUpdate::prepare(&request)?;
+        update = DirectoryUpdate::prepare(request)?;
     }
     update.changes.write()?;
     let holders = update.plan.members.keys().chain(update.clients.keys()).map(String::as_str);
-    for name in holders.chain([AUTHORITIES]) {
+    for name in holders.chain([AUTHORITIES, CLUSTER_FILES, ""]) {
         update.warnings.extend(secrets::protect(&directory.join(name)));
     }
-    for warning in &update.warnings {
-        err_line(format!("Warning: {warning}"));
-    }
-    Ok(out(next_steps::text(&request, &update))?)
+    // A cluster may have no credentials, and a file system no links.
+    update.plan.members.keys().for_each(|name| drop(link_credentials(directory, name)));
+    Ok(update)
 }
 
 /// Waits for other runs. Two first runs at once would mix the certificates of different CAs.
@@ -97,4 +116,15 @@ fn lock(directory: &Path) -> Outcome<File> {
         file.lock().map_err(failed(directory))?;
     }
     Ok(file)
+}
+
+/// A hash that ignores what git and editors do to line ends.
+fn checksum(bytes: &[u8]) -> String {
+    let text = str::from_utf8(bytes).ok().map(file_changes::clean_text);
+    let bytes = text.as_ref().map_or(bytes, |text| text.trim_end_matches('\n').as_bytes());
+    hex(&digest(&SHA256, bytes).as_ref()[..12])
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

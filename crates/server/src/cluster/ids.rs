@@ -36,6 +36,7 @@ pub(crate) const fn is_restored(cluster: u64) -> bool {
 }
 
 /// The number of the last restore request in the history of a cluster; 0 if there was none.
-pub(crate) const fn request_number(cluster: u64) -> u64 {
+#[must_use]
+pub const fn request_number(cluster: u64) -> u64 {
     if is_restored(cluster) { (cluster >> NUMBER_SHIFT) & NUMBER_MAX } else { 0 }
 }

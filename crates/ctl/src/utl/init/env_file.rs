@@ -1,79 +1,161 @@
-//! Updates the variables in a file of `NAME=VALUE` lines that the user may have edited.
+//! Reads and updates a file of `NAME=VALUE` lines, in the syntax of systemd's `EnvironmentFile`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::checksum;
+
+/// The checksum of each variable's value. It tells an edit from a derived value, and reveals no secret.
+pub(super) type Checksums = BTreeMap<String, String>;
+
+#[derive(Debug)]
+pub(crate) struct Assignment<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) value: String,
+    /// The comments and empty lines above the assignment.
+    pub(super) introduction: &'a str,
+    /// The assignment as it is written, without its line end.
+    pub(super) text: &'a str,
+    /// Its place in the file, with the line end.
+    span: Range<usize>,
+}
 
 /// The result of [`merge`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MergedFile {
     pub(super) text: String,
-    /// The new assignments that were left out, because the user has changed or removed their variables.
+    /// The variables that have not followed, because the user has changed or removed them.
     pub(super) conflicts: Vec<String>,
 }
 
-/// Applies to `current` the assignments that differ between the generated texts `old` and `new`.
-pub(super) fn merge(current: &str, old: &str, new: &str) -> MergedFile {
-    let mut lines: Vec<String> = current.split_inclusive('\n').map(str::to_owned).collect();
-    let mut conflicts = Vec::new();
-    // The comment and the empty line above an assignment.
-    let mut introduction = String::new();
-    for line in new.lines() {
-        let Some(name) = variable(line) else {
-            introduction += &format!("{line}\n");
+/// All assignments in their order. A line may begin with `export`, which only a shell understands.
+pub(crate) fn assignments(text: &str) -> Vec<Assignment<'_>> {
+    let (mut found, mut start, mut previous) = (Vec::new(), 0, 0);
+    while let Some(line) = text[start..].split_inclusive('\n').next() {
+        let name = line.split_once('=').map(|(before, _)| (before.len(), variable(before)));
+        let Some((equals, Some(name))) = name else {
+            start += line.len();
             continue;
         };
-        let introduction = std::mem::take(&mut introduction);
-        let generated = old.lines().rfind(|line| variable(line) == Some(name));
-        // The last assignment counts.
-        let index = lines.iter().rposition(|line| variable(line) == Some(name));
-        let found = index.map(|index| lines[index].trim());
-        if generated == Some(line) || found == Some(line) {
+        let (value, length) = read_value(&text[start + equals + 1..]);
+        let span = start..start + equals + 1 + length;
+        let (introduction, text) = (&text[previous..start], text[span.clone()].trim());
+        (start, previous) = (span.end, span.end);
+        found.push(Assignment { name, value, introduction, text, span });
+    }
+    found
+}
+
+/// The variables that a service gets from a file. An empty variable counts as missing.
+pub(crate) fn values(text: &str) -> BTreeMap<String, String> {
+    let read = assignments(text).into_iter().filter(|it| !it.text.starts_with("export"));
+    let mut values: BTreeMap<_, _> = read.map(|it| (it.name.to_owned(), it.value)).collect();
+    values.retain(|_, value| !value.is_empty());
+    values
+}
+
+/// An empty variable has an empty checksum.
+pub(super) fn checksums(text: &str) -> Checksums {
+    let of = |value: &str| if value.is_empty() { String::new() } else { checksum(value.as_bytes()) };
+    assignments(text).iter().map(|it| (it.name.to_owned(), of(&it.value))).collect()
+}
+
+/// The checksum of a variable; empty if the variable is empty or missing.
+pub(super) fn checksum_in<'a>(checksums: &'a Checksums, name: &str) -> &'a str {
+    checksums.get(name).map_or("", String::as_str)
+}
+
+/// Fails for a line that systemd would ignore, and for a value that would swallow the lines after it.
+pub(super) fn check(text: &str) -> Result<(), String> {
+    let extended = format!("{text}\nEND=\n");
+    let found = assignments(&extended);
+    let number = |offset: usize| extended[..offset].matches('\n').count() + 1;
+    for assignment in &found {
+        let is_ignored = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with(['#', ';']);
+        if let Some(index) = assignment.introduction.lines().position(is_ignored) {
+            let line = number(assignment.span.start - assignment.introduction.len()) + index;
+            return Err(format!("line {line} is neither NAME=VALUE nor a comment"));
+        }
+    }
+    match found.last().filter(|last| last.span.start <= text.len()) {
+        Some(last) => Err(format!("the value in line {} does not end", number(last.span.start))),
+        None => Ok(()),
+    }
+}
+
+/// Replaces the assignments of a variable by one, or by none. A new variable is appended with its introduction.
+pub(crate) fn set(text: &str, name: &str, introduction: &str, assignment: Option<&str>) -> String {
+    let (mut result, mut rest) = (text.to_owned(), assignment.map(|line| format!("{line}\n")));
+    for earlier in assignments(text).into_iter().rev().filter(|it| it.name == name) {
+        result.replace_range(earlier.span, &rest.take().unwrap_or_default());
+    }
+    if let Some(line) = rest {
+        let line_end = if result.is_empty() || result.ends_with('\n') { "" } else { "\n" };
+        result = format!("{result}{line_end}{introduction}{line}");
+    }
+    result
+}
+
+/// Applies to `current` what has changed between the derived variables `old` and the derived text `new`.
+pub(super) fn merge(current: &str, old: &Checksums, new: &str) -> MergedFile {
+    let (found, wanted, written) = (checksums(current), checksums(new), assignments(new));
+    let added = written.iter().map(|it| it.name);
+    let removed = old.keys().map(String::as_str).filter(|name| !wanted.contains_key(*name));
+    let mut merged = MergedFile { text: current.to_owned(), conflicts: Vec::new() };
+    for name in added.chain(removed) {
+        let [found, old, wanted] = [&found, old, &wanted].map(|it| checksum_in(it, name));
+        if old == wanted || found == wanted {
             continue;
         }
-        if found != generated {
-            conflicts.push(line.to_owned());
-        } else if let Some(index) = index {
-            lines[index] = format!("{line}\n");
+        let last = written.iter().rfind(|it| it.name == name);
+        let text = set(&merged.text, name, last.map_or("", |it| it.introduction), last.map(|it| it.text));
+        // An open quote at the end of the file swallows an appended line.
+        if found == old && checksum_in(&checksums(&text), name) == wanted {
+            merged.text = text;
         } else {
-            let line_end = if lines.last().is_some_and(|last| !last.ends_with('\n')) { "\n" } else { "" };
-            lines.extend([format!("{line_end}{introduction}"), format!("{line}\n")]);
+            merged.conflicts.push(name.to_owned());
         }
     }
-    MergedFile { text: lines.concat(), conflicts }
+    merged
 }
 
-/// The assignment of each variable that differs between a file and its generated text; `None` for a removed one.
-pub(super) fn edits(current: &str, generated: &str) -> BTreeMap<String, Option<String>> {
-    // The last assignment counts.
-    let assignments = |text: &str| -> BTreeMap<String, String> {
-        text.lines().filter_map(|line| Some((variable(line)?.to_owned(), line.trim().to_owned()))).collect()
-    };
-    let (current, generated) = (assignments(current), assignments(generated));
-    let edited =
-        current.keys().chain(generated.keys()).filter(|name| current.get(*name) != generated.get(*name));
-    edited.map(|name| (name.clone(), current.get(name).cloned())).collect()
+/// The variable that the text before an equals sign names.
+fn variable(before: &str) -> Option<&str> {
+    let name = before.trim();
+    let name = name.strip_prefix("export ").map_or(name, str::trim_start);
+    let is_valid = name.starts_with(|letter: char| !letter.is_ascii_digit())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_valid.then_some(name)
 }
 
-/// Makes the [`edits`] of another file in a generated text.
-pub(super) fn with_edits(generated: &str, edits: &BTreeMap<String, Option<String>>) -> String {
-    let (mut text, mut added) = (String::new(), edits.clone());
-    for line in generated.lines() {
-        text += &match variable(line).and_then(|name| added.remove(name)) {
-            None => format!("{line}\n"),
-            Some(None) => format!("#{line}\n"),
-            Some(Some(edited)) => format!("{edited}\n"),
-        };
+/// The value at the start of a text, and its length there with the line end.
+fn read_value(text: &str) -> (String, usize) {
+    let (mut value, mut letters) = (String::new(), text.chars());
+    // Quotes count only before the first unquoted letter. Blanks count only between unquoted letters.
+    let (mut quote, mut blanks) = (None, None::<String>);
+    while let Some(letter) = letters.next() {
+        match (quote, letter) {
+            (Some(open), _) if letter == open => quote = None,
+            (Some('"'), '\\') => match letters.next() {
+                None | Some('\n') => {}
+                Some(escaped @ ('"' | '\\' | '`' | '$')) => value.push(escaped),
+                Some(other) => value.extend(['\\', other]),
+            },
+            (Some(_), _) => value.push(letter),
+            (None, '\n') => break,
+            (None, '"' | '\'') if blanks.is_none() => quote = Some(letter),
+            (None, ' ' | '\t' | '\r') => blanks.iter_mut().for_each(|blanks| blanks.push(letter)),
+            (None, _) => {
+                value.extend(blanks.replace(String::new()));
+                value.extend(if letter == '\\' {
+                    letters.next().filter(|it| *it != '\n')
+                } else {
+                    Some(letter)
+                });
+            }
+        }
     }
-    let added: String = added.into_values().flatten().map(|line| line + "\n").collect();
-    if added.is_empty() { text } else { format!("{text}\n{added}") }
-}
-
-/// The variable that a line assigns.
-fn variable(line: &str) -> Option<&str> {
-    let line = line.trim_start();
-    let name = line.strip_prefix("export ").unwrap_or(line).split_once('=')?.0.trim();
-    let is_upper =
-        name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
-    (is_upper || ["http_proxy", "https_proxy", "no_proxy"].contains(&name)).then_some(name)
+    (value, text.len() - letters.as_str().len())
 }
 
 #[cfg(test)]
@@ -83,20 +165,45 @@ mod tests {
     const OLD: &str = "# About A.\nA=1\nB=1\n";
 
     fn merged(current: &str, new: &str) -> (String, String) {
-        let MergedFile { text, conflicts } = merge(current, OLD, new);
+        let MergedFile { text, conflicts } = merge(current, &checksums(OLD), new);
         (text, conflicts.join(" "))
     }
 
     #[test]
-    fn a_generated_value_changes_and_the_edits_around_it_stay() {
-        let found = merged("# Mine.\r\nA=1\r\nB=7\r\nC=1", "# About A.\nA=2\nB=1\n");
+    fn values_are_those_that_systemd_reads() {
+        for (text, value) in [
+            ("A=plain\r\n", "plain"),
+            ("A=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
+            (" A = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
+            ("A='a\\\nB=b'\"'\"\n", "a\\\nB=b'"),
+            ("A=a\\ b\\\nc\n#A=no\n;A=no\nexport A=no", "a bc"),
+            ("A=first\nexit 1\nB=\nC$(exit)=1\nA='open", "open"),
+        ] {
+            assert_eq!(values(text), [("A".to_owned(), value.to_owned())].into(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn an_ignored_line_or_an_open_value_is_an_error() {
+        for text in ["", "A=1", "# A: 1\r\n\r\n ; B\nexport A='1\n2'\n", "A=1\\\n"] {
+            assert_eq!(check(text), Ok(()), "{text:?}");
+        }
+        for text in ["A=1\nB: 1", "\n=======\nA=1\n", "A=1\nB='1\nC=1\n", "A=1\nB=\\"] {
+            assert!(check(text).unwrap_err().contains("line 2 "), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_derived_value_changes_and_the_edits_around_it_stay() {
+        let found = merged("# Mine.\r\nA='1'\r\nB=7\r\nC=1", "# About A.\nA=2\nB=1\n");
         assert_eq!(found, ("# Mine.\r\nA=2\nB=7\r\nC=1".to_owned(), String::new()));
+        assert_eq!(merged("A=0\nB=1\nA=1\n", "B=1\n").0, "B=1\n");
     }
 
     #[test]
     fn an_edited_overridden_or_removed_variable_is_a_conflict() {
         for current in ["A=7\n", "A=1\nA=7\n", "#A=1\n", ""] {
-            assert_eq!(merged(current, "A=2\nB=1\n"), (current.to_owned(), "A=2".to_owned()));
+            assert_eq!(merged(current, "A=2\nB=1\n"), (current.to_owned(), "A".to_owned()));
         }
         assert_eq!(merged("A=2\n", "A=2\nB=1\n"), ("A=2\n".to_owned(), String::new()));
     }

@@ -2,7 +2,7 @@
 
 use super::authority::CertificateAuthority;
 use super::certificate::{self, StoredCertificate};
-use super::env_file::merge;
+use super::env_file::{check, checksums, merge};
 use super::host_address::HostAddress;
 use super::plan::ClusterPlan;
 use super::request::InitRequest;
@@ -27,7 +27,9 @@ pub fn init(bytes: &[u8]) {
         assert!(plan.members.keys().all(|name| plan.member_settings(name).is_some()));
     }
     let (current, old, new) = (String::from_utf8_lossy(bytes), "A=1\nB=1\n", "A=2\nB=1\n# C\nC=1\n");
-    assert_eq!(merge(&current, old, old).text, current);
-    let merged = merge(&current, old, new).text;
-    assert_eq!(merge(&merged, old, new).text, merged, "a repeated run changes nothing");
+    drop(check(&current));
+    let given = checksums(old);
+    assert_eq!(merge(&current, &given, old).text, current);
+    let merged = merge(&current, &given, new).text;
+    assert_eq!(merge(&merged, &given, new).text, merged, "a repeated run changes nothing");
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use super::plan::ClusterPlan;
 use super::request::{API_SERVER, InitRequest, ROOT};
 use super::update::DirectoryUpdate;
 
@@ -17,8 +16,8 @@ pub(super) fn text(request: &InitRequest, update: &DirectoryUpdate) -> String {
     }
     if let Some(share) = update.unmarked_share().filter(|_| !update.plan.is_marked) {
         paragraphs.push(format!(
-            "This workstation cannot write to {}. If that is a share, mount it on each new host before you install the\n\
-             host's directory. A new host cannot tell a missing share from an empty backup.\n",
+            "This workstation cannot write to {}. If that is a share, mount it on each new host before you deploy.\n\
+             A new host cannot tell a missing share from an empty backup.\n",
             quoted(share)
         ));
     }
@@ -66,10 +65,7 @@ fn has_new_key(update: &DirectoryUpdate, name: &str) -> bool {
 fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
     let DirectoryUpdate { changes, old, plan, .. } = update;
     let source = format!(". {}", quoted(&changes.path("root/env")));
-    let settings = |plan: &ClusterPlan| (plan.backup.clone(), plan.is_marked, plan.kubernetes);
-    let concerns_all = old.as_ref().is_none_or(|old| settings(old) != settings(plan))
-        || (changes.is_empty() && request.members.is_empty() && request.clients.is_empty());
-    let (mut paragraphs, mut commands, mut others) = (Vec::new(), String::new(), Vec::new());
+    let mut paragraphs = Vec::new();
     for (name, address) in &plan.members {
         if let Some(before) =
             old.as_ref().and_then(|old| old.members.get(name)).filter(|before| *before != address)
@@ -79,25 +75,14 @@ fn members(request: &InitRequest, update: &DirectoryUpdate) -> Vec<String> {
                  etcd-rs-ctl member remove $(etcd-rs-ctl member list | grep -F ', {name},' | cut -d, -f1)\n"
             ));
         }
-        let needs_install = changes.names_in(name).any(|file| ["install", "bucket.env"].contains(&file));
-        if concerns_all || request.members.contains_key(name) || has_new_key(update, name) || needs_install {
-            // A shell would take the brackets of an IPv6 address for a pattern.
-            let (directory, target) = (changes.path(name), format!("{}:", address.bracketed()));
-            commands += &format!("  scp -r {} {}\n", quoted(&directory), quoted(target.as_ref()));
-            commands += &format!("  ssh -t {address} 'sudo {name}/install && rm -r {name}'\n");
-        } else if changes.names_in(name).next().is_some() {
-            others.push(name.as_str());
-        }
     }
-    if !commands.is_empty() {
-        paragraphs.push(format!("Once a host has the etcd-rs package, install its directory:\n{commands}"));
-        paragraphs.push(format!("Check the cluster:\n  {source}\n  etcd-rs-ctl check cluster\n"));
-    }
-    if !others.is_empty() {
-        let others = others.join(", ");
+    let has_changes = plan.members.keys().any(|name| changes.names_in(name).next().is_some());
+    if has_changes || request.clients.is_empty() {
         paragraphs.push(format!(
-            "The list of members has changed for {others}. Install it there, too; it needs no restart.\n"
+            "Deploy the cluster. If a host lacks the etcd-rs package, add --package FILE:\n  etcd-rs-utl deploy {}\n",
+            quoted(&request.directory)
         ));
+        paragraphs.push(format!("Check the cluster:\n  {source}\n  etcd-rs-ctl check cluster\n"));
     }
     paragraphs
 }
@@ -117,7 +102,7 @@ fn client(request: &InitRequest, update: &DirectoryUpdate, name: &str, user: &st
 }
 
 /// A path as one word of a shell.
-pub(super) fn quoted(path: &Path) -> String {
+pub(crate) fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._:@-".contains(&byte)) {
         return text.into_owned();

@@ -40,7 +40,44 @@ impl ClusterPlan {
         urls.collect::<Vec<_>>().join(",")
     }
 
-    /// The file `etcd-rs.env`; `None` if the plan lacks the member.
+    /// Whether a text has the name or the address of a member, as a word or as the stem of one.
+    pub(super) fn mentions(&self, member: &str, text: &str) -> bool {
+        let address = self.members.get(member).map(HostAddress::to_string);
+        let words = text.split(|letter: char| "/,=[]'\" ".contains(letter));
+        let mut stems = words.flat_map(|word| [word, word.rsplit_once([':', '.']).map_or(word, |it| it.0)]);
+        stems.any(|stem| stem == member || Some(stem) == address.as_deref())
+    }
+
+    /// The file `cluster.env` before the user has edited it.
+    pub(super) fn cluster_defaults(&self) -> String {
+        let retention = if self.kubernetes { "0" } else { "1h" };
+        format!(
+            "\
+# The settings of all members. `etcd-rs-utl deploy` applies them. Each flag of `etcd-rs --help` is a variable: ETCD_
+# followed by its name in capitals. An empty variable removes one that init generates. Every host gets the files in
+# cluster-files, as /etc/etcd-rs/FILE.
+
+# How long the history is kept. 0 leaves compaction to a client, such as kube-apiserver.
+ETCD_AUTO_COMPACTION_RETENTION={retention}
+
+# Allow 256 MiB plus 80 bytes per key.
+ETCD_MEMORY_LIMIT_BYTES=1GiB
+"
+        )
+    }
+
+    /// The file `backup.env` before the user has edited it; `None` if the plan has no backup.
+    pub(super) fn backup_defaults(&self) -> Option<String> {
+        let text = "\
+# The settings of the service etcd-rs-backup. `etcd-rs-utl deploy` applies them.
+
+# `etcd-rs-ctl backup run --help` lists the flags.
+BACKUP_FLAGS=\"--retention=7d --listen-metrics=:2382\"
+";
+        self.backup.as_ref().map(|_| text.to_owned())
+    }
+
+    /// The generated part of `etcd-rs.env`; `None` if the plan lacks the member.
     pub(super) fn member_settings(&self, name: &str) -> Option<String> {
         let address = self.members.get(name)?;
         let host = address.bracketed();
@@ -49,11 +86,11 @@ impl ClusterPlan {
         let peer =
             |(name, address): (_, &HostAddress)| format!("{name}=https://{}:2380", address.bracketed());
         let cluster = self.members.iter().map(peer).collect::<Vec<_>>().join(",");
-        let (token, retention) = (&self.token, if self.kubernetes { "0" } else { "1h" });
+        let token = &self.token;
         let settings = format!(
             "\
-# The settings of the member {name}, from `etcd-rs-utl init`. Edit them in the directory that init wrote, and run
-# `install` again. Each flag of `etcd-rs --help` is a variable: ETCD_ followed by its name in capitals.
+# The settings of the member {name}. `etcd-rs-utl` derives them from cluster.env. An edit in the member's directory
+# overrides the cluster's value for this member.
 
 ETCD_NAME={name}
 ETCD_DATA_DIR=/var/lib/etcd-rs/cluster/{name}
@@ -83,12 +120,6 @@ ETCD_AUTH_ROOT_PASSWORD_FILE=/etc/etcd-rs/root-password
 
 # /livez, /readyz and /metrics, without TLS or authentication. They show no keys.
 ETCD_LISTEN_METRICS_URLS=http://{listen}:2381
-
-# How long the history is kept. 0 leaves compaction to a client, such as kube-apiserver.
-ETCD_AUTO_COMPACTION_RETENTION={retention}
-
-# Allow 256 MiB plus 80 bytes per key, and give all members the same value.
-ETCD_MEMORY_LIMIT_BYTES=1GiB
 "
         );
         let backup = self.backup.as_ref().map(|location| {
@@ -107,16 +138,14 @@ ETCD_BACKUP_KEY_FILE=/etc/etcd-rs/backup.key
         Some(settings + &backup.unwrap_or_default())
     }
 
-    /// The file `etcd-rs-backup.env`; `None` if the plan has no backup.
+    /// The generated part of `etcd-rs-backup.env`; `None` if the plan has no backup.
     pub(super) fn backup_settings(&self) -> Option<String> {
         let (location, endpoints) = (self.backup.as_ref()?, self.endpoints());
         Some(format!(
             "\
-# The settings of the service etcd-rs-backup, from `etcd-rs-utl init`. One host runs it for the whole cluster.
+# The settings of the service etcd-rs-backup, which `etcd-rs-utl` derives from backup.env. One host runs it.
 
 BACKUP_LOCATION='{location}'
-# `etcd-rs-ctl backup run --help` lists the flags.
-BACKUP_FLAGS=\"--retention=7d --listen-metrics=:2382\"
 
 # The certificate names the user root.
 ETCDCTL_ENDPOINTS={endpoints}
@@ -166,15 +195,14 @@ export BACKUP='{location}'
                  # For another server than Amazon's.\n#AWS_ENDPOINT_URL=https://s3.example.com\n"
             }
             "gs" => {
-                "# Put the key file into the directory of each member.\n\
+                "# Put the key file into the directory cluster-files.\n\
                  #GOOGLE_SERVICE_ACCOUNT=/etc/etcd-rs/service-account.json\n"
             }
             "az" => "#AZURE_STORAGE_ACCOUNT_NAME=\n#AZURE_STORAGE_ACCOUNT_KEY=\n",
             _ => return None,
         };
         Some(format!(
-            "# The credentials for the bucket, which each member's directory links to. Without them, each host uses\n\
-             # its cloud identity.\n\n{variables}"
+            "# The credentials for the bucket. Without them, each host uses its cloud identity.\n\n{variables}"
         ))
     }
 }

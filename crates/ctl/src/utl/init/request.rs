@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::derivation::DERIVATION_FILE;
 use super::host_address::HostAddress;
+use super::shared_files::CLUSTER_FILES;
+use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
 use crate::files;
 use crate::flags::Parsed;
 
@@ -16,10 +19,13 @@ pub(super) const API_SERVER: &str = "kube-apiserver";
 /// The file with the plan of the last run.
 pub(super) const PLAN_FILE: &str = "cluster.json";
 
+const RESERVED: [&str; 6] =
+    [AUTHORITIES, PLAN_FILE, CLUSTER_FILES, DERIVATION_FILE, MEMBER_SETTINGS.source, BACKUP_SETTINGS.source];
+
 /// X.509's limit for a common name.
 const NAME_BYTES_MAX: usize = 64;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct InitRequest {
     pub(super) directory: PathBuf,
     pub(super) members: BTreeMap<String, Vec<HostAddress>>,
@@ -90,7 +96,7 @@ impl InitRequest {
                  characters of \"._:@-\", and begin with no dot or dash"
             ));
         }
-        if [AUTHORITIES, PLAN_FILE].contains(&name) {
+        if RESERVED.contains(&name) {
             return Err(format!("the name {name} is reserved"));
         }
         if self.members.contains_key(name) || self.clients.contains_key(name) {

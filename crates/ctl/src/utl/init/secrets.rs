@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use super::request::PLAN_FILE;
 use crate::go;
 
 /// Makes the secrets in a directory private if all users may read them. Access for a group is deliberate, and stays.
@@ -11,6 +12,7 @@ use crate::go;
 pub(super) fn protect(directory: &Path) -> Vec<String> {
     let is_secret = |path: &Path| {
         path.extension().is_some_and(|extension| ["key", "env", "json"].iter().any(|it| extension == *it))
+            && !path.ends_with(PLAN_FILE)
             || path.ends_with("root-password")
     };
     let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -1,12 +1,15 @@
 //! Works out the changes that bring a directory up to a request.
 //!
 //! ```text
-//! cluster.json   the plan of the last run
-//! authorities/   ca.crt, ca.key, peer-ca.crt, peer-ca.key
-//! MEMBER/        ca.crt, server.*, peer-ca.crt, peer.*, root-password, etcd-rs.env, install
-//!                with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
-//! CLIENT/        ca.crt, client.*, env
-//! root/          a client that also has root-password, grant, backup.key, bucket.env, its checksum, and bucket.awk
+//! cluster.env     the variables of all members; with a backup also backup.env
+//! cluster-files/  ca.crt, peer-ca.crt, and the user's files for all members
+//! cluster.json    the plan of the last run
+//! derived.json    what the last run gave to the members
+//! authorities/    ca.crt, ca.key, peer-ca.crt, peer-ca.key
+//! MEMBER/         server.*, peer.*, install, .versions; derived: etcd-rs.env, root-password, the cluster's files
+//!                 with a backup: backup.key, bucket.env; on one member also etcd-rs-backup.env, backup-client.*
+//! CLIENT/         ca.crt, client.*, env
+//! root/           a client that also has root-password, grant, backup.key, bucket.env and bucket.awk
 //! ```
 //!
 //! The certificates say who the members and clients are, so the directories of `make-certs` need no conversion.
@@ -23,17 +26,19 @@ use time::OffsetDateTime;
 
 use super::authority::{CERTIFICATE_LIFETIME, CertificateAuthority};
 use super::certificate::{self, CertificateHolder, StoredCertificate};
-use super::common_edits::CommonEdits;
-use super::env_file;
+use super::derivation::Derivation;
+use super::env_file::{self, Checksums};
 use super::file_changes::{FileChanges, PRIVATE, PUBLIC, SCRIPT, failed};
 use super::host_address::HostAddress;
 use super::next_steps::quoted;
 use super::plan::{BUCKET_EXPORT, ClusterPlan, RELEASED_BUCKET_EXPORT};
 use super::request::{API_SERVER, AUTHORITIES, InitRequest, PLAN_FILE, ROOT, is_name};
-use super::share;
+use super::shared_files::CLUSTER_FILES;
+use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
+use super::{INSTALL, hex, share, versions};
 use crate::failure::{Failure, Outcome};
+use crate::output::err_line;
 
-const INSTALL: &str = include_str!("scripts/install");
 /// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
 const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.1.5.";
 const RELEASED_INSTALLS: [&str; 1] = ["86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4"];
@@ -58,6 +63,9 @@ pub(super) struct DirectoryUpdate {
     pub(super) plan: ClusterPlan,
     /// The user of each client.
     pub(super) clients: BTreeMap<String, String>,
+    /// What the last run gave to the members, and what this run gives them.
+    pub(super) before: Derivation,
+    pub(super) after: Derivation,
     renews: bool,
 }
 
@@ -65,18 +73,22 @@ impl DirectoryUpdate {
     /// Reads the directory, and writes nothing.
     pub(super) fn prepare(request: &InitRequest) -> Outcome<Self> {
         let mut changes = FileChanges::new(&request.directory);
-        let old = changes.read(PLAN_FILE)?.map(|file| serde_json::from_slice::<ClusterPlan>(&file));
+        let old = changes.read_text(PLAN_FILE)?.map(|text| serde_json::from_str::<ClusterPlan>(&text));
         let old = old.transpose().map_err(|error| changes.invalid(PLAN_FILE, error))?;
         let kubernetes = request.kubernetes.or(old.as_ref().map(|old| old.kubernetes)).unwrap_or_default();
         let mut holders = Holders::read(&changes)?;
-        let is_takeover = old.is_none() && !holders.members.is_empty();
+        let token = match &old {
+            Some(old) => Some(old.token.clone()),
+            None => holders.token(&changes)?,
+        };
+        let is_takeover = token.is_none() && !holders.members.is_empty();
         holders.add(request, kubernetes)?;
 
         let client_ca = open_authority(&mut changes, &holders, "ca", "etcd client authority")?;
         let peer_ca = open_authority(&mut changes, &holders, "peer-ca", "etcd peer authority")?;
         let new_token = || hex(&digest(&SHA256, &peer_ca.1.file).as_ref()[..8]);
         let mut plan = ClusterPlan {
-            token: old.as_ref().map_or_else(new_token, |old| old.token.clone()),
+            token: token.unwrap_or_else(new_token),
             members: holders.advertised_addresses()?,
             backup: request.backup.clone().or_else(|| old.as_ref()?.backup.clone()),
             is_marked: false,
@@ -85,25 +97,33 @@ impl DirectoryUpdate {
         // The mark counts also while this workstation does not mount the share.
         plan.is_marked = old.as_ref().is_some_and(|old| old.is_marked && old.backup == plan.backup)
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
-        let clients = holders.clients.clone();
+        let (clients, renews) = (holders.clients.clone(), request.renew);
+        let (before, after) = (Derivation::read(&changes)?, Derivation::default());
         let mut update =
-            Self { changes, warnings: BTreeSet::new(), old, plan, clients, renews: request.renew };
+            Self { changes, warnings: BTreeSet::new(), old, plan, clients, before, after, renews };
         update.warn_about_members(request, is_takeover);
 
         // After an interruption, the stored plan must be the one that the existing settings were generated from.
         if update.old.is_none() {
             update.store_plan()?;
         }
+        update.derive_files([("ca.crt", &client_ca.1.file), ("peer-ca.crt", &peer_ca.1.file)])?;
         for (name, addresses) in &holders.members {
             update.member(name, addresses, &client_ca, &peer_ca)?;
         }
+        let members: Vec<String> = holders.members.into_keys().collect();
+        update.derive_variables(&MEMBER_SETTINGS, &members)?;
         for (name, user) in &holders.clients {
             update.client(name, user, &client_ca)?;
         }
-        update.changes.create(&format!("{ROOT}/grant"), include_str!("scripts/grant"), SCRIPT);
+        update.script(&format!("{ROOT}/grant"), include_str!("scripts/grant"), SCRIPT)?;
         let password = generate::<[u8; 16]>(&SystemRandom::new()).map_err(Failure::error)?;
         update.share_secret("root-password", hex(&password.expose()) + "\n")?;
-        update.backup(&client_ca)?;
+        update.backup(&members, &client_ca)?;
+        members.iter().try_for_each(|name| versions::record(&mut update.changes, name))?;
+        if update.after != update.before {
+            update.after.store(&mut update.changes)?;
+        }
         if update.old.as_ref().is_some_and(|old| *old != update.plan) {
             update.store_plan()?;
         }
@@ -114,6 +134,10 @@ impl DirectoryUpdate {
     pub(super) fn unmarked_share(&self) -> Option<&Path> {
         let is_new = self.old.as_ref().is_none_or(|old| old.backup != self.plan.backup);
         self.plan.backup_directory().filter(|it| !share::is_marked(it) && (is_new || share::has_backup(it)))
+    }
+
+    pub(super) fn print_warnings(&self) {
+        self.warnings.iter().for_each(|warning| err_line(format!("Warning: {warning}")));
     }
 
     fn warn_about_members(&mut self, request: &InitRequest, is_takeover: bool) {
@@ -149,29 +173,15 @@ impl DirectoryUpdate {
     ) -> Outcome {
         let holder =
             |name: &str| CertificateHolder { common_name: name.to_owned(), addresses: addresses.to_vec() };
-        let settings = format!("{name}/etcd-rs.env");
-        let edits = match &self.old {
-            Some(old) if !self.changes.exists(&settings) => CommonEdits::read(&self.changes, old)?,
-            _ => CommonEdits::default(),
-        };
-        for (file, contents) in edits.files {
-            let mode =
-                if Path::new(&file).extension().is_some_and(|it| it == "crt") { PUBLIC } else { PRIVATE };
-            self.changes.create(&format!("{name}/{file}"), contents, mode);
-        }
         // At the client port, a common name would be a user.
         self.certificate(name, "server", &holder(""), client_ca)?;
         self.certificate(name, "peer", &holder(name), peer_ca)?;
-        self.settings(&settings, |plan| {
-            Some(env_file::with_edits(&plan.member_settings(name)?, &edits.variables))
-        })?;
         self.install_script(&format!("{name}/install"))
     }
 
     /// Creates the script, or replaces that of an earlier release unless the user has edited it.
     fn install_script(&mut self, name: &str) -> Outcome {
-        let stored =
-            self.changes.read(name)?.map(|file| String::from_utf8_lossy(&file).replace("\r\n", "\n"));
+        let stored = self.changes.read_text(name)?.map(|script| script.trim_end().to_owned() + "\n");
         let is_released =
             |script: &str| RELEASED_INSTALLS.contains(&&*hex(digest(&SHA256, script.as_bytes()).as_ref()));
         match stored {
@@ -185,7 +195,12 @@ impl DirectoryUpdate {
             }
             _ => self.changes.replace(name, INSTALL, SCRIPT),
         }
-        Ok(())
+        self.changes.repair_script(name, SCRIPT)
+    }
+
+    fn script(&mut self, name: &str, text: &str, mode: u32) -> Outcome {
+        self.changes.create(name, text, mode);
+        self.changes.repair_script(name, mode)
     }
 
     fn client(&mut self, name: &str, user: &str, client_ca: &NamedAuthority) -> Outcome {
@@ -194,68 +209,35 @@ impl DirectoryUpdate {
         let directory = self.changes.path(name);
         let absolute = quoted(&std::path::absolute(&directory).map_err(failed(&directory))?);
         if name == ROOT && self.plan.backup.is_some() {
-            self.changes.create(&format!("{ROOT}/bucket.awk"), include_str!("scripts/bucket.awk"), PRIVATE);
+            self.script(&format!("{ROOT}/bucket.awk"), include_str!("scripts/bucket.awk"), PRIVATE)?;
         }
-        self.settings(&format!("{name}/env"), |plan| Some(plan.client_settings(name, &absolute)))
+        let script = format!("{name}/env");
+        self.settings(&script, |plan| Some(plan.client_settings(name, &absolute)))?;
+        self.changes.repair_script(&script, PRIVATE)
     }
 
-    fn backup(&mut self, client_ca: &NamedAuthority) -> Outcome {
-        if self.plan.backup.is_none() {
-            return Ok(());
-        }
+    fn backup(&mut self, members: &[String], client_ca: &NamedAuthority) -> Outcome {
+        let Some(defaults) = self.plan.backup_defaults() else { return Ok(()) };
         self.share_secret("backup.key", backup::Keys::new_line())?;
-        let members: Vec<String> = self.plan.members.keys().cloned().collect();
         if let Some(template) = self.plan.bucket_settings() {
-            self.changes.create(&format!("{ROOT}/bucket.env"), template.clone(), PRIVATE);
-            self.link_credentials(&members, template.as_bytes())?;
+            self.share_credentials(template)?;
         }
-        let settings = |name: &str| format!("{name}/etcd-rs-backup.env");
         // The service stays on its host when a member with an earlier name is added.
-        let name = members.iter().find(|name| self.changes.exists(&settings(name))).unwrap_or(&members[0]);
+        let runs_it = |name: &&String| self.changes.exists(&format!("{name}/{}", BACKUP_SETTINGS.derived));
+        let mut hosts: Vec<String> = members.iter().filter(runs_it).cloned().collect();
+        if hosts.is_empty() {
+            hosts.push(members[0].clone());
+            let is_lost = |old: &ClusterPlan| {
+                old.backup.is_some() && old.members.keys().any(|name| !members.contains(name))
+            };
+            if self.old.as_ref().is_some_and(is_lost) {
+                // In 0.1.4 the settings left with their member. Without the flag, a backup keeps its retention.
+                self.changes.create(BACKUP_SETTINGS.source, defaults.replace("--retention=7d ", ""), PRIVATE);
+            }
+        }
         let holder = CertificateHolder { common_name: ROOT.to_owned(), addresses: Vec::new() };
-        self.certificate(name, "backup-client", &holder, client_ca)?;
-        self.settings(&settings(name), ClusterPlan::backup_settings)
-    }
-
-    /// Links each member's `bucket.env` to root's. A copy of the directory may have turned the links into files, which
-    /// then miss root's later edits. The checksum from the last run tells such a file from one that the user has edited.
-    fn link_credentials(&mut self, members: &[String], template: &[u8]) -> Outcome {
-        let (source, record) = (format!("{ROOT}/bucket.env"), format!("{ROOT}/.bucket.env.sha256"));
-        let (target, shared) = (format!("../{source}"), self.changes.read(&record)?);
-        let checksum = |text: &[u8]| digest(&SHA256, text).as_ref().to_vec();
-        let wanted = checksum(self.changes.read(&source)?.as_deref().unwrap_or(template));
-        // Where git cannot create a link, it writes the target into a file.
-        let copies = [Some(wanted.clone()), shared.clone(), Some(checksum(target.as_bytes()))];
-        for name in members.iter().map(|name| format!("{name}/bucket.env")) {
-            if self.changes.path(&name).is_symlink() {
-                continue;
-            }
-            if self.changes.read(&name)?.is_none_or(|text| copies.contains(&Some(checksum(&text)))) {
-                self.changes.link(&name, target.clone());
-            } else {
-                self.warnings.insert(format!(
-                    "kept {}, which differs from {}. To share those credentials, move the file aside and run init again",
-                    self.changes.path(&name).display(),
-                    self.changes.path(&source).display()
-                ));
-            }
-        }
-        if shared.as_ref() != Some(&wanted) {
-            self.changes.replace(&record, wanted, PRIVATE);
-        }
-        Ok(())
-    }
-
-    /// Gives the administrator and all members the same secret. `new` is used only if none of them has one.
-    fn share_secret(&mut self, file: &str, new: String) -> Outcome {
-        let holders = [ROOT].into_iter().chain(self.plan.members.keys().map(String::as_str));
-        let copies: Vec<String> = holders.map(|name| format!("{name}/{file}")).collect();
-        let existing = copies.iter().find_map(|copy| self.changes.read(copy).transpose()).transpose()?;
-        let secret = existing.unwrap_or_else(|| new.into_bytes());
-        for copy in &copies {
-            self.changes.create(copy, secret.clone(), PRIVATE);
-        }
-        Ok(())
+        hosts.iter().try_for_each(|name| self.certificate(name, "backup-client", &holder, client_ca))?;
+        self.derive_variables(&BACKUP_SETTINGS, &hosts)
     }
 
     /// Issues the certificate `DIRECTORY/STEM.crt` if it is missing, outdated or to be renewed.
@@ -269,9 +251,6 @@ impl DirectoryUpdate {
         let [name, key_name] = ["crt", "key"].map(|extension| format!("{directory}/{stem}.{extension}"));
         let (bundle_name, ca_name) =
             (format!("{directory}/{ca_stem}.crt"), format!("{AUTHORITIES}/{ca_stem}.crt"));
-        if self.changes.names_in(directory).all(|file| file != format!("{ca_stem}.crt")) {
-            self.changes.create(&bundle_name, authority.file.clone(), PUBLIC);
-        }
         if let Some(stored) = read_certificate(&self.changes, &name)? {
             // An interrupted renewal leaves a new key with the old certificate. A missing key is with its client.
             let key = self.changes.read(&key_name)?.and_then(|file| certificate::parse_key(&file).ok());
@@ -303,26 +282,37 @@ impl DirectoryUpdate {
     }
 
     /// Creates a file of variables, or applies the differences between the plans to it.
-    fn settings(&mut self, name: &str, generate: impl Fn(&ClusterPlan) -> Option<String>) -> Outcome {
+    pub(super) fn settings(
+        &mut self,
+        name: &str,
+        generate: impl Fn(&ClusterPlan) -> Option<String>,
+    ) -> Outcome {
         let new = generate(&self.plan).unwrap_or_default();
-        let Some(file) = self.changes.read(name)? else {
+        let Some(stored) = self.changes.read_text(name)? else {
             self.changes.replace(name, new, PRIVATE);
             return Ok(());
         };
-        let old = self.old.as_ref().and_then(&generate).unwrap_or_default();
-        if old == new && !String::from_utf8_lossy(&file).contains(RELEASED_BUCKET_EXPORT) {
-            return Ok(());
+        let current = stored.replace(RELEASED_BUCKET_EXPORT, BUCKET_EXPORT);
+        if current != stored {
+            self.changes.replace(name, current.clone(), PRIVATE);
         }
-        let current = String::from_utf8(file).map_err(|error| self.changes.invalid(name, error))?;
-        let merged = env_file::merge(&current.replace(RELEASED_BUCKET_EXPORT, BUCKET_EXPORT), &old, &new);
-        for line in merged.conflicts {
+        let old = self.old.as_ref().and_then(&generate).unwrap_or_default();
+        self.merge(name, &current, &env_file::checksums(&old), &new);
+        Ok(())
+    }
+
+    /// Lets a file follow a change of what it is derived from, except where the user has edited it. Returns its text.
+    pub(super) fn merge(&mut self, name: &str, current: &str, old: &Checksums, new: &str) -> String {
+        let merged = env_file::merge(current, old, new);
+        for variable in merged.conflicts {
             let path = self.changes.path(name);
-            self.warnings.insert(format!("kept your edit in {}, instead of {line}", path.display()));
+            self.warnings
+                .insert(format!("kept your edit in {}, so {variable} has not changed there", path.display()));
         }
         if merged.text != current {
-            self.changes.replace(name, merged.text, PRIVATE);
+            self.changes.replace(name, merged.text.clone(), PRIVATE);
         }
-        Ok(())
+        merged.text
     }
 }
 
@@ -348,6 +338,17 @@ impl Holders {
         Ok(holders)
     }
 
+    /// The token in the settings that the user has fetched from the hosts.
+    fn token(&self, changes: &FileChanges) -> Outcome<Option<String>> {
+        let files =
+            self.members.keys().map(|name| changes.read_text(&format!("{name}/{}", MEMBER_SETTINGS.derived)));
+        let files = files.collect::<Outcome<Vec<_>>>()?;
+        Ok(files
+            .iter()
+            .flatten()
+            .find_map(|text| env_file::values(text).remove("ETCD_INITIAL_CLUSTER_TOKEN")))
+    }
+
     fn add(&mut self, request: &InitRequest, kubernetes: bool) -> Outcome {
         self.members.extend(request.members.clone());
         // kube-apiserver compacts, which only the role root may do.
@@ -360,6 +361,11 @@ impl Holders {
         }
         if let Some(name) = self.members.keys().find(|name| self.clients.contains_key(*name)) {
             return Err(Failure::bad_args(format!("{name} would name both a member and a client")));
+        }
+        if self.members.keys().chain(self.clients.keys()).any(|name| name == CLUSTER_FILES) {
+            return Err(Failure::error(format!(
+                "the name {CLUSTER_FILES} is reserved, so rename that directory"
+            )));
         }
         if self.members.is_empty() {
             let directory = request.directory.display();
@@ -421,8 +427,4 @@ fn open_authority(
 fn read_certificate(changes: &FileChanges, name: &str) -> Outcome<Option<StoredCertificate>> {
     let parsed = changes.read(name)?.map(|file| StoredCertificate::parse(&file));
     parsed.transpose().map_err(|error| changes.invalid(name, error))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -235,6 +235,7 @@ pages! {
     compatibility_commands_work: "docs/compatibility.md"
     configuration_commands_work: "docs/configuration.md"
     console_commands_work: "docs/console.md"
+    deploy_commands_work: "docs/deploy.md"
     deployment_commands_work: "docs/deployment.md"
     disaster_commands_work: "docs/disaster.md"
     embedding_commands_work: "docs/embedding.md"

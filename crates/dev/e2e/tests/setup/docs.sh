@@ -77,6 +77,14 @@ repeat_while_late() {
     echo "$output"
     return "$status"
 }
+# These hosts have the binaries already, and the reader confirms each question.
+etcd-rs-utl() {
+    case $1 in
+        deploy) if [ "${*: -2:1}" = --package ]; then set -- "${@:1:$#-2}"; fi ;;
+        restore) set -- "$@" --yes ;;
+    esac
+    command etcd-rs-utl "$@"
+}
 etcdctl() { all_ready && command etcdctl "$@"; }
 curl() { all_ready && command curl --silent --show-error "$@"; }
 
@@ -155,15 +163,12 @@ wait_for_hosts() {
 
 # Builds the cluster of production.md, with a directory as its backup.
 start_production_cluster() {
-    local member members=(node1=10.0.0.1 node2=10.0.0.2 node3=db3.example.com)
+    local members=(node1=10.0.0.1 node2=10.0.0.2 node3=db3.example.com)
     start_hosts "${members[@]#*=}"
     mkdir share
     etcd-rs-utl init prod "${members[@]}" --backup "$PWD/share"
-    for member in "${members[@]}"; do
-        scp -r "prod/${member%=*}" "${member#*=}:" && ssh -t "${member#*=}" "${member%=*}/install"
-    done
+    etcd-rs-utl deploy prod
     . prod/root/env
-    wait_for_hosts
 }
 
 # Leaves a host as it is after the installation of the package.

@@ -1,9 +1,11 @@
 # Stands for the hosts of production.md, in a shell with its own user, mount and network namespaces. Each host has its
-# own /etc, /var/lib and /var/cache, and the programs in hosts/ in place of systemd, sudo and runuser.
+# own /etc, /run, /var/lib and /var/cache, and the programs in hosts/ in place of systemd, sudo and runuser.
+
+export HOSTS_DIRECTORY=$PWD/hosts TEST_SHELL=$$ PATH=$ROOT/crates/dev/e2e/tests/setup/workstation:$PATH
 
 create_host() { # ADDRESS
     local host=hosts/$1
-    mkdir -p "$host"/{etc/etcd-rs,etc/ssl/certs,lib/etcd-rs,cache/etcd-rs-backup,home,units}
+    mkdir -p "$host"/{etc/etcd-rs,etc/ssl/certs,lib/etcd-rs,cache/etcd-rs-backup,home,run,units}
     echo 'etcd-rs:x:0:0::/:/bin/false' >"$host/etc/passwd"
     echo 'etcd-rs:x:0:' >"$host/etc/group"
     cp /etc/hosts "$host/etc/"
@@ -17,13 +19,6 @@ scp() { # [-r] FROM TO, one of which begins with ADDRESS:
         if [[ $path == *:* ]]; then paths+=("hosts/${path%%:*}/home/${path#*:}"); else paths+=("$path"); fi
     done
     cp -rL "${paths[@]}"
-}
-
-ssh() { # -t ADDRESS COMMAND
-    # shellcheck disable=SC2016 # The host's shell expands the variables.
-    env -i PATH="$ROOT/crates/dev/e2e/tests/setup/hosts:$PATH" ROOT="$ROOT" HOST="$PWD/hosts/$2" TEST_SHELL=$$ \
-        unshare --mount sh -ec 'mount --bind "$HOST/lib" /var/lib; mount --bind "$HOST/cache" /var/cache
-            mount --bind "$HOST/etc" /etc; cd "$HOST/home"; sh -c "$0"' "$3"
 }
 
 stop_hosts() {

@@ -1,4 +1,4 @@
-//! The output of `etcd-rs-utl init` with other programs. The test of production.md runs a whole cluster.
+//! The output of `etcd-rs-utl init` with `deploy`, `restore` and other programs. The test of production.md runs a whole cluster.
 
 use std::path::Path;
 use std::process::Command;
@@ -32,6 +32,16 @@ fn install_replaces_only_the_member_of_the_package_and_keeps_edits() {
 #[test]
 fn install_arms_no_request_and_takes_no_mount_point_for_a_backup() {
     run_script("install_restore.sh");
+}
+
+#[test]
+fn deploy_restarts_one_outdated_member_at_a_time_and_keeps_the_quorum() {
+    run_script("deploy.sh");
+}
+
+#[test]
+fn restore_decides_its_point_once_and_leaves_no_request() {
+    run_script("restore.sh");
 }
 
 #[test]

@@ -86,6 +86,7 @@ etcd-rs-ctl endpoint health
 # A copy that has lost the credentials is an error. A replaced backup key is kept.
 etcd-rs-utl init prod --backup s3://bucket/prod
 cp -r prod/node1 hosts/one/home/
+ln -sf ../root/bucket.env hosts/one/home/node1/
 [[ $(ssh -t one node1/install 2>&1) == *'bucket.env is a link'* ]]
 rm -r hosts/one/home/node1 prod/*/bucket.env
 etcd-rs-utl init prod --backup /var/lib/only-on-the-host

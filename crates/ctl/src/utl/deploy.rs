@@ -1,0 +1,128 @@
+//! `deploy`: brings the hosts up to a directory of `init`, and restarts the services whose processes are outdated.
+//!
+//! A run keeps no state on the workstation. It compares the directory with the hosts' files and processes, so the same
+//! command finishes an interrupted one.
+
+mod host_plan;
+mod package;
+mod restart_reasons;
+mod rollout;
+
+use self::host_plan::HostPlan;
+use self::package::Package;
+use self::rollout::Rollout;
+use super::hosts::{self, Census, DRY_RUN, REQUEST, Waits, confirm, report};
+use super::init::{ClusterDirectory, quoted};
+use super::restore;
+use crate::command::{Action, Command, Invocation};
+use crate::failure::{Failure, Outcome};
+use crate::files;
+use crate::flags::Flag;
+use crate::output::err_line;
+
+const WAIT: &str = "2m";
+
+pub(crate) static COMMAND: Command = Command {
+    name: "deploy",
+    usage: "<directory> [MEMBER]... [options]",
+    short: "Applies a directory of init to the cluster's hosts",
+    long: "Logs in to each host with ssh and sudo, shows what will change, and copies the member's files. It restarts a\n\
+           service if its settings or its binary have changed. New certificates and lists of members need no restart.\n\
+           \n\
+           It finishes one host before the next: members that are down come first, and the leader last. It stops at the\n\
+           first member that does not return. The exit status is 0 if the cluster serves and its backup follows it. After\n\
+           an interruption, repeat the command.\n\
+           \n\
+           Users, ports and jump hosts come from ~/.ssh/config. Without a terminal, sudo's password is the first line of\n\
+           stdin. For example:\n\
+           \n\
+           etcd-rs-utl deploy prod --package etcd-rs_0.1.5_amd64.deb\n\
+           etcd-rs-utl deploy prod node2 --dry-run",
+    flags: &[
+        DRY_RUN,
+        Flag::bool(
+            "overwrite",
+            "replace files that another copy of the directory has deployed, without asking",
+        ),
+        Flag::string("package", "", "also install this Debian or RPM package, or change to its version"),
+        Flag::string("wait", WAIT, "how long a member or the backup may take to return"),
+        Flag::bool("yes", "restart members without asking, even if writes will pause"),
+    ],
+    action: Action::Run(|invocation| Box::pin(async move { run(&invocation) })),
+};
+
+fn run(invocation: &Invocation) -> Outcome {
+    let parsed = &invocation.parsed;
+    let Some((path, names)) = parsed.positionals.split_first() else {
+        return Err(Failure::bad_args("the first argument must be a directory of init, as in `deploy prod`"));
+    };
+    let (limit, is_dry_run) = (hosts::wait_limit(parsed, WAIT)?, parsed.on("dry-run"));
+    let package = parsed.get("package").map(Package::read).transpose()?;
+    let directory = ClusterDirectory::open(&files::path(path), is_dry_run)?;
+    let (selected, path) = (selection(&directory, names)?, quoted(&directory.path));
+    let waits = Waits { limit, directory: &path };
+    if directory.members.iter().any(host_plan::has_request) {
+        err_line(format!(
+            "Warning: deploy leaves out {REQUEST}. Remove it from {path}, and use `etcd-rs-utl restore`"
+        ));
+    }
+
+    let hosts = hosts::connect(&directory, |name| {
+        let others: Vec<&str> = selected.iter().map(String::as_str).filter(|other| *other != name).collect();
+        let hint = match others.is_empty() {
+            true => "No host was changed.".to_owned(),
+            false => {
+                format!("No host was changed. To leave this one out, name the others: {}", others.join(" "))
+            }
+        };
+        selected.iter().any(|it| it == name).then_some(hint)
+    })?;
+    restore::expect_none_pending(&hosts, &path)?;
+    let census = Census::take(&hosts)?;
+    let (mut plans, mut newer) = (Vec::new(), Vec::new());
+    for (index, host) in hosts.iter().enumerate() {
+        let is_selected = selected.iter().any(|name| name == host.name());
+        match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected)) {
+            Ok(plan) => {
+                // A host outside the selection also shows that this copy is stale.
+                newer.extend(plan.is_stale.then_some(host.name()));
+                plans.extend(is_selected.then_some(plan));
+            }
+            Err(failure) if is_selected => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    for plan in &plans {
+        report(plan.text());
+        plan.expect_no_request(&census, &path)?;
+    }
+    let mut rollout = Rollout { hosts: &hosts, parsed, waits, may_pause: false };
+    if !newer.is_empty() {
+        let text = format!(
+            "Another copy of {path} has deployed changes to {} that this copy lacks. This deploy would undo them.",
+            newer.join(", ")
+        );
+        confirm(parsed, "overwrite", &text, "Undo them?")?;
+    }
+    rollout.check(&plans, &census)?;
+    if is_dry_run {
+        report("This was a dry run, so nothing was changed.");
+        return Ok(());
+    }
+    rollout.run(&plans)?;
+    report("The cluster is serving.");
+    Ok(())
+}
+
+/// The members that the command line names, or all.
+fn selection(directory: &ClusterDirectory, names: &[Vec<u8>]) -> Outcome<Vec<String>> {
+    let all: Vec<String> = directory.members.iter().map(|member| member.name.clone()).collect();
+    let known = |name: &Vec<u8>| {
+        let name = String::from_utf8_lossy(name);
+        all.iter().find(|known| **known == name).cloned().ok_or_else(|| {
+            let (path, all) = (directory.path.display(), all.join(", "));
+            Failure::bad_args(format!("{path} has no member {name:?}; its members are {all}"))
+        })
+    };
+    if names.is_empty() { Ok(all.clone()) } else { names.iter().map(known).collect() }
+}

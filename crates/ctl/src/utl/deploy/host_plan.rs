@@ -1,0 +1,208 @@
+//! What a deploy changes on one host. The script `install` checks and copies the files.
+
+use super::package::{Package, PackageChange};
+use super::restart_reasons::{ServiceTarget, Variables, differing};
+use crate::failure::Outcome;
+use crate::utl::hosts::{BACKUP, Census, ETC, Host, MEMBER, REQUEST, Service, report};
+use crate::utl::init::versions::{self, VERSIONS_FILE};
+use crate::utl::init::{INSTALL, MemberDirectory, env_file};
+
+#[derive(Debug)]
+pub(super) struct HostPlan<'a> {
+    pub(super) host: &'a Host,
+    /// The host's place in a census.
+    pub(super) index: usize,
+    /// Whether the host has never run this member.
+    is_first: bool,
+    files: Vec<String>,
+    package: Option<PackageChange>,
+    /// Whether the host has files that this copy of the directory does not know.
+    pub(super) is_stale: bool,
+    pub(super) member: ServicePlan,
+    pub(super) backup: Option<ServicePlan>,
+}
+
+#[derive(Debug)]
+pub(super) struct ServicePlan {
+    target: ServiceTarget,
+    /// The variables in the host's file.
+    installed: Variables,
+    is_started: bool,
+    /// Whether the copy makes its process outdated.
+    is_outdated_by_copy: bool,
+    /// Why its process must restart.
+    reasons: Vec<String>,
+}
+
+pub(super) fn has_request(member: &MemberDirectory) -> bool {
+    env_file::values(&member.text(MEMBER.file)).contains_key(REQUEST)
+}
+
+impl<'a> HostPlan<'a> {
+    /// Uploads the member's files to a private directory, and changes nothing else.
+    pub(super) fn survey(host: &'a Host, index: usize, package: Option<&Package>) -> Outcome<Self> {
+        let package = package.map(|package| package.offer(host)).transpose()?.flatten();
+        if package.is_none() && !host.try_run("id etcd-rs && command -v etcd-rs-ctl")?.is_success {
+            return Err(host.failure("the host lacks the etcd-rs package; add --package FILE"));
+        }
+        let mut files = host.member.files.clone();
+        let settings = env_file::set(&host.member.text(MEMBER.file), REQUEST, "", None);
+        files.extend([
+            (MEMBER.file.to_owned(), settings.into_bytes()),
+            ("install".to_owned(), INSTALL.into()),
+        ]);
+        host.upload_directory("member", &files)?;
+        let checked = install(host, "", "--check")?;
+        let is_first = checked.lines().any(|line| line == "first");
+        let files: Vec<String> =
+            checked.lines().filter_map(|line| line.strip_prefix("file ")).map(str::to_owned).collect();
+        let history = host.read(&format!("{ETC}/{VERSIONS_FILE}"))?;
+        let is_stale =
+            !is_first && !files.is_empty() && !versions::includes(&host.member.text(VERSIONS_FILE), &history);
+        let plan = |service| ServicePlan::survey(host, service, &files, package.is_some(), is_first);
+        let (member, backup) =
+            (plan(MEMBER)?, host.member.files.contains_key(BACKUP.file).then(|| plan(BACKUP)));
+        Ok(Self { host, index, is_first, backup: backup.transpose()?, files, package, is_stale, member })
+    }
+
+    /// Fails if the host keeps a restore request that its operator has added, and that has not run.
+    pub(super) fn expect_no_request(&self, census: &Census, directory: &str) -> Outcome {
+        let Some(request) = self.member.target.variables.get(REQUEST) else { return Ok(()) };
+        let number = request.split('@').next().and_then(|number| number.parse().ok()).unwrap_or(u64::MAX);
+        let is_used = census.members.iter().any(|member| {
+            member.status.as_ref().is_ok_and(|status| {
+                member.process.variable(REQUEST) == request
+                    || server::request_number(status.cluster) >= number
+            })
+        });
+        let text = format!(
+            "{ETC}/{} has the restore request {request}, which a restart may carry out. To withdraw it, run \
+             `etcd-rs-utl restore {directory} --cancel`",
+            MEMBER.file
+        );
+        if is_used { Ok(()) } else { Err(self.host.failure(&text)) }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut lines =
+            Vec::from_iter(self.package.as_ref().map(|PackageChange { from, to, .. }| match from {
+                Some(from) => format!("replace the package {from} by {to}"),
+                None => format!("install the package {to}"),
+            }));
+        if !self.files.is_empty() {
+            lines.push(format!("copy {}", self.files.join(", ")));
+        }
+        for plan in [&self.member].into_iter().chain(&self.backup) {
+            let (old, new, noun) = (&plan.installed, &plan.target.variables, plan.target.service.noun);
+            lines.extend(differing(old, new).filter(|_| !self.is_first).map(|name| change(name, old, new)));
+            if !plan.is_started {
+                lines.push(format!("start {noun}"));
+            } else if !plan.reasons.is_empty() {
+                lines.push(format!("restart {noun} for {}", plan.reasons.join(", ")));
+            }
+        }
+        let heading = format!("{} ({})", self.host.name(), self.host.member.address);
+        if lines.is_empty() {
+            format!("{heading}: no change")
+        } else {
+            format!("{heading}:\n  {}", lines.join("\n  "))
+        }
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.files.is_empty() || self.package.is_some() || self.member.restarts()
+    }
+
+    /// Changes the host, and starts or restarts its member without waiting for it.
+    pub(super) fn apply(&self) -> Outcome {
+        let (host, name) = (self.host, self.host.name());
+        let install_package = |is_upgrade: bool| {
+            let Some(package) = self.package.as_ref().filter(|it| it.from.is_some() == is_upgrade) else {
+                return Ok(());
+            };
+            report(format!("{name}: installing the package"));
+            package.install(host)
+        };
+        // The files need the package's user. An upgrade comes after the files, so that its restart applies both.
+        install_package(false)?;
+        let services = [&self.member].into_iter().chain(&self.backup);
+        let outdating =
+            services.filter(|plan| plan.is_outdated_by_copy).map(|plan| plan.target.service.outdating());
+        if !self.files.is_empty() {
+            report(format!("{name}: copying the files"));
+        }
+        install(host, &outdating.collect::<String>(), "--copy")?;
+        install_package(true)?;
+        // A process that was current at the survey stays, because the rollout has not checked the quorum for it.
+        if self.member.restarts() { self.member.renew_process(host) } else { Ok(()) }
+    }
+}
+
+impl ServicePlan {
+    fn survey(
+        host: &Host,
+        service: Service,
+        files: &[String],
+        has_package: bool,
+        is_first: bool,
+    ) -> Outcome<Self> {
+        let (process, installed) = (service.process(host)?, service.settings(host)?);
+        let variables = match files.iter().any(|file| file == service.file) {
+            true => env_file::values(&host.read(&format!("member/.new/{}", service.file))?),
+            false => installed.clone(),
+        };
+        let target = ServiceTarget { service, variables, other_settings: service.other_settings(host)? };
+        let mut reasons = target.changes(&process, &installed, files);
+        let is_outdated_by_copy = !reasons.is_empty();
+        for reason in
+            target.differences(&process).into_iter().chain(has_package.then(|| "the new binary".to_owned()))
+        {
+            if !reasons.contains(&reason) {
+                reasons.push(reason);
+            }
+        }
+        // The package's own member gives way.
+        let is_started = process.is_started() && !(is_first && service == MEMBER);
+        Ok(Self { target, installed, is_started, is_outdated_by_copy, reasons })
+    }
+
+    pub(super) fn restarts(&self) -> bool {
+        !self.is_started || !self.reasons.is_empty()
+    }
+
+    /// Starts the service, or restarts it unless a package has just done so.
+    pub(super) fn renew_process(&self, host: &Host) -> Outcome {
+        let (service, process) = (self.target.service, self.target.service.process(host)?);
+        if process.is_started() && self.target.differences(&process).is_empty() {
+            return Ok(());
+        }
+        let verb = if process.is_started() { "restarting" } else { "starting" };
+        report(format!("{}: {verb} {}", host.name(), service.noun));
+        host.run(&service.restarting()).map(drop)
+    }
+}
+
+/// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.
+fn install(host: &Host, before: &str, mode: &str) -> Outcome<String> {
+    let response = host.try_run(&format!("{before}sh member/install {mode}"))?;
+    if !response.is_success {
+        return Err(host.failure(response.stderr.trim_start_matches("install: ")));
+    }
+    if !response.stderr.is_empty() {
+        report(format!("{}: {}", host.name(), response.stderr.trim_end()));
+    }
+    Ok(response.stdout)
+}
+
+/// The change of a variable, without a value that may be secret.
+fn change(name: &str, old: &Variables, new: &Variables) -> String {
+    let is_secret =
+        !name.ends_with("_FILE") && ["PASSWORD", "USER", "SECRET"].iter().any(|it| name.contains(it));
+    let is_public = (name.starts_with("ETCD") || name.starts_with("BACKUP_")) && !is_secret;
+    match (old.get(name), new.get(name)) {
+        (_, None) => format!("unset {name}"),
+        (Some(old), Some(new)) if is_public => format!("set {name}={new} (was {old})"),
+        (None, Some(new)) if is_public => format!("set {name}={new}"),
+        _ => format!("set {name}"),
+    }
+}

@@ -1,0 +1,171 @@
+//! Which members serve, and whether the cluster can spare one of them.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::connection::shell_word;
+use super::host::Host;
+use super::service::{MEMBER, Process};
+use crate::failure::Outcome;
+use crate::utl::init::env_file;
+
+const TOKEN: &str = "ETCD_INITIAL_CLUSTER_TOKEN";
+/// Members that seem to lack a quorum may be in an election.
+const ELECTION_WAIT: Duration = Duration::from_secs(10);
+
+/// What a member says about itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberStatus {
+    pub(crate) cluster: u64,
+    id: u64,
+    pub(crate) revision: i64,
+    pub(crate) is_leader: bool,
+    is_learner: bool,
+    /// Its alarms, and the like.
+    pub(crate) errors: Vec<String>,
+    /// Why a linearizable read through it has failed.
+    read_error: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct MemberState {
+    pub(crate) process: Process,
+    /// The error says why there is no status.
+    pub(crate) status: Result<MemberStatus, String>,
+    /// Whether its process is ready, and belongs to this cluster. The package starts a member of its own.
+    is_ready: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Census {
+    /// In the order of the hosts.
+    pub(crate) members: Vec<MemberState>,
+    /// The names of the voters; empty without a quorum.
+    pub(crate) voters: Vec<String>,
+    serving_voters: BTreeSet<u64>,
+}
+
+impl MemberState {
+    pub(super) fn of(host: &Host) -> Outcome<Self> {
+        let process = MEMBER.process(host)?;
+        let wanted = env_file::values(&host.member.text(MEMBER.file));
+        let is_ready =
+            process.is_ready() && wanted.get(TOKEN).map_or("", String::as_str) == process.variable(TOKEN);
+        let status = match is_ready {
+            true => status(host, client_url(&process))?,
+            false if process.is_started() => {
+                Err("it has started, but has not caught up with a quorum".to_owned())
+            }
+            false => Err("it does not run".to_owned()),
+        };
+        Ok(Self { process, status, is_ready })
+    }
+
+    /// Its status if it serves linearizable reads and has its final role, or why not.
+    pub(crate) fn serving(&self) -> Result<&MemberStatus, String> {
+        let status = self.status.as_ref()?;
+        let is_observer = crate::go::parse_bool(self.process.variable("ETCD_OBSERVER")).unwrap_or(false);
+        if status.is_learner && !is_observer {
+            return Err("it is still a learner".to_owned());
+        }
+        status.read_error.clone().map_or(Ok(status), Err)
+    }
+}
+
+impl Census {
+    pub(crate) fn take(hosts: &[Host]) -> Outcome<Self> {
+        let start = Instant::now();
+        loop {
+            let census = Self::take_once(hosts)?;
+            let responding = census.members.iter().filter(|member| member.status.is_ok()).count();
+            if census.has_quorum() || 2 * responding <= hosts.len() || start.elapsed() > ELECTION_WAIT {
+                return Ok(census);
+            }
+            thread::sleep(Duration::from_millis(500));
+        }
+    }
+
+    fn take_once(hosts: &[Host]) -> Outcome<Self> {
+        let members = hosts.iter().map(MemberState::of).collect::<Outcome<Vec<_>>>()?;
+        let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
+        for (host, witness) in hosts.iter().zip(&members).filter(|(_, member)| member.serving().is_ok()) {
+            let Ok(list) = query(host, client_url(&witness.process), "member list")? else { continue };
+            for voter in list["members"].as_array().into_iter().flatten().filter(|it| it["isLearner"] != true)
+            {
+                let (id, name) =
+                    (voter["ID"].as_u64().unwrap_or(0), voter["name"].as_str().unwrap_or_default());
+                let is_serving =
+                    match (hosts.iter().any(|host| host.name() == name), voter["clientURLs"][0].as_str()) {
+                        // This run has no connection to its host.
+                        (false, Some(url)) => {
+                            status(host, url)?.is_ok_and(|it| it.id == id && it.read_error.is_none())
+                        }
+                        _ => members.iter().any(|member| member.serving().is_ok_and(|it| it.id == id)),
+                    };
+                voters.push(name.to_owned());
+                serving_voters.extend(is_serving.then_some(id));
+            }
+            break;
+        }
+        Ok(Self { members, voters, serving_voters })
+    }
+
+    /// The status of a member that has a quorum.
+    pub(crate) fn serving(&self) -> Option<&MemberStatus> {
+        self.members.iter().filter_map(|member| member.serving().ok()).max_by_key(|status| status.revision)
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.serving().is_some()
+    }
+
+    /// Whether a majority of the members looks ready to systemd. Without a quorum, the queries themselves may be at fault.
+    pub(crate) fn looks_ready(&self) -> bool {
+        2 * self.members.iter().filter(|member| member.is_ready).count() > self.members.len()
+    }
+
+    /// Whether a majority of the voters serves without the member with this index, if `returning` others come back first.
+    pub(crate) fn can_spare(&self, index: usize, returning: usize) -> bool {
+        let own = self.members[index].status.as_ref().map_or(0, |status| status.id);
+        2 * (self.serving_voters.iter().filter(|id| **id != own).count() + returning) > self.voters.len()
+    }
+}
+
+fn client_url(process: &Process) -> &str {
+    process.variable("ETCD_ADVERTISE_CLIENT_URLS").split(',').next().unwrap_or_default()
+}
+
+fn status(host: &Host, url: &str) -> Outcome<Result<MemberStatus, String>> {
+    let found = match query(host, url, "endpoint status")? {
+        Ok(list) => list[0]["Status"].clone(),
+        Err(error) => return Ok(Err(error)),
+    };
+    // `endpoint health` would fail for NOSPACE, which a deploy of a larger quota cures.
+    let read = query(host, url, "get health --keys-only")?;
+    let (header, id) = (&found["header"], found["header"]["member_id"].as_u64().unwrap_or(0));
+    let errors = found["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Ok(Ok(MemberStatus {
+        cluster: header["cluster_id"].as_u64().unwrap_or(0),
+        id,
+        revision: header["revision"].as_i64().unwrap_or(0),
+        is_leader: found["leader"] == id,
+        is_learner: found["isLearner"] == true,
+        errors: errors.map(|error| error.trim().to_owned()).collect(),
+        read_error: read.err(),
+    }))
+}
+
+/// Runs a command of `etcd-rs-ctl` as root. The inner error is that command's.
+fn query(host: &Host, url: &str, command: &str) -> Outcome<Result<Value, String>> {
+    let response = host.try_run(&format!(
+        "env -i PATH=\"$PATH\" etcd-rs-ctl --endpoints={} --cacert=root/ca.crt --cert=root/client.crt \
+         --key=root/client.key --dial-timeout=5s --command-timeout=5s --write-out=json {command}",
+        shell_word(url)
+    ))?;
+    let json = serde_json::from_str(&response.stdout).ok().filter(|_| response.is_success);
+    let lines = response.stderr.lines().filter(|line| !line.starts_with('{'));
+    Ok(json.ok_or_else(|| format!("`{command}` at {url} fails: {}", lines.collect::<Vec<_>>().join(" "))))
+}

@@ -1,0 +1,170 @@
+//! One `ssh` process with a root shell at its other end.
+//!
+//! The login shell only has to start `sh`, so it may be fish or csh. All else goes through stdin, including sudo's password.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread;
+use std::time::Duration;
+
+use crate::{go, prompt};
+
+const SERVE: &str = include_str!("serve.sh");
+/// Banners and start-up files may print anything before these lines.
+const ROOT: &str = "etcd-rs-utl: root";
+const PASSWORD: &str = "etcd-rs-utl: password";
+const READY: &str = "etcd-rs-utl: ready";
+/// Much shorter than the silence after which [`SERVE`] ends.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+const SSH_OPTIONS: [&str; 4] =
+    ["-T", "-oConnectTimeout=15", "-oServerAliveInterval=5", "-oServerAliveCountMax=6"];
+/// An error shows at most this many of the last lines that ssh and sudo have printed.
+const LINES_SHOWN: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    ssh: RefCell<Child>,
+    /// The heartbeat shares it. Dropping it ends the shell.
+    input: Arc<Mutex<ChildStdin>>,
+    output: RefCell<BufReader<ChildStdout>>,
+    /// What ssh and sudo have printed.
+    messages: Arc<Mutex<Vec<String>>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) is_success: bool,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+impl Connection {
+    /// `password` has the last one that sudo accepted.
+    pub(super) fn open(address: &str, password: &mut Option<String>) -> Result<Self, String> {
+        let mut ssh = Command::new("ssh");
+        ssh.args(SSH_OPTIONS).args([address, "sh"]);
+        let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut ssh = started.map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
+        let (Some(input), Some(output), Some(errors)) =
+            (ssh.stdin.take(), ssh.stdout.take(), ssh.stderr.take())
+        else {
+            unreachable!("all three are pipes");
+        };
+        let (input, output) = (Arc::new(Mutex::new(input)), RefCell::new(BufReader::new(output)));
+        let connection = Self { ssh: RefCell::new(ssh), input, output, messages: Arc::default() };
+        let messages = Arc::clone(&connection.messages);
+        spawn(move || {
+            for line in BufReader::new(errors).split(b'\n').map_while(Result::ok) {
+                lock(&messages).push(String::from_utf8_lossy(&line).into_owned());
+            }
+        })?;
+        connection.become_root(address, password)?;
+        lock(&connection.messages).clear();
+        connection.send(SERVE.as_bytes())?;
+        connection.read_until(&[READY])?;
+        lock(&connection.messages).clear();
+        let input = Arc::downgrade(&connection.input);
+        spawn(move || beat(&input))?;
+        Ok(connection)
+    }
+
+    fn become_root(&self, address: &str, password: &mut Option<String>) -> Result<(), String> {
+        let shell = format!("sh -c 'echo; echo {ROOT}; exec sh'");
+        let sudo = format!("sudo -S -p '\n{PASSWORD}\n'");
+        self.send(format!("[ \"$(id -u)\" != 0 ] || exec {shell}; exec {sudo} {shell} 2>&1\n").as_bytes())?;
+        let mut known = password.take();
+        while self.read_until(&[ROOT, PASSWORD])? == PASSWORD {
+            let word = match known.take() {
+                Some(known) => known,
+                None if io::stdin().is_terminal() => {
+                    prompt::ask(&format!("Password for sudo on {address}: "))
+                        .map_err(|error| error.to_string())?
+                }
+                None if password.is_some() => return Err("sudo rejects the password".to_owned()),
+                None => prompt::line().map_err(|error| error.to_string())?,
+            };
+            if word.is_empty() {
+                return Err("sudo needs a password. Without a terminal, give it as the first line of stdin"
+                    .to_owned());
+            }
+            self.send(format!("{word}\n").as_bytes())?;
+            *password = Some(word);
+        }
+        *password = password.take().or(known);
+        Ok(())
+    }
+
+    /// Runs a script in the connection's private directory, with `set -eu`.
+    pub(super) fn request(&self, script: &str) -> Result<Response, String> {
+        self.send(format!("{:10}{script}\n", script.len() + 1).as_bytes())?;
+        let (mut output, mut header) = (self.output.borrow_mut(), String::new());
+        output.read_line(&mut header).map_err(|_| self.lost())?;
+        let numbers: Vec<u64> = header.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let [status, stdout, stderr] = numbers[..] else { return Err(self.lost()) };
+        let mut read = |size: u64| {
+            let mut bytes = Vec::new();
+            match output.by_ref().take(size).read_to_end(&mut bytes) {
+                Ok(count) if count as u64 == size => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                _ => Err(self.lost()),
+            }
+        };
+        Ok(Response { is_success: status == 0, stdout: read(stdout)?, stderr: read(stderr)? })
+    }
+
+    fn send(&self, bytes: &[u8]) -> Result<(), String> {
+        let written = lock(&self.input).write_all(bytes);
+        written.map_err(|_| self.lost())
+    }
+
+    fn read_until(&self, marks: &[&'static str]) -> Result<&'static str, String> {
+        for line in self.output.borrow_mut().by_ref().split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line);
+            match marks.iter().find(|mark| line.trim() == **mark) {
+                Some(mark) => return Ok(mark),
+                None => lock(&self.messages).push(line.into_owned()),
+            }
+        }
+        Err(self.lost())
+    }
+
+    /// Ends ssh, and says why the connection has failed.
+    fn lost(&self) -> String {
+        // ssh may still be printing the reason.
+        for _ in 0..50 {
+            if Arc::strong_count(&self.messages) > 1 {
+                thread::sleep(Duration::from_millis(20));
+            }
+        }
+        drop(self.ssh.borrow_mut().kill());
+        let messages = lock(&self.messages);
+        let lines: Vec<&str> =
+            messages.iter().map(|line| line.trim()).filter(|line| !line.is_empty()).collect();
+        match &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
+            [] => "the connection has ended".to_owned(),
+            lines => go::printable_lines(lines.join("\n").as_bytes()),
+        }
+    }
+}
+
+/// Sends empty requests until the connection is dropped.
+fn beat(input: &Weak<Mutex<ChildStdin>>) {
+    let send = |input: Arc<Mutex<ChildStdin>>| lock(&input).write_all(format!("{:10}", 0).as_bytes()).is_ok();
+    while input.upgrade().is_some_and(send) {
+        thread::sleep(HEARTBEAT);
+    }
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), String> {
+    thread::Builder::new().spawn(work).map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A text as one word of a shell.
+pub(crate) fn shell_word(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,179 @@
+//! Waits until members serve and the backup follows them. A service that ends meanwhile is an error, with its log.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use diagnosis::{BackupFacts, SavedEnd};
+
+use super::backup::saved_ends;
+use super::census::{Census, MemberState, MemberStatus};
+use super::host::Host;
+use super::report;
+use super::service::{BACKUP, MEMBER, Service};
+use crate::failure::{Failure, Outcome};
+use crate::output::err_line;
+use crate::progress::Progress;
+
+const PAUSE: Duration = Duration::from_millis(250);
+/// A member ends NOSPACE within this time after its quota has grown.
+const ALARM_WAIT: Duration = Duration::from_secs(15);
+/// A member logs these when it cannot go on without the operator.
+const NEEDS_RESTORE: &str = "the backup has data";
+const CANNOT_RESTORE: &str = "cannot restore the backup";
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waits<'a> {
+    /// The longest time for one wait.
+    pub(crate) limit: Duration,
+    /// The cluster's directory, as a word of a shell.
+    pub(crate) directory: &'a str,
+}
+
+impl Waits<'_> {
+    /// Repeats `attempt` until its inner result is `Ok`, or returns the last reason.
+    pub(crate) fn poll<T>(
+        self,
+        what: &str,
+        mut attempt: impl FnMut() -> Outcome<Result<T, String>>,
+    ) -> Outcome<Result<T, String>> {
+        let (start, mut progress) = (Instant::now(), Progress::logged("waiting"));
+        let result = loop {
+            let tried = Instant::now();
+            match attempt() {
+                Ok(Err(_)) if start.elapsed() < self.limit => {}
+                result => break result,
+            }
+            progress.show(None, || format!("waiting for {what}, {} s", start.elapsed().as_secs()));
+            // An expensive attempt must leave the host to the service that it waits for.
+            thread::sleep(tried.elapsed().clamp(PAUSE, 8 * PAUSE));
+        };
+        progress.hide();
+        result
+    }
+
+    fn timed_out(self, service: Service, host: &Host, what: &str, reason: &str) -> Failure {
+        let (noun, limit) = (service.noun, crate::go::Duration::from(self.limit));
+        service.failure(host, &format!("{noun} {what} after {limit}, which --wait can extend: {reason}"))
+    }
+
+    /// Waits until a member serves. It watches `others`, too, because the member may need them.
+    pub(crate) fn serving(self, host: &Host, others: &[&Host]) -> Outcome<MemberStatus> {
+        let hosts: Vec<&Host> =
+            others.iter().copied().filter(|it| it.name() != host.name()).chain([host]).collect();
+        // A repeated command gives a failed attempt to restore another chance.
+        let last_line = |host: &&Host| MEMBER.last_line(host, &MEMBER.process(host)?);
+        let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
+        let served = self.poll(host.name(), || {
+            let state = MemberState::of(host)?;
+            if state.serving().is_err() {
+                hosts
+                    .iter()
+                    .zip(&earlier)
+                    .try_for_each(|(host, earlier)| self.expect_progress(host, earlier))?;
+            }
+            Ok(state.serving().cloned())
+        })?;
+        served.map_err(|reason| self.timed_out(MEMBER, host, "does not serve", &reason))
+    }
+
+    fn expect_progress(self, host: &Host, earlier: &str) -> Outcome {
+        let process = MEMBER.process(host)?;
+        if process.is_down() {
+            return Err(MEMBER.failure(host, "the member has ended"));
+        }
+        let line = if process.is_ready() { String::new() } else { MEMBER.last_line(host, &process)? };
+        if line.contains(NEEDS_RESTORE) {
+            let directory = self.directory;
+            let text = format!(
+                "no member has data, but the backup has. To restore its newest point, run `etcd-rs-utl restore {directory}`"
+            );
+            return Err(MEMBER.failure(host, &text));
+        } else if line.contains(CANNOT_RESTORE) && line != earlier {
+            return Err(MEMBER.failure(host, "the member cannot restore the backup"));
+        }
+        Ok(())
+    }
+
+    /// Watches a member that cannot become ready alone, long enough to see a failure. Returns early if it is ready.
+    pub(crate) fn started(self, host: &Host, watched: Duration) -> Outcome {
+        let mut since = None;
+        let started = self.poll(host.name(), || {
+            let process = MEMBER.process(host)?;
+            if process.is_down() {
+                return Err(MEMBER.failure(host, "the member has ended"));
+            }
+            let has_lasted =
+                process.is_started() && since.get_or_insert_with(Instant::now).elapsed() >= watched;
+            Ok((process.is_ready() || has_lasted).then_some(()).ok_or_else(|| "it is starting".to_owned()))
+        })?;
+        // A member that still runs has not failed.
+        started.or_else(|reason| {
+            since.map(drop).ok_or_else(|| self.timed_out(MEMBER, host, "has not started", &reason))
+        })
+    }
+
+    /// Waits until the `required` members serve as one cluster without an alarm. Returns the status of one of them.
+    pub(crate) fn cluster(self, hosts: &[Host], required: &[&Host]) -> Outcome<MemberStatus> {
+        required.iter().try_for_each(|host| self.serving(host, required).map(drop))?;
+        let checked = Self { limit: self.limit.min(ALARM_WAIT), ..self }.poll("the cluster", || {
+            let census = Census::take(hosts)?;
+            let Some(status) = census.serving().cloned() else {
+                return Ok(Err("it has no quorum".to_owned()));
+            };
+            for (host, member) in hosts.iter().zip(&census.members) {
+                let is_required = required.iter().any(|it| it.name() == host.name());
+                let problem = match member.serving() {
+                    Ok(own) if own.cluster != status.cluster => "belongs to another cluster".to_owned(),
+                    Ok(own) if !own.errors.is_empty() => format!("reports {}", own.errors.join(", ")),
+                    Err(reason) if is_required => format!("does not serve: {reason}"),
+                    _ => continue,
+                };
+                return Ok(Err(format!("{} {problem}", host.name())));
+            }
+            Ok(Ok((census, status)))
+        })?;
+        let (census, status) = checked.map_err(|reason| {
+            Failure::error(format!("the cluster does not work: {}", crate::go::printable(reason.as_bytes())))
+                .with_hint("`etcd-rs-ctl check cluster` says what to do.")
+        })?;
+        for (host, _) in hosts.iter().zip(&census.members).filter(|(_, member)| member.serving().is_err()) {
+            err_line(format!("Warning: {} does not serve", host.name()));
+        }
+        for name in census.voters.iter().filter(|name| hosts.iter().all(|host| host.name() != *name)) {
+            err_line(format!("Warning: the voter {} was not checked", crate::go::printable(name.as_bytes())));
+        }
+        Ok(status)
+    }
+
+    /// Waits until the backup on this host follows the cluster, by the rule of `check cluster`.
+    pub(crate) fn backup(self, host: &Host, status: &MemberStatus) -> Outcome {
+        let settings = BACKUP.settings(host)?;
+        let location = settings.get("BACKUP_LOCATION").cloned().unwrap_or_default();
+        let followed = self.poll("the backup", || {
+            let listed = saved_ends(host, &settings, &location)?;
+            let process = BACKUP.process(host)?;
+            if process.is_down() {
+                return Err(BACKUP.failure(host, "the backup has ended"));
+            }
+            let ends = match listed {
+                Ok(ends) => ends,
+                Err(error) => return Err(BACKUP.failure(host, &error)),
+            };
+            let (now, live) = (host.now()?, MemberState::of(host)?.status);
+            let ends = ends.iter().filter(|end| end.cluster == status.cluster);
+            let facts = BackupFacts {
+                location: location.clone(),
+                first_revision: status.revision,
+                last_revision: live.map_or(i64::MAX, |live| live.revision),
+                ends: ends
+                    .map(|end| SavedEnd { revision: end.revision, age: (now - end.time) as f64 / 1000.0 })
+                    .collect(),
+            };
+            let starting = (!process.is_ready()).then(|| "it is starting".to_owned());
+            Ok(facts.finding().map(|finding| finding.text).or(starting).map_or(Ok(()), Err))
+        })?;
+        followed.map_err(|reason| self.timed_out(BACKUP, host, "does not follow the cluster", &reason))?;
+        report(format!("{}: the backup follows the cluster", host.name()));
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! What `deploy` and `restore` read from a directory of `init`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::file_changes::clean_text;
+use super::request::{InitRequest, PLAN_FILE, ROOT};
+use super::update::DirectoryUpdate;
+use super::versions::VERSIONS_FILE;
+use crate::failure::{Failure, Outcome};
+
+#[derive(Debug)]
+pub(crate) struct ClusterDirectory {
+    pub(crate) path: PathBuf,
+    /// In the order of their names.
+    pub(crate) members: Vec<MemberDirectory>,
+    /// `ca.crt`, `client.crt` and `client.key` of the administrator.
+    pub(crate) root_files: BTreeMap<String, Vec<u8>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct MemberDirectory {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) files: BTreeMap<String, Vec<u8>>,
+}
+
+impl ClusterDirectory {
+    /// Derives the members' files as `init DIRECTORY` does. A dry run keeps them in memory.
+    pub(crate) fn open(path: &Path, is_dry_run: bool) -> Outcome<Self> {
+        if !path.join(PLAN_FILE).exists() {
+            let path = path.display();
+            return Err(Failure::bad_args(format!(
+                "{path} has no {PLAN_FILE}, so it is no directory of `init`"
+            )));
+        }
+        let request = InitRequest { directory: path.to_owned(), ..InitRequest::default() };
+        let update = if is_dry_run { DirectoryUpdate::prepare(&request)? } else { super::apply(&request)? };
+        update.print_warnings();
+        let read = |holder: &str, files: Vec<String>| {
+            let read_file = |file: String| {
+                let name = format!("{holder}/{file}");
+                let missing = || update.changes.invalid(&name, "the file is missing");
+                let bytes = update.changes.read(&name)?.ok_or_else(missing)?;
+                Ok((file, str::from_utf8(&bytes).ok().map(clean_text).map_or(bytes, String::into_bytes)))
+            };
+            files.into_iter().map(read_file).collect::<Outcome<BTreeMap<_, _>>>()
+        };
+        let mut members = Vec::new();
+        for (name, address) in &update.plan.members {
+            let files = update.changes.files_in(name)?.into_iter().chain([VERSIONS_FILE.to_owned()]);
+            let files = read(name, files.collect())?;
+            members.push(MemberDirectory { name: name.clone(), address: address.to_string(), files });
+        }
+        let root_files = read(ROOT, ["ca.crt", "client.crt", "client.key"].map(str::to_owned).into())?;
+        Ok(Self { path: path.to_owned(), members, root_files })
+    }
+}
+
+impl MemberDirectory {
+    /// Empty if the member lacks the file.
+    pub(crate) fn text(&self, file: &str) -> String {
+        self.files.get(file).map(|bytes| String::from_utf8_lossy(bytes).into_owned()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,64 @@
+# Tests `etcd-rs-utl restore` on three hosts.
+. "$ROOT/crates/dev/e2e/tests/setup/three_members.sh"
+
+restore() { etcd-rs-utl restore prod "$@"; }
+color() { etcd-rs-ctl get color --print-value-only; }
+is_saved() { etcd-rs-ctl backup list share | grep -q " to $1  "; }
+put() { etcd-rs-ctl put color "$1" -w fields | awk '/Revision/ { print $3 }'; }
+has_no_request() { ! grep RESTORE_REQUEST= hosts/*/etc/etcd-rs/etcd-rs.env; }
+
+etcd-rs-utl deploy prod
+settings=$(cat hosts/*/etc/etcd-rs/etcd-rs.env)
+blue=$(put blue)
+put green
+wait_until is_saved "$(put red)"
+restarted
+
+before=$(hosts_state)
+restore --to-revision "$blue" --dry-run | grep 'discards 2 revisions'
+[ "$(hosts_state)" = "$before" ]
+refuses 'no terminal; add --yes' restore --to-revision "$blue"
+refuses 'has no revision 99' restore --to-revision 99 --yes
+mv hosts/127.0.0.13 away
+fails 'A restore needs all hosts*c=ADDRESS' restore --yes
+mv away hosts/127.0.0.13
+
+# A pending restore blocks a deploy and another point, and can be withdrawn.
+interrupt 1 'restart etcd-rs$' restore prod --to-revision "$blue" --yes
+fails 'is pending' etcd-rs-utl deploy prod
+refuses "is pending*restore prod --to-revision $blue" restore --yes
+restore --cancel
+[[ $(color) == red && $(cat hosts/*/etc/etcd-rs/etcd-rs.env) == "$settings" ]]
+
+# A repeat keeps the point of its first run, although the same time now means a later one. It does not restore twice.
+interrupt 1 'restart etcd-rs$' restore prod --to-time 0s --yes
+wait_until is_saved "$(ETCDCTL_ENDPOINTS=https://127.0.0.12:2379 put yellow)"
+interrupt 2 'restart etcd-rs$' restore prod --to-time 0s --yes
+restore --to-time 0s --yes
+[[ $(color) == red && $(cat hosts/*/etc/etcd-rs/etcd-rs.env) == "$settings" ]]
+wait_until is_saved "$(put white)"
+restarted
+restore --to-time 0s --yes | grep 'Nothing to restore'
+etcd-rs-utl deploy prod
+[[ $(color) == white && -z $(restarted) ]]
+restore --to-time 0s --again --dry-run | grep 'discards none'
+
+# A gap is named before any member stops, also if the members are down. The older point is the operator's choice.
+on 127.0.0.11 'systemctl stop etcd-rs-backup'
+put lost
+refuses 'the members have later writes*--to-revision' restore --yes
+stop_hosts
+if restore --yes 2>gap; then exit 1; fi
+grep 'the members have later writes' gap
+$(grep '^  etcd-rs-utl restore' gap) --yes
+[ "$(color)" = white ]
+
+# After the loss of all data, a deploy points to the restore.
+wait_until is_saved "$(put black)"
+stop_hosts
+rm -r hosts/*/lib/etcd-rs/cluster
+fails 'no member has data, but the backup has' etcd-rs-utl deploy prod
+restore --yes | grep 'discards nothing'
+[ "$(color)" = black ]
+has_no_request
+wait_until is_saved "$(put grey)"

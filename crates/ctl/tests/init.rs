@@ -499,6 +499,28 @@ fn no_change_of_members_changes_another_setting() {
     }
 }
 
+/// Regression: a line that was appended to a missing `cluster.env` removed the defaults, and a new key stayed with root.
+#[test]
+fn the_documented_edits_also_work_before_the_conversion() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    workstation.make_released();
+    workstation.write("cluster.env", "ETCD_ENABLE_V2=true\n");
+    workstation
+        .write("root/backup.key", &format!("{}{}\n", workstation.read("a/backup.key"), "0".repeat(64)));
+    workstation.init("prod");
+    assert_eq!(
+        ["ENABLE_V2", "MEMORY_LIMIT_BYTES"].map(|name| workstation.setting("b", name)),
+        ["true", "1GiB"]
+    );
+    assert_eq!(workstation.read("b/backup.key"), workstation.read("root/backup.key"));
+
+    // As if 0.1.4 had added this member afterwards.
+    workstation.edit("c/etcd-rs.env", "ETCD_ENABLE_V2=true", "");
+    fs::remove_file(workstation.path("c/.versions")).unwrap();
+    workstation.init("prod");
+    assert_eq!(workstation.setting("c", "ENABLE_V2"), "true");
+}
+
 #[test]
 fn a_backup_keeps_its_retention_if_its_settings_have_left_before_the_conversion() {
     let workstation = Workstation::with_cluster("--backup s3://bucket/prod");

@@ -3,6 +3,7 @@
 //! A run keeps no state on the workstation. It compares the directory with the hosts' files and processes, so the same
 //! command finishes an interrupted one.
 
+mod hazards;
 mod host_plan;
 mod package;
 mod restart_reasons;
@@ -11,7 +12,7 @@ mod rollout;
 use self::host_plan::HostPlan;
 use self::package::Package;
 use self::rollout::Rollout;
-use super::hosts::{self, Census, DRY_RUN, REQUEST, Waits, confirm, report};
+use super::hosts::{self, BACKUP, Census, DRY_RUN, REQUEST, Waits, confirm, report};
 use super::init::{ClusterDirectory, quoted};
 use super::restore;
 use crate::command::{Action, Command, Invocation};
@@ -94,7 +95,10 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     for plan in &plans {
         report(plan.text());
-        plan.expect_no_request(&census, &path)?;
+    }
+    plans.iter().try_for_each(|plan| hazards::check(plan, &census, &path))?;
+    if census.has_quorum() {
+        hazards::check_trust(&hosts, &plans)?;
     }
     let mut rollout = Rollout { hosts: &hosts, parsed, waits, may_pause: false };
     if !newer.is_empty() {
@@ -110,6 +114,15 @@ fn run(invocation: &Invocation) -> Outcome {
         return Ok(());
     }
     rollout.run(&plans)?;
+    let is_reached = |name: &str| hosts.iter().any(|host| host.name() == name);
+    if let Some(member) =
+        directory.members.iter().find(|it| it.files.contains_key(BACKUP.file) && !is_reached(&it.name))
+    {
+        let name = &member.name;
+        return Err(Failure::error(format!(
+            "the members are deployed and serve, but {name}, which runs the backup, is unreachable"
+        )));
+    }
     report("The cluster is serving.");
     Ok(())
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub(super) use self::backup::{SavedPoint, as_service, saved_ends};
 pub(super) use self::census::Census;
-pub(super) use self::connection::shell_word;
+pub(super) use self::connection::{LOCAL, shell_word};
 pub(super) use self::host::{ETC, Host};
 pub(super) use self::service::{BACKUP, MEMBER, Process, Service};
 pub(super) use self::waits::Waits;
@@ -40,7 +40,9 @@ pub(super) fn connect(
     for member in &directory.members {
         match Host::connect(member, &mut password) {
             Ok(host) => {
-                host.prepare(&directory.root_files)?;
+                host.lock()?;
+                // The queries to the members need it.
+                host.upload_directory("root", &directory.root_files)?;
                 hosts.push(host);
             }
             Err(failure) => match excuse(&member.name) {

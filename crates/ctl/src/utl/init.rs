@@ -27,6 +27,7 @@ use std::path::Path;
 
 use ring::digest::{SHA256, digest};
 
+pub(crate) use self::certificate::has_issuer;
 pub(crate) use self::cluster_directory::{ClusterDirectory, MemberDirectory};
 pub(crate) use self::file_changes::failed;
 pub(crate) use self::next_steps::quoted;

@@ -111,6 +111,15 @@ impl Restore<'_> {
             if !wanted.contains_key("ETCD_BACKUP_LOCATION") {
                 return Err(Failure::error(format!("{} has no backup", self.waits.directory)));
             }
+            if found.get("ETCD_OBSERVER").is_some_and(|value| crate::go::parse_bool(value) == Ok(true)) {
+                let text =
+                    "an observer cannot take part in a restore. Stop it, move its directory away, and deploy";
+                return Err(host.failure(text));
+            } else if found.contains_key("ETCD_STANDBY_OF") {
+                return Err(host.failure(
+                    "a standby cannot restore. After its promotion, remove ETCD_STANDBY_OF and deploy",
+                ));
+            }
             let names = ["ETCD_INITIAL_CLUSTER_TOKEN", "ETCD_NAME", "ETCD_INITIAL_CLUSTER"];
             if let Some(name) = names.iter().find(|name| found.get(**name) != wanted.get(**name)) {
                 let directory = self.waits.directory;

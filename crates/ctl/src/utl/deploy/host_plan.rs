@@ -3,7 +3,7 @@
 use super::package::{Package, PackageChange};
 use super::restart_reasons::{ServiceTarget, Variables, differing};
 use crate::failure::Outcome;
-use crate::utl::hosts::{BACKUP, Census, ETC, Host, MEMBER, REQUEST, Service, report};
+use crate::utl::hosts::{BACKUP, ETC, Host, MEMBER, REQUEST, Service, report};
 use crate::utl::init::versions::{self, VERSIONS_FILE};
 use crate::utl::init::{INSTALL, MemberDirectory, env_file};
 
@@ -13,8 +13,8 @@ pub(super) struct HostPlan<'a> {
     /// The host's place in a census.
     pub(super) index: usize,
     /// Whether the host has never run this member.
-    is_first: bool,
-    files: Vec<String>,
+    pub(super) is_first: bool,
+    pub(super) files: Vec<String>,
     package: Option<PackageChange>,
     /// Whether the host has files that this copy of the directory does not know.
     pub(super) is_stale: bool,
@@ -24,9 +24,9 @@ pub(super) struct HostPlan<'a> {
 
 #[derive(Debug)]
 pub(super) struct ServicePlan {
-    target: ServiceTarget,
+    pub(super) target: ServiceTarget,
     /// The variables in the host's file.
-    installed: Variables,
+    pub(super) installed: Variables,
     is_started: bool,
     /// Whether the copy makes its process outdated.
     is_outdated_by_copy: bool,
@@ -63,24 +63,6 @@ impl<'a> HostPlan<'a> {
         let (member, backup) =
             (plan(MEMBER)?, host.member.files.contains_key(BACKUP.file).then(|| plan(BACKUP)));
         Ok(Self { host, index, is_first, backup: backup.transpose()?, files, package, is_stale, member })
-    }
-
-    /// Fails if the host keeps a restore request that its operator has added, and that has not run.
-    pub(super) fn expect_no_request(&self, census: &Census, directory: &str) -> Outcome {
-        let Some(request) = self.member.target.variables.get(REQUEST) else { return Ok(()) };
-        let number = request.split('@').next().and_then(|number| number.parse().ok()).unwrap_or(u64::MAX);
-        let is_used = census.members.iter().any(|member| {
-            member.status.as_ref().is_ok_and(|status| {
-                member.process.variable(REQUEST) == request
-                    || server::request_number(status.cluster) >= number
-            })
-        });
-        let text = format!(
-            "{ETC}/{} has the restore request {request}, which a restart may carry out. To withdraw it, run \
-             `etcd-rs-utl restore {directory} --cancel`",
-            MEMBER.file
-        );
-        if is_used { Ok(()) } else { Err(self.host.failure(&text)) }
     }
 
     pub(super) fn text(&self) -> String {
@@ -196,8 +178,10 @@ fn install(host: &Host, before: &str, mode: &str) -> Outcome<String> {
 
 /// The change of a variable, without a value that may be secret.
 fn change(name: &str, old: &Variables, new: &Variables) -> String {
-    let is_secret =
-        !name.ends_with("_FILE") && ["PASSWORD", "USER", "SECRET"].iter().any(|it| name.contains(it));
+    let has_login = |value: &String| value.contains("--user") || value.contains("--password");
+    let is_secret = (!name.ends_with("_FILE")
+        && ["PASSWORD", "USER", "SECRET"].iter().any(|it| name.contains(it)))
+        || old.get(name).into_iter().chain(new.get(name)).any(has_login);
     let is_public = (name.starts_with("ETCD") || name.starts_with("BACKUP_")) && !is_secret;
     match (old.get(name), new.get(name)) {
         (_, None) => format!("unset {name}"),

@@ -28,9 +28,9 @@ pub(super) struct Rollout<'a> {
 impl Rollout<'_> {
     /// Asks or refuses before the first change, if a restart would stop the writes.
     pub(super) fn check(&mut self, plans: &[HostPlan<'_>], census: &Census) -> Outcome {
-        let down = plans.iter().filter(|plan| census.members[plan.index].serving().is_err());
-        let returning = down.count();
         for plan in plans {
+            let others = plans.iter().filter(|other| other.index != plan.index);
+            let returning = others.filter(|other| census.members[other.index].serving().is_err()).count();
             self.permit(plan, census, returning)?.map_err(|reason| refusal(&reason))?;
         }
         Ok(())
@@ -51,7 +51,8 @@ impl Rollout<'_> {
             (Err(reason), _) if !census.has_quorum() && census.looks_ready() => {
                 format!("The members run, but show no quorum: {reason}. If they have one, writes may pause.")
             }
-            (Err(_), _) => return Ok(Ok(())),
+            // With a quorum, a member that fails a query may still be one of its voters.
+            (Err(_), _) if !census.has_quorum() => return Ok(Ok(())),
             _ if census.can_spare(plan.index, returning) => return Ok(Ok(())),
             (_, 1) => "The cluster has one voter, so writes will pause while it restarts.".to_owned(),
             (_, 2) => "The cluster has two voters, so writes will pause while each one restarts.".to_owned(),

@@ -22,6 +22,7 @@ pub(crate) struct MemberStatus {
     pub(crate) cluster: u64,
     id: u64,
     pub(crate) revision: i64,
+    pub(super) leader: u64,
     pub(crate) is_leader: bool,
     is_learner: bool,
     /// Its alarms, and the like.
@@ -151,6 +152,7 @@ fn status(host: &Host, url: &str) -> Outcome<Result<MemberStatus, String>> {
         cluster: header["cluster_id"].as_u64().unwrap_or(0),
         id,
         revision: header["revision"].as_i64().unwrap_or(0),
+        leader: found["leader"].as_u64().unwrap_or(0),
         is_leader: found["leader"] == id,
         is_learner: found["isLearner"] == true,
         errors: errors.map(|error| error.trim().to_owned()).collect(),

@@ -2,8 +2,8 @@
 //!
 //! The login shell only has to start `sh`, so it may be fish or csh. All else goes through stdin, including sudo's password.
 
-use std::cell::RefCell;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use crate::{go, prompt};
 
+/// The address of the workstation itself.
+pub(crate) const LOCAL: &str = "localhost";
 const SERVE: &str = include_str!("serve.sh");
 /// Banners and start-up files may print anything before these lines.
 const ROOT: &str = "etcd-rs-utl: root";
@@ -25,26 +27,30 @@ const LINES_SHOWN: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    ssh: RefCell<Child>,
+    ssh: Mutex<Child>,
     /// The heartbeat shares it. Dropping it ends the shell.
     input: Arc<Mutex<ChildStdin>>,
-    output: RefCell<BufReader<ChildStdout>>,
+    output: Mutex<BufReader<ChildStdout>>,
     /// What ssh and sudo have printed.
     messages: Arc<Mutex<Vec<String>>>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Response {
+pub(crate) struct Response<Output = String> {
     pub(crate) is_success: bool,
-    pub(crate) stdout: String,
+    pub(crate) stdout: Output,
     pub(crate) stderr: String,
 }
 
 impl Connection {
-    /// `password` has the last one that sudo accepted.
+    /// `password` has the last one that sudo accepted. [`LOCAL`] needs no ssh.
     pub(super) fn open(address: &str, password: &mut Option<String>) -> Result<Self, String> {
-        let mut ssh = Command::new("ssh");
-        ssh.args(SSH_OPTIONS).args([address, "sh"]);
+        let mut ssh = Command::new(if address == LOCAL { "sh" } else { "ssh" });
+        match address {
+            // Ctrl-C must not end a request halfway.
+            LOCAL => ssh.process_group(0),
+            _ => ssh.args(SSH_OPTIONS).args([address, "sh"]),
+        };
         let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut ssh = started.map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
         let (Some(input), Some(output), Some(errors)) =
@@ -52,8 +58,8 @@ impl Connection {
         else {
             unreachable!("all three are pipes");
         };
-        let (input, output) = (Arc::new(Mutex::new(input)), RefCell::new(BufReader::new(output)));
-        let connection = Self { ssh: RefCell::new(ssh), input, output, messages: Arc::default() };
+        let (input, output) = (Arc::new(Mutex::new(input)), Mutex::new(BufReader::new(output)));
+        let connection = Self { ssh: Mutex::new(ssh), input, output, messages: Arc::default() };
         let messages = Arc::clone(&connection.messages);
         spawn(move || {
             for line in BufReader::new(errors).split(b'\n').map_while(Result::ok) {
@@ -74,7 +80,7 @@ impl Connection {
         let shell = format!("sh -c 'echo; echo {ROOT}; exec sh'");
         let sudo = format!("sudo -S -p '\n{PASSWORD}\n'");
         self.send(format!("[ \"$(id -u)\" != 0 ] || exec {shell}; exec {sudo} {shell} 2>&1\n").as_bytes())?;
-        let mut known = password.take();
+        let (mut known, mut tried) = (password.clone(), None);
         while self.read_until(&[ROOT, PASSWORD])? == PASSWORD {
             let word = match known.take() {
                 Some(known) => known,
@@ -82,7 +88,7 @@ impl Connection {
                     prompt::ask(&format!("Password for sudo on {address}: "))
                         .map_err(|error| error.to_string())?
                 }
-                None if password.is_some() => return Err("sudo rejects the password".to_owned()),
+                None if tried.is_some() => return Err("sudo rejects the password".to_owned()),
                 None => prompt::line().map_err(|error| error.to_string())?,
             };
             if word.is_empty() {
@@ -90,27 +96,34 @@ impl Connection {
                     .to_owned());
             }
             self.send(format!("{word}\n").as_bytes())?;
-            *password = Some(word);
+            tried = Some(word);
         }
-        *password = password.take().or(known);
+        *password = tried.or(password.take());
         Ok(())
     }
 
     /// Runs a script in the connection's private directory, with `set -eu`.
-    pub(super) fn request(&self, script: &str) -> Result<Response, String> {
-        self.send(format!("{:10}{script}\n", script.len() + 1).as_bytes())?;
-        let (mut output, mut header) = (self.output.borrow_mut(), String::new());
+    pub(super) fn request(&self, script: &str, stdin: &[u8]) -> Result<Response<Vec<u8>>, String> {
+        let (mut output, mut header) = (lock(&self.output), String::new());
+        self.send(
+            &[format!("{:10}{:10}{script}\n", script.len() + 1, stdin.len()).as_bytes(), stdin].concat(),
+        )?;
         output.read_line(&mut header).map_err(|_| self.lost())?;
         let numbers: Vec<u64> = header.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [status, stdout, stderr] = numbers[..] else { return Err(self.lost()) };
         let mut read = |size: u64| {
             let mut bytes = Vec::new();
             match output.by_ref().take(size).read_to_end(&mut bytes) {
-                Ok(count) if count as u64 == size => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                Ok(count) if count as u64 == size => Ok(bytes),
                 _ => Err(self.lost()),
             }
         };
-        Ok(Response { is_success: status == 0, stdout: read(stdout)?, stderr: read(stderr)? })
+        let (stdout, stderr) = (read(stdout)?, read(stderr)?);
+        Ok(Response {
+            is_success: status == 0,
+            stdout,
+            stderr: String::from_utf8_lossy(&stderr).into_owned(),
+        })
     }
 
     fn send(&self, bytes: &[u8]) -> Result<(), String> {
@@ -119,7 +132,7 @@ impl Connection {
     }
 
     fn read_until(&self, marks: &[&'static str]) -> Result<&'static str, String> {
-        for line in self.output.borrow_mut().by_ref().split(b'\n').map_while(Result::ok) {
+        for line in lock(&self.output).by_ref().split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
             match marks.iter().find(|mark| line.trim() == **mark) {
                 Some(mark) => return Ok(mark),
@@ -137,7 +150,7 @@ impl Connection {
                 thread::sleep(Duration::from_millis(20));
             }
         }
-        drop(self.ssh.borrow_mut().kill());
+        drop(lock(&self.ssh).kill());
         let messages = lock(&self.messages);
         let lines: Vec<&str> =
             messages.iter().map(|line| line.trim()).filter(|line| !line.is_empty()).collect();
@@ -150,7 +163,8 @@ impl Connection {
 
 /// Sends empty requests until the connection is dropped.
 fn beat(input: &Weak<Mutex<ChildStdin>>) {
-    let send = |input: Arc<Mutex<ChildStdin>>| lock(&input).write_all(format!("{:10}", 0).as_bytes()).is_ok();
+    let send =
+        |input: Arc<Mutex<ChildStdin>>| lock(&input).write_all(format!("{0:10}{0:10}", 0).as_bytes()).is_ok();
     while input.upgrade().is_some_and(send) {
         thread::sleep(HEARTBEAT);
     }

@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-
 use super::connection::{Connection, Response, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::go;
@@ -17,7 +14,8 @@ pub(crate) const ETC: &str = "/etc/etcd-rs";
 /// An interrupted run keeps the lock until its last command has ended, or until its connection has been silent for 30 s.
 const LOCK_WAIT: Duration = Duration::from_secs(120);
 /// A part of an upload must arrive within those 30 s.
-const PART_BYTES: usize = 384 << 10;
+const PART_BYTES: usize = 1 << 20;
+const LINES_SHOWN: usize = 10;
 
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -26,15 +24,16 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(super) fn connect(member: &MemberDirectory, password: &mut Option<String>) -> Outcome<Self> {
+    pub(crate) fn connect(member: &MemberDirectory, password: &mut Option<String>) -> Outcome<Self> {
         let MemberDirectory { name, address, .. } = member;
+        let place = if name == address { name.clone() } else { format!("{name} at {address}") };
         let connection = Connection::open(address, password)
-            .map_err(|error| Failure::error(format!("cannot log in to {name} at {address}: {error}")))?;
+            .map_err(|error| Failure::error(format!("cannot log in to {place}: {error}")))?;
         Ok(Self { member: member.clone(), connection })
     }
 
-    /// Takes the host's lock, and gives the connection root's certificate for its queries.
-    pub(super) fn prepare(&self, root_files: &BTreeMap<String, Vec<u8>>) -> Outcome {
+    /// Checks the host's tools, and takes its lock.
+    pub(crate) fn lock(&self) -> Outcome {
         self.run(
             "for tool in systemctl flock runuser; do
                 command -v $tool >/dev/null || { echo \"the host lacks $tool\" >&2; exit 1; }
@@ -43,15 +42,14 @@ impl Host {
         let (start, mut is_announced) = (Instant::now(), false);
         while !self.try_run("flock -w 1 9")?.is_success {
             let holder = self.run("cat $state/holder 2>/dev/null || true")?;
-            let text = format!("another deploy or restore runs there ({})", holder.trim());
+            let text = format!("another run of etcd-rs-utl has locked the host ({})", holder.trim());
             if start.elapsed() > LOCK_WAIT {
                 return Err(self.failure(&text));
             } else if !std::mem::replace(&mut is_announced, true) {
                 err_line(format!("Waiting for {}: {}", self.name(), go::printable(text.as_bytes())));
             }
         }
-        self.run("echo \"${SUDO_USER:-root} since $(date -u +%FT%TZ)\" >$state/holder")?;
-        self.upload_directory("root", root_files)
+        self.run("echo \"${SUDO_USER:-root} since $(date -u +%FT%TZ)\" >$state/holder").map(drop)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -63,16 +61,52 @@ impl Host {
         Failure::error(format!("{}: {}", self.name(), go::printable_lines(text.trim().as_bytes())))
     }
 
+    /// An error with the end of a unit's log.
+    pub(crate) fn failure_with_log(&self, unit: &str, text: &str) -> Failure {
+        let script =
+            format!("journalctl --sync || true\njournalctl --unit={unit} --lines=60 --output=cat --no-pager");
+        let log = self.try_run(&script).map(|log| log.stdout).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        // A command's usage may follow its error.
+        let error =
+            lines.windows(2).rposition(|pair| pair[0].starts_with("Error: ") && pair[1].starts_with("Usage"));
+        let end = error.map_or(lines.len(), |error| error + 1);
+        let log = go::printable_lines(lines[end.saturating_sub(LINES_SHOWN)..end].join("\n").as_bytes());
+        self.failure(text)
+            .with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", self.member.address))
+    }
+
+    fn request(&self, script: &str, stdin: &[u8]) -> Outcome<Response<Vec<u8>>> {
+        let lost = |error: String| self.failure(&error).with_hint("Repeat the command to finish its job.");
+        self.connection.request(script, stdin).map_err(lost)
+    }
+
+    /// Returns the stdout of a script that must succeed.
+    fn exchange(&self, script: &str, stdin: &[u8]) -> Outcome<Vec<u8>> {
+        let Response { is_success, stdout, stderr } = self.request(script, stdin)?;
+        if is_success { Ok(stdout) } else { Err(self.failure(&stderr)) }
+    }
+
     /// Runs a script, and fails only if the connection does. `$state` is a directory that lasts until the next boot.
     pub(crate) fn try_run(&self, script: &str) -> Outcome<Response> {
-        let lost = |error: String| self.failure(&error).with_hint("Repeat the command to finish its job.");
-        self.connection.request(script).map_err(lost)
+        let Response { is_success, stdout, stderr } = self.request(script, &[])?;
+        Ok(Response { is_success, stdout: String::from_utf8_lossy(&stdout).into_owned(), stderr })
     }
 
     /// Returns the stdout of a script that must succeed.
     pub(crate) fn run(&self, script: &str) -> Outcome<String> {
-        let Response { is_success, stdout, stderr } = self.try_run(script)?;
-        if is_success { Ok(stdout) } else { Err(self.failure(&stderr)) }
+        Ok(String::from_utf8_lossy(&self.exchange(script, &[])?).into_owned())
+    }
+
+    /// Like [`try_run`](Self::try_run), for a long script that changes nothing. It ends with the connection.
+    pub(crate) fn try_run_job(&self, script: &str) -> Outcome<Response> {
+        self.upload("job.sh", format!("trap 'exit 1' TERM\n{script}\n").as_bytes())?;
+        self.run("rm -f job.status; setsid sh -c 'echo $$ >job; sh -eu job.sh; echo $? >job.status' >job.out 2>job.err 9>&- &")?;
+        while !self
+            .try_run("for _ in $(seq 20); do [ ! -s job.status ] || exit 0; sleep 0.05; done; exit 1")?
+            .is_success
+        {}
+        self.try_run("rm job; cat job.out; cat job.err >&2; exit $(cat job.status)")
     }
 
     /// A missing file is empty.
@@ -98,12 +132,28 @@ impl Host {
         let (path, count) = (shell_word(path), parts.len() as u64);
         for (done, part) in (0..).zip(parts.chain(bytes.is_empty().then_some(bytes))) {
             let redirection = if done == 0 { ">" } else { ">>" };
-            self.run(&format!("printf %s '{}' | base64 -d {redirection}{path}", BASE64.encode(part)))?;
+            self.exchange(&format!("cat {redirection}{path}"), part)?;
             if count > 1 {
                 progress.show(Some(progress::part(done, count)), || format!("uploading to {}", self.name()));
             }
         }
         progress.hide();
+        Ok(())
+    }
+
+    /// Copies a file to another host, through the workstation. The paths are words of a shell.
+    pub(crate) fn copy_to(&self, from: &str, target: &Self, to: &str) -> Outcome {
+        target.run(&format!(": >{to}"))?;
+        for part in 0.. {
+            let bytes = self.exchange(
+                &format!("dd if={from} bs={PART_BYTES} skip={part} count=1 iflag=fullblock status=none"),
+                &[],
+            )?;
+            if bytes.is_empty() {
+                break;
+            }
+            target.exchange(&format!("cat >>{to}"), &bytes)?;
+        }
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::host::{ETC, Host};
 use crate::failure::{Failure, Outcome};
-use crate::go;
 use crate::utl::init::env_file;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +18,6 @@ pub(crate) struct Service {
 pub(crate) const MEMBER: Service = Service { unit: "etcd-rs", file: "etcd-rs.env", noun: "the member" };
 pub(crate) const BACKUP: Service =
     Service { unit: "etcd-rs-backup", file: "etcd-rs-backup.env", noun: "the backup" };
-
-const LINES_SHOWN: usize = 10;
 
 /// Prints `Name=value` lines, an empty line, and the environment of the process.
 const SHOW: &str = r#"
@@ -145,19 +142,7 @@ impl Service {
         Ok(found.stdout.lines().map(str::to_owned).collect())
     }
 
-    /// An error with the end of the service's log.
     pub(crate) fn failure(self, host: &Host, text: &str) -> Failure {
-        let unit = self.unit;
-        let script =
-            format!("journalctl --sync || true\njournalctl --unit={unit} --lines=60 --output=cat --no-pager");
-        let log = host.try_run(&script).map(|log| log.stdout).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        // A command's usage may follow its error.
-        let error =
-            lines.windows(2).rposition(|pair| pair[0].starts_with("Error: ") && pair[1].starts_with("Usage"));
-        let end = error.map_or(lines.len(), |error| error + 1);
-        let log = go::printable_lines(lines[end.saturating_sub(LINES_SHOWN)..end].join("\n").as_bytes());
-        host.failure(text)
-            .with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", host.member.address))
+        host.failure_with_log(self.unit, text)
     }
 }

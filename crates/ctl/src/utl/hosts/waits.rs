@@ -17,6 +17,8 @@ use crate::progress::Progress;
 const PAUSE: Duration = Duration::from_millis(250);
 /// A member ends NOSPACE within this time after its quota has grown.
 const ALARM_WAIT: Duration = Duration::from_secs(15);
+const BACKUP_WATCH: Duration = Duration::from_secs(1);
+const LOCATION: &str = "BACKUP_LOCATION";
 /// A member logs these when it cannot go on without the operator.
 const NEEDS_RESTORE: &str = "the backup has data";
 const CANNOT_RESTORE: &str = "cannot restore the backup";
@@ -124,6 +126,7 @@ impl Waits<'_> {
                 let is_required = required.iter().any(|it| it.name() == host.name());
                 let problem = match member.serving() {
                     Ok(own) if own.cluster != status.cluster => "belongs to another cluster".to_owned(),
+                    Ok(own) if own.leader != status.leader => "has another leader".to_owned(),
                     Ok(own) if !own.errors.is_empty() => format!("reports {}", own.errors.join(", ")),
                     Err(reason) if is_required => format!("does not serve: {reason}"),
                     _ => continue,
@@ -147,29 +150,33 @@ impl Waits<'_> {
 
     /// Waits until the backup on this host follows the cluster, by the rule of `check cluster`.
     pub(crate) fn backup(self, host: &Host, status: &MemberStatus) -> Outcome {
-        let settings = BACKUP.settings(host)?;
-        let location = settings.get("BACKUP_LOCATION").cloned().unwrap_or_default();
+        let (settings, start) = (BACKUP.settings(host)?, Instant::now());
         let followed = self.poll("the backup", || {
-            let listed = saved_ends(host, &settings, &location)?;
             let process = BACKUP.process(host)?;
             if process.is_down() {
                 return Err(BACKUP.failure(host, "the backup has ended"));
             }
-            let ends = match listed {
+            // The process also has the variables of drop-ins.
+            let settings =
+                if process.variable(LOCATION).is_empty() { &settings } else { &process.environment };
+            let location = settings.get(LOCATION).cloned().unwrap_or_default();
+            let ends = match saved_ends(host, settings, &location)? {
                 Ok(ends) => ends,
-                Err(error) => return Err(BACKUP.failure(host, &error)),
+                Err(error) => return Ok(Err(error)),
             };
             let (now, live) = (host.now()?, MemberState::of(host)?.status);
             let ends = ends.iter().filter(|end| end.cluster == status.cluster);
             let facts = BackupFacts {
-                location: location.clone(),
+                location,
                 first_revision: status.revision,
                 last_revision: live.map_or(i64::MAX, |live| live.revision),
                 ends: ends
                     .map(|end| SavedEnd { revision: end.revision, age: (now - end.time) as f64 / 1000.0 })
                     .collect(),
             };
-            let starting = (!process.is_ready()).then(|| "it is starting".to_owned());
+            // A backup that rejects its settings ends at once.
+            let has_lasted = start.elapsed() > BACKUP_WATCH && BACKUP.process(host)?.is_ready();
+            let starting = (!has_lasted).then(|| "it is starting".to_owned());
             Ok(facts.finding().map(|finding| finding.text).or(starting).map_or(Ok(()), Err))
         })?;
         followed.map_err(|reason| self.timed_out(BACKUP, host, "does not follow the cluster", &reason))?;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use rcgen::{KeyPair, PublicKeyData as _};
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::host_address::HostAddress;
@@ -47,6 +47,26 @@ impl StoredCertificate {
     pub(super) fn belongs_to(&self, key: &KeyPair) -> bool {
         self.public_key == key.der_bytes()
     }
+}
+
+/// Whether a bundle has the CA that a certificate of the chain names, by its name and its key's identifier.
+pub(crate) fn has_issuer(bundle: &str, chain: &str) -> bool {
+    let [authorities, chain] = [bundle, chain].map(|file| sections(file.as_bytes(), "CERTIFICATE"));
+    let is_issuer = |authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>| {
+        let named =
+            certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+                ParsedExtension::AuthorityKeyIdentifier(named) => named.key_identifier.as_ref(),
+                _ => None,
+            });
+        let own = authority.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(own) => Some(own),
+            _ => None,
+        });
+        certificate.issuer() == authority.subject() && named.zip(own).is_none_or(|(named, own)| named == own)
+    };
+    let mut authorities = authorities.iter().filter_map(|der| decode(der).ok());
+    authorities
+        .any(|authority| chain.iter().filter_map(|der| decode(der).ok()).any(|it| is_issuer(&authority, &it)))
 }
 
 pub(super) fn decode(der: &[u8]) -> Result<X509Certificate<'_>, String> {

@@ -64,6 +64,20 @@ impl DirectoryUpdate {
         let mut copies = members.iter().map(|name| format!("{name}/{file}"));
         let existing = copies.find_map(|copy| self.changes.read(&copy).transpose()).transpose()?;
         self.changes.create(&source, existing.unwrap_or_else(|| new.into_bytes()), PRIVATE);
+        // `backup new-key` adds a key to root's file. Before the first run, nothing else shows that a copy is older.
+        let current = self.changes.read_text(&source)?.unwrap_or_default();
+        for copy in members
+            .iter()
+            .map(|name| format!("{name}/{file}"))
+            .filter(|_| !self.before.files.contains_key(file))
+        {
+            let is_older = |old: String| {
+                old != current && old.lines().all(|line| current.lines().any(|kept| kept == line))
+            };
+            if self.changes.read_text(&copy)?.is_some_and(is_older) {
+                self.changes.replace(&copy, current.clone(), PRIVATE);
+            }
+        }
         // A member's edit never replaces the source, because the backup may need a key that only the source has.
         for name in self.copy(&source, file, &members)? {
             self.warn_about_copy(&name, file, &source);

@@ -7,6 +7,7 @@ use super::env_file::{self, Checksums, checksum_in};
 use super::file_changes::PRIVATE;
 use super::plan::ClusterPlan;
 use super::update::DirectoryUpdate;
+use super::versions::VERSIONS_FILE;
 use crate::failure::Outcome;
 
 /// The settings of one service.
@@ -51,25 +52,34 @@ impl DirectoryUpdate {
     pub(super) fn derive_variables(&mut self, file: &SettingsFile, members: &[String]) -> Outcome {
         let old = self.old.clone().unwrap_or_else(|| self.plan.clone());
         self.settings(file.source, file.defaults)?;
-        let stored = self.changes.read_text(file.source)?.unwrap_or_default();
+        let mut stored = self.changes.read_text(file.source)?.unwrap_or_default();
         env_file::check(&stored).map_err(|error| self.changes.invalid(file.source, error))?;
         if let Some(own) = env_file::assignments(&stored).iter().find(|it| OWN_VARIABLES.contains(&it.name)) {
             let error = format!("init sets {} for each member, so remove it here", own.name);
             return Err(self.changes.invalid(file.source, error));
         }
-        let defaults = || env_file::checksums(&(file.defaults)(&old).unwrap_or_default());
-        let base = self.before.variables.get(file.source).cloned().unwrap_or_else(defaults);
+        let defaults = env_file::checksums(&(file.defaults)(&old).unwrap_or_default());
+        let base = self.before.variables.get(file.source).cloned().unwrap_or_else(|| {
+            // The user may have appended to the file before any run wrote its defaults.
+            stored =
+                env_file::merge(&stored, &Checksums::new(), &(file.defaults)(&self.plan).unwrap_or_default())
+                    .text;
+            defaults.clone()
+        });
+        let has_history = |name: &String| self.changes.exists(&format!("{name}/{VERSIONS_FILE}"));
         let mut holders = Vec::new();
         for name in members {
             let Some(text) = self.changes.read_text(&format!("{name}/{}", file.derived))? else { continue };
             let generated = (file.generated)(&old, name).or_else(|| (file.generated)(&self.plan, name));
             let mut given = env_file::checksums(&generated.unwrap_or_default());
-            given.extend(base.clone());
+            // 0.1.4 may have added the member to a converted directory.
+            let is_released = !has_history(name) && members.iter().any(has_history);
+            given.extend(if is_released { defaults.clone() } else { base.clone() });
             holders.push(Holder { name, found: env_file::checksums(&text), text, given });
         }
 
         let shared = self.with_common_edits(file, &stored, &base, &holders);
-        if shared != stored {
+        if self.changes.read_text(file.source)?.as_ref() != Some(&shared) {
             self.changes.replace(file.source, shared.clone(), PRIVATE);
         }
         self.after.variables.insert(file.source.to_owned(), env_file::checksums(&shared));

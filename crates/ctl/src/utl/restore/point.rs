@@ -151,7 +151,7 @@ impl Choice {
         let export =
             as_service(settings, &format!("export {} \"$scratch/point.db\"{flags}", shell_word(location)));
         let _shown = ElapsedTime::show("replaying the backup");
-        let response = host.try_run(&format!("{}{export}", scratch_directory(settings)))?;
+        let response = host.try_run_job(&format!("{}{export}", scratch_directory(settings)))?;
         for warning in response.stderr.lines().filter(|line| line.starts_with("Warning: users")) {
             report(warning);
         }
@@ -244,7 +244,7 @@ fn newest_data(hosts: &[Host], census: &Census) -> Outcome<NewestData> {
 /// A member that waits for a quorum tells nothing, and locks its data.
 fn stored_data(host: &Host) -> Outcome<NewestData> {
     let _shown = ElapsedTime::show("reading a member's data");
-    let response = host.try_run(&format!(
+    let response = host.try_run_job(&format!(
         "{}[ -d \"$data/member/state\" ] || exit 0
         TMPDIR=$scratch etcd-rs-utl snapshot status \"$data\" --timeout=1s --write-out=json",
         scratch_directory(&MEMBER.settings(host)?)

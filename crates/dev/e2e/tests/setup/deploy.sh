@@ -89,6 +89,16 @@ refuses 'has the restore request 1@empty' deploy
 echo ETCD_MAX_TXN_OPS=300 >>prod/cluster.env
 refuses 'was edited on this host' deploy
 cp unedited $settings
+cp prod/cluster.env unedited
+echo ETCD_FORCE_NEW_CLUSTER=true >>prod/cluster.env
+refuses 'would split the cluster' deploy
+cp unedited prod/cluster.env
+etcd-rs-utl init other a=localhost
+cp other/authorities/peer-ca.crt prod/cluster-files/
+refuses 'peer-ca.crt would lack the CA' deploy
+cat prod/authorities/peer-ca.crt >>prod/cluster-files/peer-ca.crt
+echo ETCD_DATA_DIR=/var/lib/etcd-rs/moved >>prod/b/etcd-rs.env
+deploy --dry-run
 mv hosts/127.0.0.13 away
 fails 'No route to host*name the others: a b' deploy
 mv away hosts/127.0.0.13
@@ -100,13 +110,15 @@ exec 7>held
 wait_until eval '! flock -n hosts/127.0.0.12/run/etcd-rs-deploy/lock true'
 echo ETCD_RESTORE_REQUEST=1@empty >>prod/cluster.env
 : >orders
-# A cluster without a quorum can be repaired, and the request in the directory stays there.
+# A cluster without a quorum can be repaired, but no member may then leave its data. The request stays in the directory.
 for address in 127.0.0.11 127.0.0.13; do on $address 'systemctl stop etcd-rs' 7>&-; done
 deploy >second 2>&1 7>&- &
 wait_until grep 'Waiting for b' second
-[ -z "$(restarted)" ]
 exec 7>&-
-wait $! || { cat second; exit 1; }
+if wait $!; then exit 1; fi
+grep 'b: the member would start empty' second
+sed -i /moved/d prod/b/etcd-rs.env
+deploy >second 2>&1
 all_run_with ETCD_MAX_TXN_OPS=300
 grep 'leaves out ETCD_RESTORE_REQUEST' second
 if grep RESTORE_REQUEST= hosts/*/etc/etcd-rs/etcd-rs.env; then exit 1; fi
@@ -122,6 +134,9 @@ echo ETCD_MAX_TXN_OPPS=400 >>prod/cluster.env
 refuses 'writes will pause*--yes' deploy
 [[ $(deploy --yes 2>&1) == *'b ignores ETCD_MAX_TXN_OPPS'*'The cluster is serving.' ]]
 
-# A backup that cannot run is an error.
+# A backup that cannot run or cannot be checked is an error.
 echo 'BACKUP_FLAGS=--unknown' >>prod/backup.env
 fails 'the backup has ended*unknown' deploy
+mv hosts/127.0.0.11 away
+fails 'a, which runs the backup, is unreachable' deploy b
+mv away hosts/127.0.0.11

@@ -19,6 +19,7 @@ mod secrets;
 pub(crate) mod share;
 mod shared_files;
 mod shared_variables;
+mod standby;
 mod update;
 pub(crate) mod versions;
 
@@ -75,6 +76,18 @@ pub(crate) static COMMAND: Command = Command {
         ),
         Flag::bool("kubernetes", "leave compaction to kube-apiserver, and print its flags"),
         Flag::bool("renew", "replace all certificates and their keys, except the CAs"),
+        Flag::string(
+            "standby-cacert",
+            "",
+            "the CA of the source; the cluster also accepts the clients that it has certified",
+        ),
+        Flag::string(
+            "standby-cert",
+            "",
+            "a client certificate for the source; with authentication, that of root",
+        ),
+        Flag::string("standby-key", "", "the key of --standby-cert"),
+        Flag::string("standby-of", "", "begin as a standby of the etcd at these client URLs, with its users"),
     ],
     action: Action::Run(|invocation| Box::pin(async move { run(&invocation) })),
 };

@@ -130,8 +130,7 @@ async fn found(
 fn check_standby(config: &Config, founders: usize) -> Result<()> {
     if founders > 1 && !config.standby.of.is_empty() {
         return Err(Error::config(
-            "a standby begins with one member: list only that one in --initial-cluster, and start all members with \
-             --auto-join",
+            "a standby begins with one member, which the others join: start all members with --auto-join",
         ));
     }
     Ok(())

@@ -27,11 +27,19 @@ pub(super) struct RootPassword {
     pub(super) file: PathBuf,
     /// Whether this start founds the cluster alone. A restored state may have a forgotten password.
     pub(super) is_founding: bool,
+    /// Whether the cluster has begun as a standby. Its clients may have no users, also after its promotion.
+    pub(super) has_source: bool,
 }
 
 impl RootPassword {
     /// Returns when authentication is enabled. The member must have caught up.
     pub(super) async fn enforce(&self, member: &MemberState) -> Result<()> {
+        if self.has_source && !member.users.enabled() {
+            tracing::warn!(
+                "--auth-root-password-file enables no authentication, because --standby-of is set"
+            );
+            return Ok(());
+        }
         // A standby has the users of its source.
         while !member.standby.is_active() && (self.is_founding || !member.users.enabled()) {
             match set(member, &self.read()?, self.is_founding).await {

@@ -7,6 +7,7 @@ use super::derivation::DERIVATION_FILE;
 use super::host_address::HostAddress;
 use super::shared_files::CLUSTER_FILES;
 use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
+use super::standby::StandbySource;
 use crate::files;
 use crate::flags::Parsed;
 
@@ -34,6 +35,7 @@ pub(super) struct InitRequest {
     pub(super) backup: Option<String>,
     pub(super) kubernetes: Option<bool>,
     pub(super) renew: bool,
+    pub(super) standby: Option<StandbySource>,
 }
 
 impl InitRequest {
@@ -53,6 +55,7 @@ impl InitRequest {
             backup: parsed.get("backup").map(backup_location).transpose()?,
             kubernetes: parsed.is_set("kubernetes").then(|| parsed.on("kubernetes")),
             renew: parsed.on("renew"),
+            standby: StandbySource::parse(parsed)?,
         };
         for member in members {
             request.add_member(&String::from_utf8_lossy(member))?;

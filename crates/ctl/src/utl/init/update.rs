@@ -107,6 +107,9 @@ impl DirectoryUpdate {
         if update.old.is_none() {
             update.store_plan()?;
         }
+        if let Some(source) = &request.standby {
+            update.follow(source, &client_ca.1.file)?;
+        }
         update.derive_files([("ca.crt", &client_ca.1.file), ("peer-ca.crt", &peer_ca.1.file)])?;
         for (name, addresses) in &holders.members {
             update.member(name, addresses, &client_ca, &peer_ca)?;

@@ -362,10 +362,14 @@ impl Newcomer<'_, '_> {
             };
         }
         tracing::info!("all listed members are new; founding a cluster");
-        Round::Done(
-            Identity::new(MemberId::new(self.stored.id), cluster_id(&members)),
-            Origin::founded(members),
-        )
+        let identity = Identity::new(MemberId::new(self.stored.id), cluster_id(&members));
+        // As in a restore, only the first member gets the state, and the others join it.
+        let is_founder =
+            |member: &MemberRecord| self.config.standby.of.is_empty() || member.id == self.stored.id;
+        let (founders, others): (Vec<_>, Vec<_>) = members.into_iter().partition(is_founder);
+        let mut origin = Origin::founded(founders);
+        origin.invited = others.iter().map(|member| member.id).collect();
+        Round::Done(identity, origin)
     }
 
     /// The records of the listed members, if all of them may found a cluster. Otherwise the reason to wait.

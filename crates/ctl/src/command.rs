@@ -100,9 +100,22 @@ static VERSION: Flag = Flag::bool("version", "show the version");
 
 /// The commands that etcdctl does not have. Their names must be complete, so that abbreviations such as `h` and
 /// `u` still mean commands of etcdctl.
-const ADDED: [&str; 13] = [
-    "backup", "cluster", "deploy", "du", "export", "history", "import", "ls", "quota", "restore", "standby",
-    "top", "undelete",
+const ADDED: [&str; 15] = [
+    "backup",
+    "cluster",
+    "deploy",
+    "du",
+    "export",
+    "history",
+    "import",
+    "ls",
+    "quota",
+    "restore",
+    "standby",
+    "switch-from-etcd",
+    "switch-to-etcd",
+    "top",
+    "undelete",
 ];
 
 /// The root command of etcdctl.

@@ -19,6 +19,7 @@ mod restore;
 mod rewrite;
 pub(crate) mod snapshot;
 mod stopped;
+mod switch;
 
 use crate::command::{Action, Command, completion, help, version};
 use crate::flags::{Flag, Kind};
@@ -51,6 +52,8 @@ pub(crate) static ROOT: Command = Command::new(
         &migrate_from_etcd::COMMAND,
         &restore::COMMAND,
         &snapshot::COMMAND,
+        &switch::FROM_ETCD,
+        &switch::TO_ETCD,
         &version::COMMAND,
     ]),
 )

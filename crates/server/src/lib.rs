@@ -71,6 +71,8 @@ mod state;
 mod watch_hub;
 
 #[doc(hidden)]
+pub use ::migrate::{MemberRecord, etcd_log_end};
+#[doc(hidden)]
 pub use cluster::ids::request_number;
 pub use config::flags::Launch;
 #[doc(hidden)]
@@ -86,6 +88,8 @@ pub use migrate::{
     LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
 };
 pub use net::listener::Network;
+#[doc(hidden)]
+pub use startup::check_tls;
 pub use startup::{Environment, Server, main, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
 

@@ -245,6 +245,14 @@ impl Server {
     }
 }
 
+/// Reads the TLS files as a start does, and serves nothing.
+///
+/// # Errors
+/// A file is missing or invalid, or a URL requires TLS without a certificate.
+pub fn check_tls(config: &Config) -> Result<()> {
+    Security::prepare(config).map(drop)
+}
+
 /// A copy of a failure, as far as its kind allows one.
 fn copy_of(error: &Error) -> Error {
     match error {

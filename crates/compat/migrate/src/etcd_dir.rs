@@ -36,6 +36,8 @@ pub(crate) struct EtcdDir {
     pub(crate) last: u64,
     /// The number of later entries that are left out, because they may not be committed.
     pub(crate) left_out: u64,
+    /// The term and the index of the last entry, committed or not.
+    pub(crate) log_end: (u64, u64),
     /// The newest term that the member has seen.
     pub(crate) term: u64,
     /// The member as of the last committed entry.
@@ -138,6 +140,7 @@ impl EtcdDir {
             applied,
             last,
             left_out,
+            log_end: survey.end,
             term: survey.state.term,
             member,
             members,
@@ -298,6 +301,8 @@ struct Survey {
     state: HardState,
     /// The index of the last entry.
     last: u64,
+    /// The term and the index of that entry, or of a later snapshot.
+    end: (u64, u64),
     /// The index of the newest committed snapshot.
     snapshot: u64,
     torn: Option<Place>,
@@ -311,13 +316,14 @@ impl Survey {
             (Err(wal::Error::Missing { .. }), Some(sent)) => wal::Reader::open(dir, sent + 1)?,
             (reader, _) => reader?,
         };
-        let (mut metadata, mut state, mut last, mut snapshots) = (None, HardState::default(), 0, Vec::new());
+        let (mut metadata, mut state, mut last, mut snapshots) =
+            (None, HardState::default(), (0, 0), Vec::new());
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::Metadata(data) => metadata = Some(data),
-                Record::Entry(entry) => last = entry.index,
+                Record::Entry(entry) => last = (entry.term, entry.index),
                 Record::HardState(new) => state = new,
-                Record::Snapshot(mark) => snapshots.push(mark.index),
+                Record::Snapshot(mark) => snapshots.push((mark.term, mark.index)),
                 _ => {}
             }
         }
@@ -325,9 +331,11 @@ impl Survey {
         let metadata = metadata.ok_or_else(|| {
             Error::DataDir(format!("{} does not contain the ID of its member", dir.display()))
         })?;
-        let snapshot = snapshots.into_iter().filter(|index| *index <= state.commit).max().unwrap_or(0);
+        let snapshot =
+            snapshots.into_iter().filter(|(_, index)| *index <= state.commit).max().unwrap_or_default();
+        let (end, last, snapshot) = (last.max(snapshot), last.1, snapshot.1);
         let LogMetadata { node_id, cluster_id } = metadata;
-        Ok(Self { node_id, cluster_id, state, last, snapshot, torn: reader.torn().cloned() })
+        Ok(Self { node_id, cluster_id, state, last, end, snapshot, torn: reader.torn().cloned() })
     }
 }
 

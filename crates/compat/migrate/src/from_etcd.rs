@@ -11,6 +11,9 @@
 //! it would commit them when it starts again. In a cluster, a member may lack entries that the others have
 //! committed. So stop all members properly, and migrate the directory of the member that was the last leader.
 //!
+//! A member that was killed may not have recorded that its last entries are committed. So a switch of a whole cluster takes the
+//! [whole log](Migration::with_whole_log) of the member whose [log ends](etcd_log_end) last.
+//!
 //! The members and the cluster keep their IDs if every new member has the peer URLs of an old one. Terms
 //! continue to increase, because some clients, such as Patroni, treat a member with the same cluster ID and a
 //! lower term as lagging behind.
@@ -79,6 +82,17 @@ impl Migration {
         Ok(Self { source: EtcdDir::open(source, source_wal_dir)?, data_dir: data_dir.to_owned() })
     }
 
+    /// Also migrates the entries that may not be committed.
+    ///
+    /// Of a majority of stopped voters, the one whose log ends last has every committed entry, as in an election. It could win
+    /// that election and commit its other entries, too. Their clients have no response, so either result is correct.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_whole_log(mut self) -> Self {
+        self.source.last += std::mem::take(&mut self.source.left_out);
+        self
+    }
+
     /// The old member, as of the last committed entry.
     #[must_use]
     pub fn member(&self) -> &MemberRecord {
@@ -118,6 +132,15 @@ impl Migration {
             torn: source.torn.as_ref().map(ToString::to_string),
         })
     }
+}
+
+/// The term and the index of the last entry in the log of a stopped etcd.
+///
+/// # Errors
+/// The directory does not belong to an etcd, is in use or is damaged.
+#[doc(hidden)]
+pub fn etcd_log_end(source: &Path, source_wal_dir: Option<&Path>) -> Result<(u64, u64)> {
+    Ok(EtcdDir::open(source, source_wal_dir)?.log_end)
 }
 
 /// Checks that the new directory is not the old one or inside it.

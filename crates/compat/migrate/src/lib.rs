@@ -66,6 +66,8 @@ pub use self::error::{Error, Result};
 pub use self::export::write_with_hash as write_snapshot_with_hash;
 pub use self::export::{STORAGE_VERSION, write as write_snapshot};
 pub use self::founder::Founder;
+#[doc(hidden)]
+pub use self::from_etcd::etcd_log_end;
 pub use self::from_etcd::{Migrated, Migration};
 pub use self::import::import_snapshot;
 #[doc(hidden)]

@@ -47,6 +47,7 @@ pub struct StoppedMember {
     reader: mvcc::Reader,
     has_diverged: bool,
     loss: Option<String>,
+    log_end: (u64, u64),
 }
 
 impl StoppedMember {
@@ -119,18 +120,31 @@ impl StoppedMember {
         if let Some(loss) = loss.as_ref().filter(|_| !options.allow_loss) {
             return Err(Error::DataDir(format!("{loss}{REMEDY}")));
         }
-        if state.applied().last.is_none() {
+        let Some(last) = state.applied().last else {
             let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
-        }
+        };
         let (backend, reader) = (state.backend, state.machine.state().reader.clone());
-        Ok(Some(Self { backend, reader, has_diverged: DataDir::has_diverged(member), loss }))
+        Ok(Some(Self {
+            backend,
+            reader,
+            has_diverged: DataDir::has_diverged(member),
+            loss,
+            log_end: (last.term, last.index),
+        }))
     }
 
     /// The damage because of which recent writes may be missing, if [`LogOptions::allow_loss`] was needed.
     #[must_use]
     pub fn loss(&self) -> Option<&str> {
         self.loss.as_deref()
+    }
+
+    /// The term and the index of the last entry. The index is 0 if the member has never taken part in a cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_end(&self) -> (u64, u64) {
+        self.log_end
     }
 
     /// The keys and their history.

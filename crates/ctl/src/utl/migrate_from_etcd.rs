@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use server::{Error, Migrate, Migrated};
 
+use super::switch;
 use crate::command::{Action, Command, Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::files;
@@ -15,7 +16,7 @@ use crate::progress::{self, Progress};
 
 pub(crate) static COMMAND: Command = Command {
     name: "migrate-from-etcd",
-    usage: "<data directory of a stopped etcd> [options]",
+    usage: "<data directory of a stopped etcd> [options]\n--check [data directory] [options]",
     short: "Creates an etcd-rs data directory from that of a stopped etcd 3",
     long: "Copies the database and the committed entries of the log. The data directory of etcd is not changed. The command\n\
            fails while etcd runs.\n\
@@ -25,8 +26,14 @@ pub(crate) static COMMAND: Command = Command {
            of that host. Or list only one member, start it, and add the others with `member add`. If all members keep\n\
            their peer URLs, they and the cluster keep their IDs.\n\
            \n\
-           Run by root, the command gives the new files to the owner of the new directory, or of its parent.",
+           Run by root, the command gives the new files to the owner of the new directory, or of its parent.\n\
+           \n\
+           --check changes nothing. Run it as root beside a serving etcd. It reads that process's flags, variables and\n\
+           configuration file, reports what would stop or change the member, and exits with 1 if there is a problem. Name\n\
+           the data directory if several members run. For a stopped member it prints where the log ends.",
     flags: &[
+        switch::CERT,
+        Flag::bool("check", "report whether etcd-rs can replace the etcd that runs on this host"),
         Flag::string("data-dir", "", "data directory to create (default: the old one with \"-rs\" appended)"),
         Flag::string(
             "initial-advertise-peer-urls",
@@ -39,13 +46,18 @@ pub(crate) static COMMAND: Command = Command {
             "members of the new cluster, as name=URL separated by commas (default: this member, if it was alone)",
         ),
         Flag::string("initial-cluster-token", "etcd-cluster", "token of a cluster with new peer URLs"),
+        switch::KEY,
         Flag::string("name", "", "name of the member (default: the old one)"),
         Flag::string("wal-dir", "", "log directory of etcd, if it was started with --wal-dir"),
+        Flag::bool("whole-log", "also copy uncommitted entries; only from the member whose log ends last"),
     ],
     action: Action::Run(|invocation| Box::pin(run(invocation))),
 };
 
 async fn run(invocation: Invocation) -> Outcome {
+    if invocation.parsed.on("check") {
+        return switch::check::run(invocation).await;
+    }
     let [source] = invocation.args() else {
         return Err(Failure::bad_args("migrate-from-etcd requires exactly one argument"));
     };
@@ -56,7 +68,11 @@ async fn run(invocation: Invocation) -> Outcome {
     let mut show = |done, total| {
         shown.show(Some(progress::part(done, total)), || format!("{done} of {total} entries"));
     };
-    let came_over = migrate.run(&mut show).await.map_err(failure)?;
+    let came_over = match parsed.on("whole-log") {
+        true => migrate.run_with_whole_log(&mut show).await,
+        false => migrate.run(&mut show).await,
+    };
+    let came_over = came_over.map_err(failure)?;
     shown.end(Some(1.0), &format!("{} entries", came_over.entries));
     tell(&migrate, &came_over)?;
     if session.format() == Format::Json {

@@ -16,6 +16,7 @@ mod file;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod ignored;
+mod legacy;
 mod limits;
 mod log;
 mod maintenance;
@@ -97,6 +98,21 @@ pub fn settings_from_process() -> Result<(Settings, StartupNotices), ExitCode> {
             refusal.say();
             Err(ExitCode::from(refusal.code))
         }
+    }
+}
+
+/// Parses the arguments and the variables of another process. It prints nothing.
+///
+/// # Errors
+/// The text with which a member would exit.
+#[doc(hidden)]
+pub fn settings_from(
+    args: &[String],
+    environment: &[(String, String)],
+) -> Result<(Settings, StartupNotices), String> {
+    match parse(args.iter().cloned(), environment).map_err(|refusal| refusal.text)? {
+        Parsed::Settings(settings, notices) => Ok((*settings, notices)),
+        Parsed::Say(_) => Err("the flags start no member".to_owned()),
     }
 }
 
@@ -209,6 +225,9 @@ fn command() -> Command {
     for flag in experimental::FLAGS {
         command = command.arg(argument(flag).hide(true));
     }
+    for flag in legacy::FLAGS {
+        command = command.arg(argument(flag).hide(true));
+    }
     for (section, flags) in table::SECTIONS {
         command = command.next_help_heading(*section).args(flags.iter().map(argument));
     }
@@ -272,6 +291,13 @@ fn configure(
             Refusal::bad_value(format!("invalid {kind} {value:?} for flag -{}: {why}", flag.name))
         })?;
         given.add(flag, value);
+    }
+    for flag in legacy::FLAGS {
+        let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
+        let refused =
+            |why| Refusal::bad_value(format!("invalid value {value:?} for flag -{}: {why}", flag.name));
+        flag.set(&mut settings, value).map_err(refused)?;
+        notices.push(StartupNotice::Unneeded { flag: flag.name.to_owned(), why: flag.help });
     }
     let typed = matches.get_many::<String>("config-file").and_then(Iterator::last);
     let typed = typed.filter(|path| !bare(path).is_empty()).or_else(|| variable(environment, CONFIG_FILE));

@@ -37,7 +37,28 @@ impl Migrate {
     /// The source does not belong to an etcd, is in use or is damaged; the result of an entry in its log
     /// depends on the release of etcd; the settings are inconsistent; or the new data directory is not empty.
     pub async fn run(&self, progress: &mut (dyn FnMut(u64, u64) + Send)) -> Result<Migrated> {
-        let migration = Migration::open(&self.source, self.source_wal_dir.as_deref(), &self.data_dir)?;
+        self.convert(self.open()?, progress).await
+    }
+
+    /// Like [`run`](Self::run), with the entries that may not be committed. Of a stopped cluster, the source must be the
+    /// member whose log ends last.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    #[doc(hidden)]
+    pub async fn run_with_whole_log(&self, progress: &mut (dyn FnMut(u64, u64) + Send)) -> Result<Migrated> {
+        self.convert(self.open()?.with_whole_log(), progress).await
+    }
+
+    fn open(&self) -> Result<Migration> {
+        Ok(Migration::open(&self.source, self.source_wal_dir.as_deref(), &self.data_dir)?)
+    }
+
+    async fn convert(
+        &self,
+        migration: Migration,
+        progress: &mut (dyn FnMut(u64, u64) + Send),
+    ) -> Result<Migrated> {
         let config = self.config(&migration)?;
         Ok(migration.run(&founder(&config).await?, config.name, progress).await?)
     }

@@ -34,6 +34,13 @@ impl StoppedMember {
         self.0.loss()
     }
 
+    /// The term and the index of the last entry. The index is 0 if the member has never taken part in a cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_end(&self) -> (u64, u64) {
+        self.0.log_end()
+    }
+
     /// The keys and their history.
     #[must_use]
     pub fn reader(&self) -> &mvcc::Reader {

@@ -92,7 +92,7 @@ curl() { all_ready && command curl --silent --show-error "$@"; }
 systemctl() { # COMMAND etcd-rs
     local name=${NAME:-default}
     case $1 in
-        stop) halt "$name" ;;
+        stop | disable) halt "$name" ;;
         start) eval "serve $name ${line[$name]}" ;;
         restart) halt "$name" && eval "serve $name ${line[$name]}" ;;
         *) return 1 ;;

@@ -18,6 +18,7 @@ fn run_script(name: &str) {
         .current_dir(directory.path())
         .env_clear()
         .env("PATH", format!("{ours}:{}", std::env::var("PATH").unwrap()))
+        .env("REAL", e2e::real_etcd())
         .env("ROOT", root)
         .output()
         .unwrap();
@@ -42,6 +43,16 @@ fn deploy_restarts_one_outdated_member_at_a_time_and_keeps_the_quorum() {
 #[test]
 fn restore_decides_its_point_once_and_leaves_no_request() {
     run_script("restore.sh");
+}
+
+#[test]
+fn the_check_names_what_would_stop_a_member_and_the_furthest_log_converts_whole() {
+    run_script("check_etcd.sh");
+}
+
+#[test]
+fn a_standby_from_init_keeps_its_clients_after_its_promotion_and_a_restart() {
+    run_script("init_standby.sh");
 }
 
 #[test]

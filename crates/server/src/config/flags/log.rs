@@ -31,8 +31,8 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "audit-log-rotation-config-json", Kind::Text, "",
         [settings.audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation_keeping(OLD_AUDIT_FILES, v).map(Some) }],
         "Like --log-rotation-config-json. maxbackups is 9 unless it is set. The files take at most a tenth of the data disk (only in etcd-rs).";
-    "logger", Kind::Choice(&["zap"]), "zap", [|_, _| Ok(())],
-        "Kind of log lines; zap is etcd's name for structured ones.";
+    "logger", Kind::Choice(&["zap", "capnslog"]), "zap", [|_, _| Ok(())],
+        "Kind of log lines. They are always structured, for which zap is etcd's name.";
 };
 
 fn level(value: &str) -> Result<LevelFilter, String> {

@@ -58,6 +58,20 @@ impl StartupNotices {
         self.value_cache_bytes
     }
 
+    /// The flags, variables and keys that are given, but unknown or without effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ignored(&self) -> Vec<String> {
+        let name = |notice: &StartupNotice| match notice {
+            StartupNotice::UnknownKey { key: name, .. } | StartupNotice::Unrecognized(name) => {
+                Some(name.clone())
+            }
+            StartupNotice::Unneeded { flag, .. } => Some(format!("--{flag}")),
+            _ => None,
+        };
+        self.notices.iter().filter_map(name).collect()
+    }
+
     /// Logs the start of the server, and then the notices, with etcd's messages where it has them.
     pub fn log(&self) {
         startup::log_start(&self.settings);

@@ -1,0 +1,184 @@
+//! `migrate-from-etcd --check`: what would stop or change the member if etcd-rs took the place of the running etcd.
+//!
+//! The check writes no file, and sends etcd only `GET` requests, which need no user. The flags pass the server's own parser,
+//! and the certificates its own TLS code.
+
+mod cluster;
+mod contents;
+mod http;
+mod process;
+mod resources;
+mod settings;
+mod unit;
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use server::{LogOptions, MemberRecord, StoppedMember};
+
+use self::process::MemberProcess;
+pub(super) use self::unit::UnitFacts;
+use crate::command::{Invocation, say};
+use crate::failure::{Failure, Outcome};
+use crate::flags::Parsed;
+use crate::printer::Format;
+use crate::utl::stopped::MemberCopy;
+use crate::{files, go};
+
+/// The differences of compatibility.md that can stop a member or a client, and that this host does not show.
+const UNCHECKED: &str = "the certificates of other clients, proxies between the members, the filters of SELinux, AppArmor and \
+                         seccomp, and scripts that read etcd's files, logs or Go metrics";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Severity {
+    /// The member would stop, or lose something.
+    Problem,
+    /// `switch-from-etcd` cannot handle this host, but the manual steps can.
+    Manual,
+    Advice,
+    Unchecked,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Finding {
+    pub(super) severity: Severity,
+    check: String,
+    text: String,
+    action: String,
+}
+
+/// What a switch must know about a member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct MemberFacts {
+    pub(super) data_dir: PathBuf,
+    /// Its own record, and those of all members.
+    pub(super) own: MemberRecord,
+    pub(super) members: Vec<MemberRecord>,
+    pub(super) unit: Option<UnitFacts>,
+    pub(super) has_v2_keys: bool,
+    /// The estimated pause of writes.
+    pub(super) pause_seconds: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    pub(super) findings: Vec<Finding>,
+    pub(super) is_etcd_rs: bool,
+    pub(super) is_healthy: bool,
+    pub(super) member: MemberFacts,
+}
+
+/// The term and the index of the last entry of a stopped member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct LogEnd {
+    pub(super) term: u64,
+    pub(super) index: u64,
+}
+
+impl Finding {
+    pub(super) fn lines(&self) -> String {
+        let Self { severity, check, text, action } = self;
+        let first = format!("{:<10} [{check}] {text}", format!("{severity:?}").to_uppercase());
+        go::printable_lines(format!("{first}\n{:<10} {action}", "").trim_end().as_bytes())
+    }
+}
+
+impl Report {
+    fn add(&mut self, severity: Severity, check: &str, text: impl Into<String>, action: impl Into<String>) {
+        self.findings.push(Finding {
+            severity,
+            check: check.to_owned(),
+            text: text.into(),
+            action: action.into(),
+        });
+    }
+
+    fn has(&self, severity: Severity) -> bool {
+        self.findings.iter().any(|finding| finding.severity == severity)
+    }
+}
+
+pub(crate) async fn run(invocation: Invocation) -> Outcome {
+    let directory = match invocation.args() {
+        [] => None,
+        [stdin] if stdin == b"-" => return settings::check_start(),
+        [directory] => Some(files::path(directory)),
+        _ => return Err(Failure::bad_args("--check takes at most one data directory")),
+    };
+    let (session, parsed) = invocation.session()?;
+    let is_json = session.format() == Format::Json;
+    let json = |text: serde_json::Result<String>| say(text.map_err(Failure::error)?);
+    let Some(process) = MemberProcess::find(directory.as_deref())? else {
+        let directory =
+            directory.ok_or_else(|| Failure::error("no etcd runs on this host, or only root can see it"))?;
+        let end = log_end(&directory, &parsed).await?;
+        let text =
+            format!("The member is stopped. Its log ends with entry {} of term {}.", end.index, end.term);
+        return if is_json { json(serde_json::to_string(&end)) } else { say(text) };
+    };
+    let report = Box::pin(examine(&process, &parsed)).await?;
+    if is_json {
+        json(serde_json::to_string(&report))?;
+    } else {
+        report.findings.iter().try_for_each(|finding| say(finding.lines()))?;
+        say(summary(&report))?;
+    }
+    if report.has(Severity::Problem) { Err(Failure::silent(1)) } else { Ok(()) }
+}
+
+async fn examine(process: &MemberProcess, parsed: &Parsed) -> Outcome<Report> {
+    let file = |flag| parsed.get(flag).map(std::path::absolute).transpose();
+    let certificate = match (file("cert")?, file("key")?) {
+        (Some(cert), Some(key)) => Some((cert, key)),
+        (None, None) => None,
+        _ => return Err(Failure::bad_args("give both --cert and --key")),
+    };
+    // The member's relative paths begin there.
+    std::env::set_current_dir(process.path("cwd"))?;
+    let mut report = Report { is_etcd_rs: process.is_etcd_rs(), ..Report::default() };
+    if let Some((accepted, settings)) = settings::parse(process, &mut report) {
+        let config = &settings.config;
+        report.member.data_dir = std::path::absolute(&config.data_dir)?;
+        let metrics = Box::pin(cluster::examine(config, certificate, &mut report)).await;
+        if !report.is_etcd_rs {
+            unit::examine(process, config, &mut report);
+            settings::examine(process, &accepted, config, &mut report);
+            contents::examine(config, metrics.as_ref(), &mut report);
+            resources::examine(&settings, metrics.as_ref(), &mut report);
+            report.add(Severity::Unchecked, "other", UNCHECKED, "");
+        }
+    }
+    report.findings.sort_by_key(|finding| finding.severity);
+    Ok(report)
+}
+
+fn summary(report: &Report) -> String {
+    let (name, seconds) = (go::printable(report.member.own.name.as_bytes()), report.member.pause_seconds);
+    if report.is_etcd_rs {
+        format!("{name} runs etcd-rs already.")
+    } else if report.has(Severity::Problem) {
+        "etcd-rs cannot replace this member yet.".to_owned()
+    } else {
+        let way = if report.has(Severity::Manual) { ", by the manual steps" } else { "" };
+        format!("etcd-rs can replace {name}{way}. The conversion pauses writes for about {seconds} s.")
+    }
+}
+
+async fn log_end(directory: &Path, parsed: &Parsed) -> Outcome<LogEnd> {
+    let (term, index) = match StoppedMember::find(directory) {
+        Some(member) => {
+            let copy =
+                MemberCopy::read(&member, &LogOptions::default(), Some(std::time::Duration::from_secs(10)))
+                    .await?;
+            if copy.member.has_diverged() {
+                return Err(Failure::error("the member has diverged"));
+            }
+            copy.member.log_end()
+        }
+        None => {
+            server::etcd_log_end(directory, parsed.get("wal-dir").map(Path::new)).map_err(Failure::error)?
+        }
+    };
+    Ok(LogEnd { term, index })
+}

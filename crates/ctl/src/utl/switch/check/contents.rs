@@ -1,0 +1,106 @@
+//! What etcd stores: alarms, users, v2 keys, and the keys of clients that a pause harms.
+//!
+//! This reads the database while etcd writes it. A page may be reused meanwhile, so a failed read is repeated.
+
+use std::path::Path;
+
+use api::etcdserverpb::{AlarmMember, AlarmType};
+use api::mvccpb::KeyValue;
+use boltdb::Reader;
+use prost::Message as _;
+use server::Config;
+
+use super::Report;
+use super::Severity::{Advice, Manual, Problem, Unchecked};
+use super::cluster::MemberMetrics;
+
+/// The clients below write all the time, so the first records show them.
+const RECORDS_READ: usize = 50_000;
+
+#[derive(Debug, Default)]
+struct Contents {
+    alarms: Vec<AlarmType>,
+    has_auth: bool,
+    has_patroni: bool,
+    has_kubernetes: bool,
+}
+
+pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
+    let database = config.data_dir.join("member/snap/db");
+    if !database.exists() {
+        let text = format!("this host does not see {}", database.display());
+        return report.add(
+            Manual,
+            "data",
+            text,
+            "etcd runs in a container. Convert its volume by hand; see migration.md.",
+        );
+    }
+    let contents =
+        read(&database).or_else(|_| read(&database)).or_else(|_| read(&database)).unwrap_or_else(|error| {
+            report.add(
+                Unchecked,
+                "data",
+                format!("alarms and clients, because the database cannot be read now: {error}"),
+                "",
+            );
+            Contents::default()
+        });
+    for alarm in &contents.alarms {
+        let text = format!("the alarm {} is raised", alarm.as_str_name());
+        report.add(Problem, "alarms", text, "Remove its cause, and run `etcdctl alarm disarm`.");
+    }
+    let v2_root = metrics.map_or("", |metrics| &metrics.v2_root);
+    // With authentication, the v2 API answers with an error.
+    report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
+    if report.member.has_v2_keys {
+        let action = "They move too, and stay available. The way back turns them into v3 keys, so save a snapshot first.";
+        report.add(Advice, "v2", "the store has keys of the v2 API", action);
+    }
+    if contents.has_patroni || v2_root.contains("\"/service\"") {
+        let action = "Run `patronictl pause` before the switch and `patronictl resume` after it, or enable failsafe_mode.";
+        report.add(
+            Advice,
+            "clients",
+            "Patroni uses this cluster, and may demote its primary during the pause",
+            action,
+        );
+    }
+    if contents.has_kubernetes {
+        let action = "Running pods are unaffected. Controllers may restart, because they lose their leases.";
+        report.add(Advice, "clients", "the Kubernetes API is down during the pause", action);
+    }
+    if let Some(minor) = metrics.map(|metrics| metrics.minor).filter(|minor| contents.has_auth && *minor < 7)
+    {
+        let text = format!("etcd-rs checks permissions as etcd 3.7 does, which is stricter than 3.{minor}");
+        report.add(
+            Advice,
+            "auth",
+            text,
+            "Test old clients first. Patroni 3.0 asks for the status without a login.",
+        );
+    }
+}
+
+fn read(database: &Path) -> boltdb::Result<Contents> {
+    let (reader, mut contents) = (Reader::open(database)?, Contents::default());
+    if let Some(bucket) = reader.bucket(b"alarm")? {
+        let mut cursor = bucket.cursor();
+        while let Some(record) = cursor.next_record()? {
+            contents.alarms.extend(AlarmMember::decode(record.key).ok().map(|member| member.alarm()));
+        }
+        contents.alarms.dedup();
+    }
+    if let Some(bucket) = reader.bucket(b"auth")? {
+        contents.has_auth = bucket.get(b"authEnabled")?.is_some_and(|value| value == [1]);
+    }
+    let Some(bucket) = reader.bucket(b"key")? else { return Ok(contents) };
+    let mut cursor = bucket.cursor();
+    for _ in 0..RECORDS_READ {
+        let Ok(Some(record)) = cursor.next_record() else { break };
+        let KeyValue { key, value, .. } = KeyValue::decode(record.value).unwrap_or_default();
+        contents.has_kubernetes |= key.starts_with(b"/registry/");
+        contents.has_patroni |= value.starts_with(b"{\"conn_url\":");
+    }
+    Ok(contents)
+}

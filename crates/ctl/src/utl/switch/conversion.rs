@@ -1,0 +1,100 @@
+//! Chooses the stopped member with the furthest log, and gives each host the target's data from it, in `$scratch/new`.
+
+use super::check::LogEnd;
+use super::member_host::{MemberHost, aside, on_each};
+use super::record::{Store, SwitchRecord, initial_cluster};
+use crate::failure::{Failure, Outcome};
+use crate::output::err_line;
+use crate::progress::ElapsedTime;
+use crate::utl::hosts::{report, shell_word};
+
+pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outcome {
+    let ends = on_each(members, log_end)?;
+    if record.target == Store::Etcd && ends.iter().all(|end| end.as_ref().is_ok_and(|end| end.index == 0)) {
+        report("etcd-rs has never run, so etcd continues with its own data");
+        let copy = format!(
+            r#"mkdir "$scratch/new" && cp -a {} "$scratch/new/member""#,
+            aside(Store::Etcd, &record.etcd_stamp)
+        );
+        return on_each(members, |member| member.run(&copy)).map(drop);
+    }
+    for (member, error) in
+        members.iter().zip(&ends).filter_map(|(member, end)| Some((member, end.as_ref().err()?)))
+    {
+        err_line(format!("Warning: {}", member.host.failure(error).message.unwrap_or_default()));
+    }
+    let readable: Vec<_> =
+        members.iter().zip(ends).filter_map(|(member, end)| Some((member, end.ok()?))).collect();
+    let furthest = readable.iter().max_by_key(|(_, end)| *end).filter(|_| 2 * readable.len() > members.len());
+    let (source, end) = furthest
+        .ok_or_else(|| Failure::error("no majority of the logs can be read, so writes may be lost"))?;
+    report(format!("Converting the data of {}, whose log ends with entry {}", source.host.name(), end.index));
+    let _shown = ElapsedTime::show("converting");
+    match record.target {
+        Store::EtcdRs => on_each(members, |member| for_etcd_rs(source, member)).map(drop),
+        Store::Etcd => {
+            source.run(r#"TMPDIR=$scratch etcd-rs-utl snapshot save "$data" "$scratch/snapshot.db""#)?;
+            on_each(members, |member| for_etcd(source, member, &record.stamp)).map(drop)
+        }
+    }
+}
+
+/// Also creates `$scratch`. The inner error says why the log cannot be read.
+fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogEnd, String>> {
+    let script =
+        r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check "$data" --write-out=json"#;
+    let response = member.host.try_run(&member.script(script))?;
+    Ok(serde_json::from_str(&response.stdout).map_err(|_| response.stderr))
+}
+
+/// The flags that describe a member and its cluster.
+fn cluster_flags(member: &MemberHost<'_>) -> String {
+    let (own, cluster) = (&member.facts.own, initial_cluster(&member.facts.members));
+    let [name, urls, cluster] = [&own.name, &own.peer_urls.join(","), &cluster].map(|text| shell_word(text));
+    format!("--name={name} --initial-advertise-peer-urls={urls} --initial-cluster={cluster}")
+}
+
+/// A file in a member's `$scratch`, as a word of a shell.
+fn in_scratch(member: &MemberHost<'_>, file: &str) -> String {
+    shell_word(&member.facts.data_dir.join("switch.tmp").join(file).to_string_lossy())
+}
+
+/// The source converts for each member, because the result is smaller than etcd's files.
+fn for_etcd_rs(source: &MemberHost<'_>, member: &MemberHost<'_>) -> Outcome {
+    let is_source = std::ptr::eq(source, member);
+    let name = if is_source { "new".to_owned() } else { format!("{:x}", member.facts.own.id) };
+    // The new directory must not lie inside the old one, which this link takes out of the data directory.
+    source.run(&format!(
+        r#"mkdir "$scratch/old-{name}" && ln -s ../../member "$scratch/old-{name}/member"
+        etcd-rs-utl migrate-from-etcd "$scratch/old-{name}" --whole-log --data-dir="$scratch/{name}" {}"#,
+        cluster_flags(member)
+    ))?;
+    if !is_source {
+        source.run(&format!(r#"cd "$scratch" && tar -cf {name}.tar -C {name} member && rm -r {name}"#))?;
+        source.host.copy_to(
+            &in_scratch(source, &format!("{name}.tar")),
+            member.host,
+            &in_scratch(member, "new.tar"),
+        )?;
+        member.run(r#"cd "$scratch" && mkdir new && tar -xf new.tar -C new && rm new.tar"#)?;
+    }
+    Ok(())
+}
+
+/// A new token gives new IDs. With the old ones, clients such as Patroni would take etcd's first term for that of a stale member.
+fn for_etcd(source: &MemberHost<'_>, member: &MemberHost<'_>, stamp: &str) -> Outcome {
+    if !std::ptr::eq(source, member) {
+        source.host.copy_to(
+            &in_scratch(source, "snapshot.db"),
+            member.host,
+            &in_scratch(member, "snapshot.db"),
+        )?;
+    }
+    member.run(&format!(
+        r#"ETCDCTL_API=3 {} snapshot restore "$scratch/snapshot.db" --data-dir="$scratch/new" --initial-cluster-token={} {}"#,
+        shell_word(&member.unit.restore_tool.to_string_lossy()),
+        shell_word(stamp),
+        cluster_flags(member)
+    ))
+    .map(drop)
+}

@@ -1,0 +1,202 @@
+//! The steps of a switch on one host. Each step can be repeated.
+
+use std::path::Path;
+use std::thread;
+
+use super::check::{MemberFacts, Report, UnitFacts};
+use super::record::{RECORD_FILE, Store, SwitchRecord};
+use crate::failure::{Failure, Outcome};
+use crate::flags::Parsed;
+use crate::utl::hosts::{ETC, Host, Waits, shell_word};
+
+/// Defines `write FILE TEXT` for the drop-ins, whose names come after those of the site.
+const PRELUDE: &str = r#"
+binary=/etc/systemd/system/$unit.d/zz-etcd-rs.conf block=/etc/systemd/system/$unit.d/zz-etcd-rs-block.conf
+scratch=$data/switch.tmp
+show() { systemctl show --value --property="$1" "$unit"; }
+write() { (umask 022 && mkdir -p "${1%/*}" && printf '%s\n' "$2" >"$1.part" && sync "$1.part" && mv "$1.part" "$1" && sync "${1%/*}"); }
+"#;
+
+/// systemd would pass `stop` on to the units that require this one, but not the end of the process.
+const STOP: &str = r#"
+for round in $(seq 1200); do
+    pid=$(show MainPID)
+    case $pid:$(show ActiveState) in
+        0:inactive | 0:failed) exit ;;
+        0:activating) systemctl stop "$unit" ;;
+        0:*) ;;
+        *) if [ "$round" -gt 600 ]; then kill -KILL "$pid"; elif [ "$pid" != "${told:-}" ]; then kill "$pid"; fi || true ;;
+    esac
+    told=$pid
+    sleep 0.05
+done
+echo "$unit does not stop" >&2
+exit 1"#;
+
+#[derive(Debug)]
+pub(super) struct MemberHost<'a> {
+    pub(super) host: &'a Host,
+    pub(super) facts: MemberFacts,
+    pub(super) unit: UnitFacts,
+}
+
+/// Runs a step for all items at once, because the cluster is down meanwhile.
+pub(super) fn on_each<I: Sync, T: Send>(
+    items: &[I],
+    step: impl Fn(&I) -> Outcome<T> + Sync,
+) -> Outcome<Vec<T>> {
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            items.iter().map(|item| thread::Builder::new().spawn_scoped(scope, || step(item))).collect();
+        let join = |thread: std::io::Result<thread::ScopedJoinHandle<'_, _>>| {
+            thread?.join().unwrap_or_else(|_| Err(Failure::error("a step has panicked")))
+        };
+        threads.into_iter().map(join).collect::<Vec<_>>().into_iter().collect()
+    })
+}
+
+/// Runs `migrate-from-etcd --check` on a host. The inner error says why there is no report.
+pub(super) fn check(
+    host: &Host,
+    parsed: &Parsed,
+    data_dir: Option<&Path>,
+) -> Outcome<Result<Report, String>> {
+    let flags = ["cert", "key"].iter().filter_map(|flag| Some(format!("--{flag}={}", parsed.get(flag)?)));
+    let words = flags.chain(data_dir.map(|path| path.to_string_lossy().into_owned()));
+    let words: String = words.flat_map(|word| [" ".to_owned(), shell_word(&word)]).collect();
+    let response = host.try_run(&format!(
+        "etcd-rs-utl switch-to-etcd --help >/dev/null 2>&1 || {{ echo 'install this release of etcd-rs first' >&2; exit 1; }}
+        etcd-rs-utl migrate-from-etcd --check --write-out=json{words}"
+    ))?;
+    Ok(serde_json::from_str(&response.stdout)
+        .map_err(|_| response.stderr.trim().trim_start_matches("Error: ").to_owned()))
+}
+
+impl MemberHost<'_> {
+    /// The script can use `$unit`, `$data`, and what [`PRELUDE`] defines.
+    pub(super) fn script(&self, script: &str) -> String {
+        let (unit, data) = (shell_word(&self.unit.name), shell_word(&self.facts.data_dir.to_string_lossy()));
+        format!("unit={unit} data={data}{PRELUDE}{script}")
+    }
+
+    pub(super) fn run(&self, script: &str) -> Outcome<String> {
+        self.host.run(&self.script(script))
+    }
+
+    pub(super) fn store(&self, record: &SwitchRecord) -> Outcome {
+        let json = serde_json::to_string(record).map_err(Failure::error)?;
+        self.host
+            .run(&format!("mkdir -p -m 755 {ETC}\n{}", Host::replacement(RECORD_FILE, &(json + "\n"))))
+            .map(drop)
+    }
+
+    /// Keeps the unit from starting again, also at a boot. Its process goes on.
+    pub(super) fn block(&self) -> Outcome {
+        self.run(
+            r##"write "$block" "# A switch between etcd and etcd-rs is in progress. Finish it with etcd-rs-utl.
+[Unit]
+ConditionPathExists=!$(echo "$block" | sed s/%/%%/g)
+[Service]
+Restart=no"
+            systemctl daemon-reload"##,
+        )
+        .map(drop)
+    }
+
+    pub(super) fn stop(&self) -> Outcome {
+        self.run(STOP).map(drop)
+    }
+
+    /// Moves the old data aside, and the data in `$scratch/new` into its place.
+    pub(super) fn swap(&self, record: &SwitchRecord) -> Outcome {
+        let aside = aside(record.target.other(), &record.stamp);
+        self.run(&format!(
+            r#"chown -R --reference="$data/member" "$scratch/new/member"
+            sync --file-system "$scratch"
+            mv -T "$data/member" {aside}
+            mv -T "$scratch/new/member" "$data/member"
+            sync "$data"
+            rm -r "$scratch""#
+        ))
+        .map(drop)
+    }
+
+    /// Undoes what a switch has done to the data before its release. The converted copy has never served.
+    pub(super) fn unswap(&self, record: &SwitchRecord) -> Outcome {
+        let aside = aside(record.target.other(), &record.stamp);
+        self.run(&format!(
+            r#"if [ -e {aside} ]; then
+                mkdir -p "$scratch"
+                [ ! -e "$data/member" ] || mv -T --backup=numbered "$data/member" "$scratch/unused"
+                mv -T {aside} "$data/member"
+                sync "$data"
+            fi
+            rm -rf "$scratch""#
+        ))
+        .map(drop)
+    }
+
+    /// Selects the binary, and starts the unit unless it runs.
+    pub(super) fn start(&self, store: Store) -> Outcome {
+        let drop_in = format!(
+            "# etcd-rs runs in place of etcd. This is the unit's command with another binary, so change its flags here.\n\
+             # `etcd-rs-utl switch-to-etcd` removes this file. etcd cannot read the data without that command.\n\
+             [Service]\nExecStart=\nExecStart={}",
+            self.unit.command
+        );
+        let selection = match store {
+            // The operator may have edited it.
+            Store::EtcdRs => format!(r#"[ -e "$binary" ] || write "$binary" {}"#, shell_word(&drop_in)),
+            Store::Etcd => r#"rm -f "$binary""#.to_owned(),
+        };
+        self.run(&format!(
+            r#"{selection}
+            rm -f "$block"
+            systemctl daemon-reload
+            systemctl reset-failed "$unit" 2>/dev/null || true
+            systemctl start --no-block "$unit""#
+        ))
+        .map(drop)
+    }
+
+    /// The member needs a majority, so the wait also ends if one of `all` has ended.
+    pub(super) fn wait_until_healthy(
+        &self,
+        waits: Waits<'_>,
+        parsed: &Parsed,
+        store: Store,
+        all: &[Self],
+    ) -> Outcome {
+        let healthy = waits.poll(self.host.name(), || {
+            for member in all {
+                let state = member.run(r#"echo "$(show SubState) $(show MainPID) $(show Job)""#)?;
+                if matches!(state.split_whitespace().collect::<Vec<_>>()[..], ["auto-restart", ..] | [_, "0"])
+                {
+                    return Err(member
+                        .host
+                        .failure_with_log(&member.unit.name, &format!("{store} has ended")));
+                }
+            }
+            Ok(check(self.host, parsed, Some(&self.facts.data_dir))?.and_then(|found| {
+                let is_store = found.is_etcd_rs == (store == Store::EtcdRs);
+                let first = found.findings.first().map(|finding| finding.lines()).unwrap_or_default();
+                if found.is_healthy && is_store { Ok(()) } else { Err(first) }
+            }))
+        })?;
+        healthy.map_err(|reason| {
+            self.host.failure_with_log(&self.unit.name, &format!("{store} does not serve: {reason}"))
+        })
+    }
+
+    pub(super) fn start_dependents(&self) -> Outcome {
+        let start = |unit: &String| {
+            self.host.run(&format!("systemctl start --no-block {} || true", shell_word(unit)))
+        };
+        self.unit.dependents.iter().try_for_each(|unit| start(unit).map(drop))
+    }
+}
+
+/// Where a switch keeps the data of the store that it replaces, as a word of a script.
+pub(super) fn aside(store: Store, stamp: &str) -> String {
+    format!("\"$data\"/{}", shell_word(&format!("member.{store}-{stamp}")))
+}

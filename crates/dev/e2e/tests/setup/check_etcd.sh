@@ -1,0 +1,73 @@
+# Tests `migrate-from-etcd --check` and `--whole-log` on a real etcd without systemd. `make test-hosts` tests the switch.
+set -eux
+ip link set lo up
+trap 'kill -KILL $(jobs -p)' EXIT
+
+wait_until() { for _ in {1..600}; do "$@" && return; sleep 0.2; done; return 1; }
+ctl() { "$REAL/etcdctl" --endpoints=127.0.0.11:2379 "$@"; }
+declare -A process
+start() { # NUMBER FLAG...
+    "$REAL/etcd" --name="m$1" --data-dir="m$1" --election-timeout=5000 \
+        --{listen,advertise}-client-urls="${scheme:-http}://127.0.0.1$1:2379" \
+        --{listen,initial-advertise}-peer-urls="${scheme:-http}://127.0.0.1$1:2380" "${@:2}" 2>"m$1.log" &
+    process[$1]=$!
+}
+is_ready() { grep -q 'ready to serve client requests' "m$1.log"; }
+check() { etcd-rs-utl migrate-from-etcd --check "$@"; }
+finds() { # DIRECTORY PATTERN...
+    local output pattern
+    if output=$(check "$1"); then return 1; fi
+    for pattern in "${@:2}"; do grep "^PROBLEM .*$pattern" <<<"$output"; done
+}
+
+cluster=m1=http://127.0.0.11:2380,m2=http://127.0.0.12:2380,m3=http://127.0.0.13:2380
+for number in 1 2 3; do start $number --initial-cluster=$cluster; done
+for number in 1 2 3; do wait_until is_ready $number; done
+ctl put /service/main/members/a '{"conn_url":"postgres://a"}'
+sees_patroni() { check m1 | grep 'ADVICE .*Patroni'; }
+wait_until sees_patroni
+index() { ctl endpoint status -w fields | grep '"RaftIndex"'; }
+before=$(index)
+[[ $(check m2) == *'MANUAL     [unit]'*'can replace m2, by the manual steps'* && $(index) == "$before" ]]
+[[ $(check 2>&1) == *'several members run here'* ]]
+
+# etcd refuses to add a member in its first seconds.
+wait_until ctl member add m4 --learner --peer-urls=http://127.0.0.14:2380
+wait_until finds m1 '127.0.0.14:2380 is a learner'
+ctl member remove "$(ctl member list | grep unstarted | cut -d, -f1)"
+wait_until check m1
+
+# The leader alone gets the last entry, so it cannot know whether that entry is committed.
+for leader in 1 2 3; do
+    "$REAL/etcdctl" --endpoints=127.0.0.1$leader:2379 endpoint status | cut -d, -f9 | grep true && break
+done
+follower=$((leader % 3 + 1))
+kill -KILL "${process[$follower]}"
+finds m$leader "m$follower is down"
+kill -KILL "${process[$((follower % 3 + 1))]}"
+"$REAL/etcdctl" --endpoints=127.0.0.1$leader:2379 --command-timeout=2s put last write && exit 1
+wait_until grep -qa 'last..write' m$leader/member/wal/*.wal
+kill -KILL "${process[$leader]}"
+wait
+end() { check "$1" | grep -o 'entry [0-9]*' | cut -d' ' -f2; }
+[ "$(end m$leader)" -gt "$(end m$follower)" ]
+keys() { # DIRECTORY FLAG...
+    etcd-rs-utl migrate-from-etcd m$leader --initial-cluster=$cluster --data-dir="$1" "${@:2}"
+    etcd-rs-utl snapshot status "$1" | cut -d, -f3
+}
+[ "$(keys committed)$(keys whole --whole-log)" = ' 1 2' ]
+
+# One run names all problems. Go accepts both this key and these octal numbers.
+openssl req -x509 -newkey rsa:1024 -nodes -keyout weak.key -out weak.crt -subj /CN=weak -addext subjectAltName=IP:127.0.0.15
+ETCD_MAX_TXN_OPS=0200 scheme=https start 5 --snapshot-count 0100 --force-new-cluster --{peer-,}cert-file=weak.crt --{peer-,}key-file=weak.key
+start 6 --quota-backend-bytes=1
+wait_until is_ready 5
+finds m5 snapshot-count ETCD_MAX_TXN_OPS force-new-cluster '\[files\].*weak'
+wait_until is_ready 6
+"$REAL/etcdctl" --endpoints=127.0.0.16:2379 put a b && exit 1
+wait_until finds m6 'the alarm NOSPACE'
+
+# The flags of etcd 3.4 have no effect, but a proxy must not become a member.
+etcd-rs --proxy=off --logger=capnslog --debug=false --proxy-dial-timeout 1000 2>ours.log &
+wait_until grep 'ready to serve' ours.log
+[[ $(etcd-rs --proxy=on 2>&1) == *'invalid value "on" for flag -proxy'* ]]

@@ -12,7 +12,9 @@ mod input;
 mod kubernetes;
 mod production;
 mod sandbox;
+mod switch;
 mod units;
+mod workstation;
 
 use std::env;
 use std::path::Path;
@@ -25,8 +27,8 @@ use sandbox::Sandbox;
 /// The variable `ONLY` selects one part. With `KEEP`, the hosts keep running after a failure.
 pub(crate) fn run(root: &Path, old: &Path, new: &Path) -> Result<(), String> {
     let [only, keep] = ["ONLY", "KEEP"].map(|name| env::var(name).unwrap_or_default());
-    if !["", "init", "units", "chart"].contains(&&*only) {
-        return Err(format!("ONLY={only}: the parts are `init`, `units` and `chart`"));
+    if !["", "init", "switch", "units", "chart"].contains(&&*only) {
+        return Err(format!("ONLY={only}: the parts are `init`, `switch`, `units` and `chart`"));
     }
     let releases = [("old", old), ("new", new)];
     let missing = [sandbox::missing(), input::missing(&releases)].concat();
@@ -58,8 +60,12 @@ pub(crate) fn run_in_sandbox(only: &str, keep: bool) -> Result<(), String> {
 fn run_parts(only: &str) -> Result<(), String> {
     host::create_network()?;
     bucket::start()?;
-    let parts: [(_, fn() -> _); 3] =
-        [("init", production::test), ("units", units::test), ("chart", chart::test)];
+    let parts: [(_, fn() -> _); 4] = [
+        ("init", production::test),
+        ("switch", switch::test),
+        ("units", units::test),
+        ("chart", chart::test),
+    ];
     parts.into_iter().filter(|(part, _)| is_selected(part, only)).try_for_each(|(_, test)| test())
 }
 

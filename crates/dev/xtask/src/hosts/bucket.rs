@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use super::commands::{command, contains, eventually, run};
+use super::commands::{command, eventually, run};
 use super::host::{Host, SANDBOX_ADDRESS};
 
 const USER: &str = "sandbox";
@@ -35,8 +35,17 @@ pub(super) fn variables() -> String {
 pub(super) fn wait_until_saved(host: &Host, location: &str, response: &str) -> Result<u64, String> {
     let json: serde_json::Value = serde_json::from_str(response).unwrap_or_default();
     let revision = json["header"]["revision"].as_u64().ok_or(format!("no revision in {response}"))?;
-    let list = format!("{} etcd-rs-ctl backup list {location}", variables());
-    eventually(|| contains(&host.run(&list)?, &format!(" to {revision} ")))?;
+    let list = format!("{} etcd-rs-ctl backup list {location} --write-out=json", variables());
+    eventually(|| {
+        let listing = host.run(&list)?;
+        let ranges: serde_json::Value = serde_json::from_str(&listing).unwrap_or_default();
+        let mut ranges = ranges["ranges"].as_array().into_iter().flatten();
+        let has_write = ranges.any(|range| {
+            range["cluster_id"] == json["header"]["cluster_id"]
+                && range["to"]["revision"].as_u64() >= Some(revision)
+        });
+        if has_write { Ok(()) } else { Err(format!("revision {revision} is missing in {listing}")) }
+    })?;
     Ok(revision)
 }
 

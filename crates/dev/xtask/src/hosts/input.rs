@@ -11,7 +11,9 @@ use super::commands::{command, run, step};
 use crate::dist::{list, sha256, text};
 
 const DEBIAN: &str = "--variant=apt --include=systemd-sysv,dbus,passwd,ca-certificates,openssl,mount,iproute2,\
-                      nftables,iptables,containerd,containernetworking-plugins,busybox-static bookworm";
+                      nftables,iptables,containerd,containernetworking-plugins,busybox-static,\
+                      openssh-server,openssh-client,sudo,fish bookworm";
+const ETCD: &str = "3.7.4";
 const KUBERNETES_TOOLS: &str =
     "helm coredns kubeadm kubectl kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy";
 /// How the name of a file in `dist/` begins and ends.
@@ -48,6 +50,12 @@ pub(super) fn collect(
             let path = text(Command::new(root.join("scripts/tool")).arg(tool))?;
             copy(Path::new(path.trim()), &format!("bin/{tool}"))
         })
+    })?;
+    step("get etcd", || {
+        let newest = text(Command::new(root.join("scripts/real-etcd")).env("ETCD_REAL", ETCD))?;
+        copy(Path::new(newest.trim()), "etcd")?;
+        create_directory(&input.join("debian"))?;
+        text(command("apt-get download etcd-server etcd-client").current_dir(input.join("debian"))).map(drop)
     })?;
     step("get Debian", || copy(&debian(&root.join("target/hosts"))?, "debian.tar"))
 }

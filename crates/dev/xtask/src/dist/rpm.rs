@@ -7,9 +7,10 @@ use super::{DESCRIPTION, Input, SUMMARY, VERSION, system_files};
 pub(super) const RELEASE: &str = "1";
 
 /// The directories that belong to this package alone.
-const DIRECTORIES: [&str; 5] = [
+const DIRECTORIES: [&str; 6] = [
     "/etc/etcd-rs",
     "/usr/share/doc/etcd-rs",
+    "/usr/share/doc/etcd-rs/docs",
     "/usr/share/etcd-rs",
     "/usr/share/etcd-rs/grafana",
     "/usr/share/etcd-rs/prometheus",

@@ -150,7 +150,8 @@ impl Acceptor {
             let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
             *rejections = (rejections.0 + 1, reason.clone());
         }
-        Rejected::new(reason)
+        // The probes of many load balancers reset the connection instead of closing it.
+        Rejected::new(if error.kind() == io::ErrorKind::ConnectionReset { "EOF".to_owned() } else { reason })
     }
 
     async fn check_origin<S>(

@@ -425,6 +425,19 @@ async fn unencrypted_connections_are_refused_at_once() {
     assert_eq!(acceptor.handshake(server, None).await.unwrap_err().error, "EOF");
 }
 
+/// Regression: each such probe logged a warning.
+#[tokio::test]
+async fn a_probe_that_resets_its_connection_counts_as_one_that_closes_it() {
+    let ours = Authority::new();
+    let acceptor = Acceptor::new(ours.server(), Side::Client).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let probe = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (server, _) = listener.accept().await.unwrap();
+    probe.set_zero_linger().unwrap();
+    drop(probe);
+    assert_eq!(acceptor.handshake(server, None).await.unwrap_err().error, "EOF");
+}
+
 /// Covers GHSA-6vch-q96h-7gc3: in etcd such a handshake never ended.
 #[tokio::test(start_paused = true)]
 async fn a_stalled_handshake_times_out() {

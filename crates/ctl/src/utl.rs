@@ -39,7 +39,7 @@ static FLAGS: [Flag; 2] = [
 pub(crate) static ROOT: Command = Command::new(
     "",
     "",
-    "A command line tool for the files of stopped members of etcd-rs and etcd 3.",
+    "A command line tool for the files and the hosts of etcd-rs and etcd 3.",
     Action::Parent(&[
         &bbolt::COMMAND,
         &completion::COMMAND,

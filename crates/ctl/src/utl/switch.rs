@@ -23,6 +23,7 @@ mod conversion;
 mod member_host;
 mod record;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::check::{Report, Severity};
@@ -100,11 +101,14 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
     addresses.extend(addresses.is_empty().then(|| LOCAL.to_owned()));
     addresses.sort();
     addresses.dedup();
-    let (mut hosts, mut password) = (Vec::new(), None);
+    let (mut hosts, mut password, mut identities) = (Vec::new(), None, BTreeSet::new());
     for address in addresses {
-        let member =
-            MemberDirectory { name: address.clone(), address, files: std::collections::BTreeMap::new() };
+        let member = MemberDirectory { name: address.clone(), address, files: BTreeMap::new() };
         let host = Host::connect(&member, &mut password)?;
+        if !identities.insert(record::identity(&host)?) {
+            return Err(host
+                .failure("another argument names the same host, or one with the same machine ID and name"));
+        }
         host.lock()?;
         hosts.push(host);
     }
@@ -169,7 +173,7 @@ impl Switch<'_> {
     /// Switches away from a store that may have served.
     fn reverse(&self, last: SwitchRecord, members: &[MemberHost<'_>]) -> Outcome {
         for member in members {
-            let found = check(member.host, self.parsed, Some(&member.facts.data_dir))?.ok();
+            let found = check(member.host, self.parsed, Some(&member.facts))?.ok();
             let listed = found.map(|found| found.member.members).filter(|listed| !listed.is_empty());
             if listed.is_some_and(|listed| {
                 record::initial_cluster(&listed) != record::initial_cluster(&member.facts.members)

@@ -47,7 +47,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let (properties, environment) = text.split_once("\n\n").unwrap_or((text, ""));
         let properties: BTreeMap<_, _> = properties.lines().filter_map(|line| line.split_once('=')).collect();
         let property = |name| properties.get(name).copied().unwrap_or_default();

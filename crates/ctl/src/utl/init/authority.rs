@@ -1,10 +1,11 @@
 //! A CA, which issues ECDSA P-256 certificates with the same extensions as `make-certs`.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
 };
 use time::{Duration, OffsetDateTime};
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
 
 use super::certificate::{self, CertificateHolder, LOOPBACK, StoredCertificate};
@@ -40,6 +41,19 @@ impl CertificateAuthority {
         }
         let decoded = certificate::decode(&stored.der)?;
         let mut params = params(&stored.holder.common_name, CA_LIFETIME);
+        // An adopted CA may have any subject. Go writes plain names as `PrintableString`.
+        params.distinguished_name = DistinguishedName::new();
+        for attribute in decoded.subject().iter_attributes() {
+            let (Some(oid), Ok(text)) = (attribute.attr_type().iter(), attribute.as_str()) else { continue };
+            let value = match attribute.attr_value().tag() {
+                Tag::PrintableString => text.try_into().map(DnValue::PrintableString).ok(),
+                Tag::Ia5String => text.try_into().map(DnValue::Ia5String).ok(),
+                _ => None,
+            };
+            params
+                .distinguished_name
+                .push(DnType::from_oid(&Vec::from_iter(oid)), value.unwrap_or_else(|| text.into()));
+        }
         for extension in decoded.extensions() {
             if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
                 params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
@@ -70,7 +84,9 @@ impl CertificateAuthority {
         let (key, certificate) = self.sign(holder).map_err(|error| error.to_string())?;
         // TLS compares the names byte by byte.
         if !self.is_named_in(&StoredCertificate::parse(certificate.as_bytes())?) {
-            return Err("the subject of the CA must be one common name in UTF-8".to_owned());
+            return Err(
+                "the subject of the CA has a repeated part or a rare encoding, so use another CA".to_owned()
+            );
         }
         Ok((key, certificate))
     }

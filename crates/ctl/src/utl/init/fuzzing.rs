@@ -8,7 +8,8 @@ use super::plan::ClusterPlan;
 use super::request::InitRequest;
 use crate::flags;
 
-/// Reads the bytes as a command line with one argument per line, a CA with its key, a plan, and a file of variables.
+/// Reads the bytes as a command line with one argument per line, a CA with its key, a plan, a file of variables, and what a
+/// host says of its units.
 pub fn init(bytes: &[u8]) {
     let words: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     let parsed = flags::parse(&super::COMMAND.flags.iter().collect::<Vec<_>>(), &words);
@@ -28,6 +29,10 @@ pub fn init(bytes: &[u8]) {
     }
     let (current, old, new) = (String::from_utf8_lossy(bytes), "A=1\nB=1\n", "A=2\nB=1\n# C\nC=1\n");
     drop(check(&current));
+    assert!(super::versions::includes(&current, &current));
+    certificate::has_issuer(&current, &current);
+    crate::utl::hosts::Process::parse(&current);
+    crate::utl::switch::check::with_binary(&current, "/etcd".as_ref(), "/etcd-rs".as_ref());
     let given = checksums(old);
     assert_eq!(merge(&current, &given, old).text, current);
     let merged = merge(&current, &given, new).text;

@@ -18,6 +18,8 @@ use server::{LogOptions, MemberRecord, StoppedMember};
 
 use self::process::MemberProcess;
 pub(super) use self::unit::UnitFacts;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) use self::unit::with_binary;
 use crate::command::{Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
@@ -57,6 +59,8 @@ pub(super) struct MemberFacts {
     pub(super) members: Vec<MemberRecord>,
     pub(super) unit: Option<UnitFacts>,
     pub(super) has_v2_keys: bool,
+    /// The files of `--cert` and `--key`, which later checks need too.
+    pub(super) certificate: Option<(PathBuf, PathBuf)>,
     /// The estimated pause of writes.
     pub(super) pause_seconds: u64,
 }
@@ -109,14 +113,16 @@ pub(crate) async fn run(invocation: Invocation) -> Outcome {
     let (session, parsed) = invocation.session()?;
     let is_json = session.format() == Format::Json;
     let json = |text: serde_json::Result<String>| say(text.map_err(Failure::error)?);
-    let Some(process) = MemberProcess::find(directory.as_deref())? else {
-        let directory =
-            directory.ok_or_else(|| Failure::error("no etcd runs on this host, or only root can see it"))?;
+    // This locks the directory, which would disturb a member that is starting. So it needs a flag of its own.
+    if parsed.on("whole-log") {
+        let directory = directory.ok_or_else(|| Failure::bad_args("--whole-log needs a data directory"))?;
         let end = log_end(&directory, &parsed).await?;
-        let text =
-            format!("The member is stopped. Its log ends with entry {} of term {}.", end.index, end.term);
+        let text = format!("The log ends with entry {} of term {}.", end.index, end.term);
         return if is_json { json(serde_json::to_string(&end)) } else { say(text) };
-    };
+    }
+    let process = MemberProcess::find(directory.as_deref())?.ok_or_else(|| {
+        Failure::error("no etcd runs here, or only root can see it. If a switch was interrupted, repeat it")
+    })?;
     let report = Box::pin(examine(&process, &parsed)).await?;
     if is_json {
         json(serde_json::to_string(&report))?;
@@ -137,6 +143,7 @@ async fn examine(process: &MemberProcess, parsed: &Parsed) -> Outcome<Report> {
     // The member's relative paths begin there.
     std::env::set_current_dir(process.path("cwd"))?;
     let mut report = Report { is_etcd_rs: process.is_etcd_rs(), ..Report::default() };
+    report.member.certificate.clone_from(&certificate);
     if let Some((accepted, settings)) = settings::parse(process, &mut report) {
         let config = &settings.config;
         report.member.data_dir = std::path::absolute(&config.data_dir)?;

@@ -41,8 +41,7 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
 
 /// Also creates `$scratch`. The inner error says why the log cannot be read.
 fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogEnd, String>> {
-    let script =
-        r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check "$data" --write-out=json"#;
+    let script = r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check --whole-log "$data" --write-out=json"#;
     let response = member.host.try_run(&member.script(script))?;
     Ok(serde_json::from_str(&response.stdout).map_err(|_| response.stderr))
 }

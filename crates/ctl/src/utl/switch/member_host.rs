@@ -7,12 +7,12 @@ use super::check::{MemberFacts, Report, UnitFacts};
 use super::record::{RECORD_FILE, Store, SwitchRecord};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
-use crate::utl::hosts::{ETC, Host, Waits, shell_word};
+use crate::utl::hosts::{ETC, Host, Waits, report, shell_word};
 
 /// Defines `write FILE TEXT` for the drop-ins, whose names come after those of the site.
 const PRELUDE: &str = r#"
 binary=/etc/systemd/system/$unit.d/zz-etcd-rs.conf block=/etc/systemd/system/$unit.d/zz-etcd-rs-block.conf
-scratch=$data/switch.tmp
+edited=/etc/systemd/system/$unit.d/zz-etcd-flags.conf scratch=$data/switch.tmp
 show() { systemctl show --value --property="$1" "$unit"; }
 write() { (umask 022 && mkdir -p "${1%/*}" && printf '%s\n' "$2" >"$1.part" && sync "$1.part" && mv "$1.part" "$1" && sync "${1%/*}"); }
 "#;
@@ -59,10 +59,15 @@ pub(super) fn on_each<I: Sync, T: Send>(
 pub(super) fn check(
     host: &Host,
     parsed: &Parsed,
-    data_dir: Option<&Path>,
+    known: Option<&MemberFacts>,
 ) -> Outcome<Result<Report, String>> {
-    let flags = ["cert", "key"].iter().filter_map(|flag| Some(format!("--{flag}={}", parsed.get(flag)?)));
-    let words = flags.chain(data_dir.map(|path| path.to_string_lossy().into_owned()));
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let (cert, key) =
+        known.and_then(|facts| facts.certificate.as_ref()).map(|(cert, key)| (text(cert), text(key))).unzip();
+    let flags = [("cert", cert), ("key", key)].into_iter().filter_map(|(flag, recorded)| {
+        Some(format!("--{flag}={}", parsed.get(flag).or(recorded.as_deref())?))
+    });
+    let words = flags.chain(known.map(|facts| text(&facts.data_dir)));
     let words: String = words.flat_map(|word| [" ".to_owned(), shell_word(&word)]).collect();
     let response = host.try_run(&format!(
         "etcd-rs-utl switch-to-etcd --help >/dev/null 2>&1 || {{ echo 'install this release of etcd-rs first' >&2; exit 1; }}
@@ -136,18 +141,32 @@ Restart=no"
         .map(drop)
     }
 
-    /// Selects the binary, and starts the unit unless it runs.
+    /// Selects the binary, and starts the unit unless it runs. The operator's edits of the drop-in go to either store.
     pub(super) fn start(&self, store: Store) -> Outcome {
-        let drop_in = format!(
-            "# etcd-rs runs in place of etcd. This is the unit's command with another binary, so change its flags here.\n\
-             # `etcd-rs-utl switch-to-etcd` removes this file. etcd cannot read the data without that command.\n\
+        let original = format!(
+            "# The binary of etcd-rs runs in place of etcd's. This command overrides that of the unit, so change flags here.\n\
+             # Only `etcd-rs-utl switch-to-etcd` may remove this file, because etcd cannot read the data.\n\
              [Service]\nExecStart=\nExecStart={}",
             self.unit.command
         );
+        let read = |file| {
+            self.run(&format!(r#"[ ! -e "${file}" ] || cat "${file}""#))
+                .map(|text| text.trim_end().to_owned())
+        };
+        let (ours, edited, [etcd, etcd_rs]) = (read("binary")?, read("edited")?, &self.unit.binaries);
+        let write = |file, text: &str| format!(r#"write "${file}" {}"#, shell_word(text));
         let selection = match store {
-            // The operator may have edited it.
-            Store::EtcdRs => format!(r#"[ -e "$binary" ] || write "$binary" {}"#, shell_word(&drop_in)),
-            Store::Etcd => r#"rm -f "$binary""#.to_owned(),
+            Store::EtcdRs if !ours.is_empty() => String::new(),
+            Store::EtcdRs if edited.is_empty() => write("binary", &original),
+            Store::EtcdRs => write("binary", &with_other_binary(&edited, etcd, etcd_rs)),
+            Store::Etcd if ours.is_empty() || ours == original => r#"rm -f "$binary""#.to_owned(),
+            Store::Etcd => {
+                report(format!(
+                    "{}: your flags are now in zz-etcd-flags.conf, beside the unit",
+                    self.host.name()
+                ));
+                write("edited", &with_other_binary(&ours, etcd_rs, etcd)) + "\nrm \"$binary\""
+            }
         };
         self.run(&format!(
             r#"{selection}
@@ -177,7 +196,7 @@ Restart=no"
                         .failure_with_log(&member.unit.name, &format!("{store} has ended")));
                 }
             }
-            Ok(check(self.host, parsed, Some(&self.facts.data_dir))?.and_then(|found| {
+            Ok(check(self.host, parsed, Some(&self.facts))?.and_then(|found| {
                 let is_store = found.is_etcd_rs == (store == Store::EtcdRs);
                 let first = found.findings.first().map(|finding| finding.lines()).unwrap_or_default();
                 if found.is_healthy && is_store { Ok(()) } else { Err(first) }
@@ -194,6 +213,15 @@ Restart=no"
         };
         self.unit.dependents.iter().try_for_each(|unit| start(unit).map(drop))
     }
+}
+
+/// A drop-in without its comments, and with another binary in its command.
+fn with_other_binary(drop_in: &str, old: &str, new: &str) -> String {
+    let lines = drop_in.lines().filter(|line| !line.starts_with('#'));
+    let replaced = |line: &str| {
+        if line.starts_with("ExecStart=") { line.replacen(old, new, 1) } else { line.to_owned() }
+    };
+    lines.map(replaced).collect::<Vec<_>>().join("\n")
 }
 
 /// Where a switch keeps the data of the store that it replaces, as a word of a script.

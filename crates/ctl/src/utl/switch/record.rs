@@ -68,17 +68,9 @@ impl SwitchRecord {
                 hosts[index].failure(&format!("its etcd has other members than that of {}", hosts[0].name()))
             );
         }
-        if let Some(missing) = listed.iter().find(|member| facts.iter().all(|it| it.own.id != member.id)) {
-            let text =
-                format!("name the hosts of all members; that of {} is missing", initial_cluster([missing]));
-            return Err(Failure::error(text));
-        }
-        let count = listed.len();
-        let members: BTreeMap<_, _> =
+        expect_none_missing(listed.iter().filter(|member| facts.iter().all(|it| it.own.id != member.id)))?;
+        let members =
             hosts.iter().map(identity).collect::<Outcome<Vec<_>>>()?.into_iter().zip(facts).collect();
-        if members.len() != count {
-            return Err(Failure::error("two of the hosts have the same machine ID and name"));
-        }
         let (number, stamp) = (Self::newest(hosts)?.map_or(1, |last| last.number + 1), stamp(&hosts[0])?);
         Ok(Self {
             number,
@@ -116,18 +108,19 @@ impl SwitchRecord {
             let member = facts.and_then(|facts| Some(MemberHost { host, unit: facts.unit.clone()?, facts }));
             members.push(member.ok_or_else(|| host.failure("this host was not part of the switch"))?);
         }
-        match missing.values().next() {
-            Some(facts) => Err(Failure::error(format!(
-                "name the hosts of all members; that of {} is missing",
-                initial_cluster([&facts.own])
-            ))),
-            None => Ok(members),
-        }
+        expect_none_missing(missing.values().map(|facts| &facts.own)).map(|()| members)
+    }
+}
+
+fn expect_none_missing<'a>(members: impl Iterator<Item = &'a MemberRecord>) -> Outcome {
+    match initial_cluster(members) {
+        missing if missing.is_empty() => Ok(()),
+        missing => Err(Failure::error(format!("name the hosts of all members; missing: {missing}"))),
     }
 }
 
 /// Cloned hosts may share their machine ID.
-fn identity(host: &Host) -> Outcome<String> {
+pub(super) fn identity(host: &Host) -> Outcome<String> {
     Ok(host.run("echo $(cat /etc/machine-id) $(uname -n)")?.trim().to_owned())
 }
 

@@ -49,7 +49,7 @@ kill -KILL "${process[$((follower % 3 + 1))]}"
 wait_until grep -qa 'last..write' m$leader/member/wal/*.wal
 kill -KILL "${process[$leader]}"
 wait
-end() { check "$1" | grep -o 'entry [0-9]*' | cut -d' ' -f2; }
+end() { check --whole-log "$1" | grep -o 'entry [0-9]*' | cut -d' ' -f2; }
 [ "$(end m$leader)" -gt "$(end m$follower)" ]
 keys() { # DIRECTORY FLAG...
     etcd-rs-utl migrate-from-etcd m$leader --initial-cluster=$cluster --data-dir="$1" "${@:2}"

@@ -31,6 +31,14 @@ openssl verify -x509_strict -CAfile prod/node1/peer-ca.crt prod/node2/peer.crt
 etcd-rs-utl init prod
 grep node2=https://10.0.0.2:2380 prod/node1/etcd-rs.env
 
+# Regression: init rejected the subjects of the CAs of cfssl and kubeadm.
+mkdir -p adopted/authorities
+printf '[req]\ndistinguished_name=name\nstring_mask=default\n[name]\n' >printable.cnf
+openssl req -x509 -config printable.cnf -newkey rsa:2048 -nodes -subj /C=US/O=Kubernetes/OU=CA/CN=Kubernetes \
+    -addext basicConstraints=critical,CA:true -keyout adopted/authorities/ca.key -out adopted/authorities/ca.crt
+etcd-rs-utl init adopted node1=10.0.0.1
+openssl verify -CAfile adopted/authorities/ca.crt adopted/node1/server.crt
+
 # A CA that ends before its certificates causes a warning, and one that has ended is an error.
 DAYS=30 "$make_certs" --cluster short node1=10.0.0.1
 [ "$(DAYS=30 "$make_certs" --cluster short app 2>&1)" = short/app ]

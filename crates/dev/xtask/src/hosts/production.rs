@@ -13,7 +13,7 @@ const BACKUP: &str = "s3://backups/production";
 const MEMBERS: &str = "node1=10.0.0.1,fd00::1 node2=fd00::2,10.0.0.2 node3=db3.example.com,fd00::3";
 const DEPLOY: &str = "deploy prod";
 const WITH_PACKAGE: &str = "deploy prod --package /srv/new/etcd-rs.deb";
-const KILL: &str = "kill -KILL $run";
+const KILL: &str = "kill -KILL $run || true";
 
 /// The workstation, and the hosts of the members.
 struct Site {

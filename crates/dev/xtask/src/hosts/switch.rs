@@ -13,6 +13,13 @@ const HOSTS: &str = "10.0.0.1 10.0.0.2 db3.example.com";
 const STEPS: usize = 5;
 const KILL: &str = "kill -KILL $run";
 
+/// Resumes as an application does, because a stopping etcd 3.4 may cancel the watch.
+const WATCHER: &str = r#"cd /root; . writer/env; touch events
+while sleep 0.2; do
+    revision=$(grep '^"ModRevision"' events | tail -n 1 | cut -d' ' -f3)
+    /srv/etcd/etcdctl watch w/ --prefix --rev=$((revision + 1)) --write-out=fields >>events
+done"#;
+
 /// Prepares each host. The scripts below get `$name`, `$ip` and `$cluster`.
 const COMMON: &str = r#"
 cluster=node1=https://10.0.0.1:2380,node2=https://10.0.0.2:2380,node3=https://10.0.0.3:2380
@@ -139,10 +146,10 @@ impl Site {
         workstation.ctl("user add root:secret")?;
         workstation.ctl("auth enable")?;
         workstation.start_writer()?;
+        workstation.host.write("/root/watch", WATCHER)?;
         workstation.shell(
-            "client() { systemd-run bash -c \". /root/writer/env; exec /srv/etcd/etcdctl $*\"; }
-            client 'watch w/ --prefix --rev=1 >/root/events'
-            client 'lock --ttl=600 lock sleep infinity'",
+            "systemd-run bash /root/watch
+            systemd-run bash -c '. /root/writer/env; exec /srv/etcd/etcdctl lock --ttl=600 lock sleep infinity'",
         )?;
         let mut site = Self { workstation, hosts, runs_etcd: true, lock: String::new() };
         site.lock = eventually(|| site.read_lock().and_then(|lock| contains(&lock, "Lease").map(|()| lock)))?;
@@ -216,7 +223,17 @@ impl Site {
         );
         self.workstation.interrupt(&command_line(false), 1, &freeze)?;
         self.runs_etcd = false;
-        self.expect_service()
+        self.expect_service()?;
+
+        // Regression: the way back dropped the flags that the operator had added to the drop-in.
+        self.hosts[0].run(
+            "sed -i s/--name/--max-txn-ops=99\\x20--name/ /etc/systemd/system/etcd.service.d/zz-etcd-rs.conf",
+        )?;
+        (0..2).try_for_each(|_| {
+            self.switch()?;
+            let pid = property(&self.hosts[0], "etcd", "MainPID")?;
+            self.hosts[0].run(&format!("grep max-txn-ops=99 /proc/{pid}/cmdline")).map(drop)
+        })
     }
 
     /// The check names what would stop the member, and nothing changes.
@@ -226,14 +243,15 @@ impl Site {
             &host.run("etcd-rs-utl migrate-from-etcd --check")?,
             "these units need etcd.service: app.service",
         )?;
-        self.workstation.expect_failure(
-            "switch-from-etcd --yes 10.0.0.1 10.0.0.2",
-            "node3=https://10.0.0.3:2380 is missing",
-        )?;
+        self.workstation.expect_failure("switch-from-etcd --yes 10.0.0.1 10.0.0.2", "missing: node3=")?;
         for (harm, repair, reason) in [
             ("chmod 0 /etc/etcd/ca.crt", "chmod 644 /etc/etcd/ca.crt", "/etc/etcd/ca.crt"),
             ("systemctl enable etcd-rs", "systemctl disable etcd-rs", "etcd-rs.service is enabled"),
-            ("mv /usr/local/bin/etcdutl /root/", "mv /root/etcdutl /usr/local/bin/", "the way back needs"),
+            (
+                "mv /usr/local/bin/etcdutl /root/",
+                "mv /root/etcdutl /usr/local/bin/",
+                "which the way back needs",
+            ),
         ] {
             host.run(harm)?;
             self.workstation.expect_failure(&command, reason)?;
@@ -264,7 +282,8 @@ impl Site {
         contains(&workstation.ctl("user list")?, "root")?;
         workstation.ctl("get w/ --prefix --keys-only | grep . >stored")?;
         eventually(|| {
-            workstation.shell("grep ^w/ events | head -n $(wc -l <stored) | sort | cmp - stored || [ \"${PIPESTATUS[3]}\" = 0 ]")
+            workstation
+                .shell("grep -o 'w/[0-9]*' events >seen; head -n $(wc -l <stored) seen | sort | cmp - stored")
         })?;
         equal("the lock", &self.read_lock()?, &self.lock)
     }

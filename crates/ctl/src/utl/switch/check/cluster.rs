@@ -189,7 +189,7 @@ fn judge(
     let (is_own, is_alone) = (member.id == report.member.own.id, report.member.members.len() == 1);
     match (state, metrics.value(COMMITTED)) {
         _ if member.is_learner => {
-            report.add(Problem, "members", format!("{name} is a learner"), "Promote or remove it.")
+            report.add(Problem, "members", format!("{name} is a learner"), "Promote or remove it.");
         }
         // Nobody calls the peer port of a sole member.
         (Err(_), _) if is_alone => {}

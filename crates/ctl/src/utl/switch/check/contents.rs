@@ -54,7 +54,7 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     // With authentication, the v2 API answers with an error.
     report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
     if report.member.has_v2_keys {
-        let action = "They move too, and stay available. The way back turns them into v3 keys, so save a snapshot first.";
+        let action = "They stay available, and also show under __etcd_v2/ in the v3 API. After the way back, only v3 has them.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
     }
     if contents.has_patroni || v2_root.contains("\"/service\"") {

@@ -21,6 +21,8 @@ pub(crate) struct UnitFacts {
     pub(crate) name: String,
     /// The value of `ExecStart` with the binary of etcd-rs.
     pub(crate) command: String,
+    /// The binaries of etcd and of etcd-rs, as the commands name them.
+    pub(crate) binaries: [String; 2],
     /// etcd's own tool that restores a snapshot.
     pub(crate) restore_tool: PathBuf,
     /// The running units that depend on it.
@@ -37,12 +39,12 @@ pub(super) fn examine(process: &MemberProcess, config: &Config, report: &mut Rep
     };
     let property = |name: &str| properties.get(name).map_or("", String::as_str);
     let server = std::env::current_exe().unwrap_or_default().with_file_name("etcd-rs");
-    let Some(command) = with_binary(&systemctl(&["cat", &name]), &process.binary, &server) else {
+    let Some((command, replaced)) = with_binary(&systemctl(&["cat", &name]), &process.binary, &server) else {
         return report.add(Manual, "unit", format!("{name} starts etcd through a script"), BY_HAND);
     };
     let changed = changed_variables(process, property("EnvironmentFiles"));
     if property("NeedDaemonReload") == "yes" || !changed.is_empty() {
-        let what = if changed.is_empty() { name.clone() } else { changed.join(", ") };
+        let what = if changed.is_empty() { format!("the unit {name}") } else { changed.join(", ") };
         let action = "Run `systemctl daemon-reload` and restart etcd, so that this check sees what the next start gets.";
         report.add(Problem, "unit", format!("{what} has changed since etcd started"), action);
     }
@@ -56,13 +58,18 @@ pub(super) fn examine(process: &MemberProcess, config: &Config, report: &mut Rep
     let restore_tool = restore_tool(&process.binary).unwrap_or_else(|| {
         let action =
             "Install etcdutl of etcd's release, or etcdctl for etcd 3.4. On Debian, that is etcd-client.";
-        report.add(Problem, "rollback", "the way back needs etcd's own restore", action);
+        report.add(
+            Problem,
+            "rollback",
+            "this host lacks etcd's own tool for a restore, which the way back needs",
+            action,
+        );
         PathBuf::new()
     });
     if Path::new("/var/lib/dpkg/info/etcd-server.postrm").exists()
         && config.data_dir.starts_with("/var/lib/etcd")
     {
-        let text = "etcd-rs will use the unit and the directory of the package etcd-server, and `apt purge` deletes both";
+        let text = "`apt purge etcd-server` would delete /var/lib/etcd, with the data of etcd-rs";
         report.add(Advice, "unit", text, "Keep that package: `apt-mark hold etcd-server`.");
     }
     let running = |names: &[&str]| {
@@ -92,7 +99,14 @@ pub(super) fn examine(process: &MemberProcess, config: &Config, report: &mut Rep
     let memory_bytes_max =
         ["MemoryMax", "MemoryLimit"].iter().filter_map(|name| property(name).parse().ok()).min();
     let dependents = [staying, stopping].concat();
-    report.member.unit = Some(UnitFacts { name, command, restore_tool, dependents, memory_bytes_max });
+    report.member.unit = Some(UnitFacts {
+        name,
+        command,
+        binaries: [replaced, server.display().to_string()],
+        restore_tool,
+        dependents,
+        memory_bytes_max,
+    });
 }
 
 fn find(process: &MemberProcess) -> Option<(String, Properties)> {
@@ -119,8 +133,8 @@ fn show(unit: &str) -> Properties {
     properties
 }
 
-/// The unit's last `ExecStart`, with `new` in place of the one word that names `old`.
-fn with_binary(unit: &str, old: &Path, new: &Path) -> Option<String> {
+/// The unit's last `ExecStart`, with `new` in place of the one word that names `old`; and that word.
+pub(crate) fn with_binary(unit: &str, old: &Path, new: &Path) -> Option<(String, String)> {
     let lines = unit.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
     let mut commands =
@@ -133,7 +147,10 @@ fn with_binary(unit: &str, old: &Path, new: &Path) -> Option<String> {
         let is_bare = start == 0 && Some(path.as_ref()) == old.file_name();
         if is_bare || (path.starts_with('/') && Path::new(path).canonicalize().is_ok_and(|it| it == old)) {
             let end = start + word.len();
-            return Some(format!("{}{}{}", &command[..end - path.len()], new.display(), &command[end..]));
+            return Some((
+                format!("{}{}{}", &command[..end - path.len()], new.display(), &command[end..]),
+                path.to_owned(),
+            ));
         }
         start += word.len() + command[start + word.len()..].chars().next().map_or(0, char::len_utf8);
     }
@@ -181,7 +198,11 @@ mod tests {
             ),
             ("ExecStart=/opt/wrapper env", None),
         ] {
-            assert_eq!(with_binary(unit, &old, Path::new("/new")).as_deref(), expected, "{unit}");
+            assert_eq!(
+                with_binary(unit, &old, Path::new("/new")).map(|(command, _)| command).as_deref(),
+                expected,
+                "{unit}"
+            );
         }
     }
 }

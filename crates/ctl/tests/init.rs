@@ -373,7 +373,8 @@ fn new_credentials_replace_copies_but_not_the_edits_of_members() {
     for (is_released, texts, expected) in [
         (false, ["A=new"; 3], ["A=new"; 3]),
         (false, ["A=old"; 3], ["A=new"; 3]),
-        (false, ["A=own"; 3], ["A=own"; 3]),
+        // Regression: the members kept what the user had appended to root's file before correcting it.
+        (false, ["A=appended"; 3], ["A=new"; 3]),
         (false, ["A=old", "A=old", "A=own"], ["A=new", "A=new", "A=own"]),
         (true, ["../root/bucket.env"; 3], ["A=new"; 3]),
         (true, ["A=old"; 3], ["A=new"; 3]),

@@ -84,10 +84,11 @@ impl Connection {
         while self.read_until(&[ROOT, PASSWORD])? == PASSWORD {
             let word = match known.take() {
                 Some(known) => known,
-                None if io::stdin().is_terminal() => {
-                    prompt::ask(&format!("Password for sudo on {address}: "))
-                        .map_err(|error| error.to_string())?
-                }
+                None if io::stdin().is_terminal() => prompt::ask(&format!(
+                    "{}Password for sudo on {address}: ",
+                    if tried.is_some() { "Try again. " } else { "" }
+                ))
+                .map_err(|error| error.to_string())?,
                 None if tried.is_some() => return Err("sudo rejects the password".to_owned()),
                 None => prompt::line().map_err(|error| error.to_string())?,
             };

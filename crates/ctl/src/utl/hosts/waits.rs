@@ -21,6 +21,7 @@ const BACKUP_WATCH: Duration = Duration::from_secs(1);
 const LOCATION: &str = "BACKUP_LOCATION";
 /// A member logs these when it cannot go on without the operator.
 const NEEDS_RESTORE: &str = "the backup has data";
+const CANNOT_LIST: &str = "cannot list the backup";
 const CANNOT_RESTORE: &str = "cannot restore the backup";
 
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +93,9 @@ impl Waits<'_> {
             return Err(MEMBER.failure(host, &text));
         } else if line.contains(CANNOT_RESTORE) && line != earlier {
             return Err(MEMBER.failure(host, "the member cannot restore the backup"));
+        } else if line.contains(CANNOT_LIST) && line != earlier {
+            let text = "the member cannot list the backup. Check the location, the credentials and the package ca-certificates";
+            return Err(MEMBER.failure(host, text));
         }
         Ok(())
     }

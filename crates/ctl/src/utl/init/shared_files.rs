@@ -112,8 +112,9 @@ impl DirectoryUpdate {
             let modified = |name: &str| self.changes.path(name).metadata().and_then(|it| it.modified()).ok();
             let copies = known.iter().map(|member| format!("{member}/{CREDENTIALS}"));
             let is_source_newer = copies.clone().all(|copy| modified(&copy) < modified(&source));
-            if is_conversion && !is_blank(&current) {
-                // A copy of the directory has turned the links into files, which then missed the later edits.
+            let has_changed = self.before.files.get(CREDENTIALS) != Some(&checksum(current.as_bytes()));
+            if has_changed && !is_blank(&current) {
+                // A copy of the directory or an editor has broken the links, so the members have missed the later edits.
                 outdated.extend(
                     copies.filter(|_| is_source_newer || is_blank(&String::from_utf8_lossy(&common))),
                 );
@@ -176,7 +177,7 @@ impl DirectoryUpdate {
 
     fn warn_about_copy(&mut self, holder: &str, file: &str, source: &str) {
         self.warnings.insert(format!(
-            "kept {}, which differs from {}. To use the cluster's version, move the file aside and repeat",
+            "kept {}, which differs from {}. To use the cluster's version, move the first file aside and repeat",
             self.changes.path(&format!("{holder}/{file}")).display(),
             self.changes.path(source).display()
         ));

@@ -275,10 +275,8 @@ pub(super) fn consequences(record: &RestoreRecord, hosts: &[Host], census: &Cens
         }
         NewestData::Known { revision, .. } => match revision - point {
             ..=0 => "The members have no later revision, so the restore discards none.".to_owned(),
-            1 => format!("The restore discards 1 revision, {revision}, and all writes from now on."),
-            count => format!(
-                "The restore discards {count} revisions, up to {revision}, and all writes from now on."
-            ),
+            1 => format!("The restore discards 1 revision, and all writes from now on."),
+            count => format!("The restore discards {count} revisions, and all writes from now on."),
         },
     };
     for name in census.voters.iter().filter(|name| hosts.iter().all(|host| host.name() != *name)) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
-use crate::send_signal;
+use crate::{privilege, send_signal};
 
 /// A small in-memory disk for a single member, which can be filled.
 ///
@@ -27,8 +27,9 @@ impl SmallDisk {
     /// `inside`.
     ///
     /// # Panics
-    /// If mounting is not permitted.
+    /// To skip the test, if mounting is not permitted.
     pub fn new(directory: &Path, bytes: u64) -> Self {
+        privilege::require_namespaces();
         let script = format!("mount -t tmpfs -o size={bytes} tmpfs \"$1\" && echo mounted && exec cat");
         let mut holder = Command::new("unshare")
             .args(["--map-root-user", "--mount", "sh", "-c", &script, "sh"])
@@ -40,8 +41,7 @@ impl SmallDisk {
         let mut said = String::new();
         let stdout = holder.stdout.as_mut().expect("a pipe");
         BufReader::new(stdout).read_line(&mut said).expect("a pipe can be read");
-        let needed = "a small disk needs mounts in a user namespace, which `unshare --map-root-user --mount true` tries";
-        assert_eq!(said.trim(), "mounted", "{needed}");
+        assert_eq!(said.trim(), "mounted");
         Self { holder, directory: directory.to_owned() }
     }
 
@@ -123,7 +123,7 @@ impl SlowSyncs {
     /// Starts delaying the syncs of a process by a second.
     ///
     /// # Panics
-    /// If the process cannot be traced.
+    /// To skip the test, if tracing is not permitted.
     pub fn of(process: u32) -> Self {
         Self::by(process, Duration::from_secs(1))
     }
@@ -143,6 +143,9 @@ impl SlowSyncs {
         let mut said = String::new();
         let stderr = tracer.stderr.as_mut().expect("a pipe");
         BufReader::new(stderr).read_line(&mut said).expect("a pipe can be read");
+        if said.contains("Operation not permitted") || said.contains("ptrace_scope") {
+            privilege::skip("permission to trace another process", &said);
+        }
         assert!(said.contains("attached"), "{said}");
         Self { tracer, told }
     }

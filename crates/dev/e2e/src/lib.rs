@@ -34,6 +34,7 @@ pub mod network;
 pub mod other_host;
 mod ports;
 mod powerfail;
+pub mod privilege;
 mod programs;
 mod proxied;
 pub mod random;

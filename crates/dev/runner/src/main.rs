@@ -30,6 +30,8 @@ const DEADLINE: Duration = Duration::from_secs(15 * 60);
 const TESTS_PER_CORE: usize = 2;
 /// What a test prints if the real etcd has the wrong version for it.
 const NOT_COMPARED: &str = "not compared with a real etcd";
+/// The start of the line with which a test panics if it lacks a privilege.
+const NOT_PERMITTED: &str = "skipped for lack of a privilege";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
@@ -65,7 +67,7 @@ fn main() -> Result<ExitCode> {
     let (passed, failed) = (count(Verdict::Passed), count(Verdict::Failed));
     let skipped = tests.len() - passed - failed;
     println!("{passed} passed, {failed} failed, {skipped} skipped");
-    // A developer may compare with any version of etcd, but CI must make every comparison.
+    // A developer may have any version of etcd and no privileges, but CI must run every test.
     let is_complete = skipped == 0 || (verdicts.len() == tests.len() && env::var_os("CI").is_none());
     Ok(if failed == 0 && is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -89,20 +91,49 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
         let (mut verdicts, mut summary) = (Vec::new(), String::new());
         for (test, took, outcome) in results {
             let cpu = outcome.as_ref().map_or(Duration::ZERO, |success| success.cpu).as_secs_f64();
-            let (verdict, word, output) = match outcome.map(|success| success.output) {
-                Ok(output) if output.contains(NOT_COMPARED) => (Verdict::Skipped, "SKIPPED", output),
-                Ok(_) => (Verdict::Passed, "ok", String::new()),
-                Err(_) if is_interrupted.load(Ordering::Relaxed) => continue,
-                Err(error) => (Verdict::Failed, "FAILED", format!("{error:#}\n")),
-            };
+            if outcome.is_err() && is_interrupted.load(Ordering::Relaxed) {
+                continue;
+            }
+            let (verdict, word, output) = judge(outcome.map(|success| success.output));
             let line = format!("{word:7} {:6.1} s {cpu:6.2} s CPU  {}\n", took.as_secs_f64(), test.id);
             print!("{line}{output}");
             if verdict != Verdict::Passed {
                 summary += &line;
+            }
+            if output.starts_with(NOT_PERMITTED) {
+                summary += &output;
             }
             verdicts.push(verdict);
         }
         print!("\n{summary}");
         verdicts
     })
+}
+
+/// The verdict on a test's output, the word for that verdict, and the part of the output that explains it.
+fn judge(outcome: Result<String>) -> (Verdict, &'static str, String) {
+    match outcome.map_err(|error| format!("{error:#}\n")) {
+        Ok(output) if output.contains(NOT_COMPARED) => (Verdict::Skipped, "SKIPPED", output),
+        Ok(_) => (Verdict::Passed, "ok", String::new()),
+        Err(output) => match output.lines().find(|line| line.starts_with(NOT_PERMITTED)) {
+            Some(reason) => (Verdict::Skipped, "SKIPPED", format!("{reason}\n")),
+            None => (Verdict::Failed, "FAILED", output),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    /// Regression: the tests that need namespaces, cgroups or tracing failed for an ordinary user.
+    #[test]
+    fn only_a_test_that_lacks_a_privilege_is_skipped_instead_of_failing() {
+        let reason = "skipped for lack of a privilege: the test needs root (refused)\n";
+        let skipped = judge(Err(anyhow!("thread 'a' panicked:\n{reason}exit status: 101")));
+        assert_eq!(skipped, (Verdict::Skipped, "SKIPPED", reason.to_owned()));
+        assert_eq!(judge(Err(anyhow!("Operation not permitted"))).0, Verdict::Failed);
+    }
 }

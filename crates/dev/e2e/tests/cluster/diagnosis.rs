@@ -428,9 +428,13 @@ impl CpuLimit {
             ),
         };
         let limit = Self { dir: parent.join(format!("etcd-e2e-{process}")), process };
-        fs::create_dir(&limit.dir).expect("the test may create a cgroup");
+        let skip = |path: &Path, error| {
+            e2e::privilege::skip("a child cgroup with a CPU limit", &format!("{}: {error}", path.display()))
+        };
+        fs::create_dir(&limit.dir).unwrap_or_else(|error| skip(&limit.dir, error));
         for (file, text) in files.into_iter().chain([("cgroup.procs", &*limit.process)]) {
-            fs::write(limit.dir.join(file), text).expect(file);
+            let path = limit.dir.join(file);
+            fs::write(&path, text).unwrap_or_else(|error| skip(&path, error));
         }
         limit
     }

@@ -94,6 +94,7 @@ fn a_member_on_many_cores_has_few_threads_and_fewer_with_little_memory() {
 
 #[test]
 fn a_member_reads_the_task_limit_of_its_cgroup_and_warns_only_of_a_low_one() {
+    e2e::privilege::require_namespaces();
     run_alone(async {
         for (limit, is_low) in [(100, false), (50, true)] {
             // Version 2 has the file at the top, and version 1 in the directory of its controller.

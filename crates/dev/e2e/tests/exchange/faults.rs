@@ -25,6 +25,7 @@ async fn fill(member: &Member) {
 
 /// Runs our command line with a disk of 4 MiB mounted at `dir`. Stdout has the names of the remaining files.
 fn on_small_disk(dir: &Path, args: &[&str]) -> Output {
+    e2e::privilege::require_namespaces();
     let script = "mount -t tmpfs -o size=4m tmpfs \"$0\" || exit 99; \"$@\" >/dev/null; code=$?; \
                   find \"$0\" -type f; exit $code";
     Command::new("unshare")

@@ -99,9 +99,8 @@ fn new_files_belong_to_the_owner_of_the_directory_or_its_parent() {
             let [migrated, restored] = ["migrated", "restored"].map(|name| {
                 let home = etcd.scratch().join(format!("{name}-{number}"));
                 fs::create_dir(&home).unwrap();
-                // Other users cannot give files away, so the directory stays theirs.
-                if owner(&home).0 == 0 {
-                    chown(&home, Some(1234), Some(5678)).unwrap();
+                if let Err(error) = chown(&home, Some(1234), Some(5678)) {
+                    e2e::privilege::skip("root, to give files to another user", &error.to_string());
                 }
                 home
             });

@@ -211,6 +211,7 @@ fn mistakes_at_the_start_are_explained() {
 /// Regression: a standby with a full disk made its source send a snapshot every second.
 #[test]
 fn a_first_copy_that_fails_backs_off() {
+    e2e::privilege::require_namespaces();
     e2e::run_alone(async {
         let source = Member::start(Target::Binary).await;
         source.put("k", &e2e::incompressible(1 << 20)).await;

@@ -144,6 +144,7 @@ fn a_backup_to_s3_outlasts_a_store_that_is_down() {
 /// Regression: a new chain waited for its first snapshot, and the retention waited for that chain.
 #[test]
 fn the_retention_runs_while_the_store_refuses_writes() {
+    etcd_rs_e2e::privilege::require_namespaces();
     run(Target::Binary, async |member| {
         let backup = Backup::of(Shell::ours(&member));
         let running = backup.begin(&member, "--snapshot-interval 100ms").await;

@@ -165,6 +165,7 @@ fn run_page(name: &str) {
         }
     }
 
+    e2e::privilege::require_namespaces();
     let ours = programs().server.parent().unwrap().display();
     let path = format!("{ours}:{}:{}", std::env::var("PATH").unwrap(), real_etcd().display());
     let mut shell = Command::new("timeout");

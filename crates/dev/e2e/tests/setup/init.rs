@@ -9,6 +9,7 @@ use etcd_rs_e2e as e2e;
 
 /// Runs a script of this folder in an empty directory, and in namespaces of its own.
 fn run_script(name: &str) {
+    e2e::privilege::require_namespaces();
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let ours = e2e::programs().server.parent().unwrap().display();

@@ -14,6 +14,7 @@ use crate::{on_both, program};
 
 /// Starts the server in a directory, and returns it with its process ID.
 fn start(target: Target, directory: &Path, flags: &[&str]) -> (Running, String) {
+    e2e::privilege::require_namespaces();
     let script = "ip link set lo up && echo $$ && exec \"$0\" \"$@\"";
     let mut command = Command::new("unshare");
     command

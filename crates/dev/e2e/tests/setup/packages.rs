@@ -67,6 +67,9 @@ fn isolated() -> Command {
     if run(Command::new("id").arg("-u")).trim() != "0" {
         command.args(["--map-root-user", "--map-auto"]);
     }
+    let mut probe = Command::new("timeout");
+    probe.args(command.get_args()).args(["mount", "-t", "proc", "proc", "/proc"]);
+    e2e::privilege::require("root, or a user namespace with subordinate ids", &mut probe);
     command
 }
 
@@ -106,6 +109,12 @@ fn a_static_program_needs_no_modules_of_glibc() {
 /// Runs a script in a copy of the host's root directory.
 fn on_a_copy_of_the_host(name: &str) {
     let directory = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let overlay = "mount -t tmpfs tmpfs /dev && cd /dev && mkdir upper work root && \
+                   mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root";
+    e2e::privilege::require(
+        "root, for an overlay of the root directory",
+        isolated().args(["sh", "-c", overlay]),
+    );
     let mut shell = isolated();
     shell.arg("bash").arg(script("host.sh")).arg(packages()).arg(real_etcd()).arg(name);
     run(shell.current_dir(directory.path()));

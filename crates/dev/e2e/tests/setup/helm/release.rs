@@ -223,6 +223,7 @@ impl Release {
             variables.push((text(&variable["name"]), value));
         }
         let ours = programs().server.parent().unwrap().display();
+        e2e::privilege::require_namespaces();
         let mut command = Command::new("unshare");
         command.env_clear().env("PATH", format!("{ours}:{}", std::env::var("PATH").unwrap()));
         command.args([

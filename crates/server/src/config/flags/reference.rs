@@ -24,8 +24,8 @@ of 1000.
 
 In the file, the TLS and discovery flags are grouped as in etcd:
 
-<!-- test: contrib/make-certs certs -->
 ```sh
+contrib/make-certs certs    # certificates for a trial
 cat >etcd.yml <<END
 name: node1
 data-dir: /var/lib/etcd-rs/node1

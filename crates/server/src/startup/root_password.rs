@@ -27,16 +27,15 @@ pub(super) struct RootPassword {
     pub(super) file: PathBuf,
     /// Whether this start founds the cluster alone. A restored state may have a forgotten password.
     pub(super) is_founding: bool,
-    /// Whether the cluster has begun as a standby. Its clients may have no users, also after its promotion.
-    pub(super) has_source: bool,
 }
 
 impl RootPassword {
     /// Returns when authentication is enabled. The member must have caught up.
     pub(super) async fn enforce(&self, member: &MemberState) -> Result<()> {
-        if self.has_source && !member.users.enabled() {
+        // The clients of a source may have no users, and must keep their access after the promotion.
+        if member.standby.record().generation > 0 && !member.users.enabled() {
             tracing::warn!(
-                "--auth-root-password-file enables no authentication, because --standby-of is set"
+                "--auth-root-password-file enables no authentication, because the users have come from a source; use `auth enable`"
             );
             return Ok(());
         }

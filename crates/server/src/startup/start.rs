@@ -202,9 +202,8 @@ async fn open_log(
     let mut log = log_config(&config, &data_dir, &member);
     log.bootstrap = origin.founders();
     let is_founding = log.bootstrap.len() == 1 && !data_dir.has_had_log();
-    let has_source = !config.standby.of.is_empty();
     let root_password =
-        settings.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding, has_source });
+        settings.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
     if !log.bootstrap.is_empty() {
         member.life.found();
     }

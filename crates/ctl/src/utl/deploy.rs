@@ -68,6 +68,12 @@ fn run(invocation: &Invocation) -> Outcome {
         ));
     }
 
+    if directory.members.iter().all(|member| !member.files.contains_key(BACKUP.file)) {
+        err_line(format!(
+            "Warning: the cluster has no backup. Add one with `etcd-rs-utl init {path} --backup LOCATION`"
+        ));
+    }
+
     let hosts = hosts::connect(&directory, |name| {
         let others: Vec<&str> = selected.iter().map(String::as_str).filter(|other| *other != name).collect();
         let hint = match others.is_empty() {
@@ -103,7 +109,7 @@ fn run(invocation: &Invocation) -> Outcome {
     let mut rollout = Rollout { hosts: &hosts, parsed, waits, may_pause: false };
     if !newer.is_empty() {
         let text = format!(
-            "Another copy of {path} has deployed changes to {} that this copy lacks. This deploy would undo them.",
+            "Someone has deployed changes to {} that {path} lacks. This deploy would undo them, so first update {path}.",
             newer.join(", ")
         );
         confirm(parsed, "overwrite", &text, "Undo them?")?;

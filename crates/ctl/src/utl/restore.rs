@@ -155,7 +155,13 @@ impl Restore<'_> {
     }
 
     fn begin(&self, record: RestoreRecord, census: &Census) -> Outcome {
-        let consequences = point::consequences(&record, self.hosts, census)?;
+        let mut consequences = point::consequences(&record, self.hosts, census)?;
+        if self.parsed.is_set("to-time") && !self.parsed.on("yes") {
+            // A relative time would mean a later point in the next run.
+            let flags: Vec<String> =
+                record.request.split('@').skip(1).map(|flag| format!("--{flag}")).collect();
+            consequences += &format!("\nTo name exactly this point later, use {}.", flags.join(" "));
+        }
         confirm(self.parsed, "yes", &consequences, "Stop all members, and restore?")?;
         if self.parsed.on("dry-run") {
             report("This was a dry run, so nothing was changed.");

@@ -14,6 +14,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::err_line;
 use crate::progress::Progress;
 
+const MEMBER_ENDED: &str = "the member has ended, and stays down. Correct the cause, and repeat the command";
 const PAUSE: Duration = Duration::from_millis(250);
 /// A member ends NOSPACE within this time after its quota has grown.
 const ALARM_WAIT: Duration = Duration::from_secs(15);
@@ -82,7 +83,7 @@ impl Waits<'_> {
     fn expect_progress(self, host: &Host, earlier: &str) -> Outcome {
         let process = MEMBER.process(host)?;
         if process.is_down() {
-            return Err(MEMBER.failure(host, "the member has ended"));
+            return Err(MEMBER.failure(host, MEMBER_ENDED));
         }
         let line = if process.is_ready() { String::new() } else { MEMBER.last_line(host, &process)? };
         if line.contains(NEEDS_RESTORE) {
@@ -106,7 +107,7 @@ impl Waits<'_> {
         let started = self.poll(host.name(), || {
             let process = MEMBER.process(host)?;
             if process.is_down() {
-                return Err(MEMBER.failure(host, "the member has ended"));
+                return Err(MEMBER.failure(host, MEMBER_ENDED));
             }
             let has_lasted =
                 process.is_started() && since.get_or_insert_with(Instant::now).elapsed() >= watched;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Instant;
 
 use backup::times;
 use serde_json::Value;
@@ -28,6 +29,8 @@ pub(super) struct Choice {
     time: Option<String>,
     revision: Option<i64>,
     chain: Option<String>,
+    /// A relative time counts from here. Logins and locks must not move it towards the damage.
+    started: Instant,
 }
 
 /// The newest data on any member.
@@ -61,7 +64,13 @@ impl Choice {
         let flags = values
             .into_iter()
             .filter_map(|(name, value)| Some(format!("--{name} {}", quoted(Path::new(&value?)))));
-        Ok(Self { flags: flags.collect::<Vec<_>>().join(" "), time, revision, chain })
+        Ok(Self {
+            flags: flags.collect::<Vec<_>>().join(" "),
+            time,
+            revision,
+            chain,
+            started: Instant::now(),
+        })
     }
 
     /// Replays the point on the first host, whose member will restore it. `last_number` is that of the last record.
@@ -73,7 +82,10 @@ impl Choice {
         directory: &str,
     ) -> Outcome<RestoreRecord> {
         let (host, settings) = (&hosts[0], MEMBER.settings(&hosts[0])?);
-        let (now, own_location) = (host.now()?, variable(&settings, "ETCD_BACKUP_LOCATION"));
+        let (now, own_location) = (
+            host.now()? - i64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
+            variable(&settings, "ETCD_BACKUP_LOCATION"),
+        );
         let time = self.time.as_deref().map(|text| parse_time(text, now)).transpose()?;
         if let Some(time) = time.filter(|time| *time > now + times::SKEW_MILLIS) {
             let time = times::format(time);
@@ -264,7 +276,7 @@ fn stored_data(host: &Host) -> Outcome<NewestData> {
 pub(super) fn consequences(record: &RestoreRecord, hosts: &[Host], census: &Census) -> Outcome<String> {
     let point = record.revision;
     let mut text = match newest_data(hosts, census)? {
-        NewestData::None => "No member has data, so the restore discards nothing.".to_owned(),
+        NewestData::None => "No member has data in place, so this run discards nothing.".to_owned(),
         NewestData::Unreadable => {
             format!("The restore discards all revisions after {point}. Their number is unknown.")
         }
@@ -275,7 +287,7 @@ pub(super) fn consequences(record: &RestoreRecord, hosts: &[Host], census: &Cens
         }
         NewestData::Known { revision, .. } => match revision - point {
             ..=0 => "The members have no later revision, so the restore discards none.".to_owned(),
-            1 => format!("The restore discards 1 revision, and all writes from now on."),
+            1 => "The restore discards 1 revision, and all writes from now on.".to_owned(),
             count => format!("The restore discards {count} revisions, and all writes from now on."),
         },
     };

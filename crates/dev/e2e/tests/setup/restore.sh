@@ -43,6 +43,19 @@ etcd-rs-utl deploy prod
 [[ $(color) == white && -z $(restarted) ]]
 restore --to-time 0s --again --dry-run | grep 'discards none'
 
+# Regression: a relative time counted from the end of the wait for a lock, and so could include the damage.
+mkfifo held
+on 127.0.0.11 'flock /run/etcd-rs-deploy/lock cat' <held &
+exec 7>held
+wait_until eval '! flock -n hosts/127.0.0.11/run/etcd-rs-deploy/lock true'
+restore --to-time 0s --again --dry-run >late 2>&1 7>&- &
+wait_until grep 'Waiting for a' late
+wait_until is_saved "$(put white)"
+exec 7>&-
+wait $!
+grep 'discards 1 revision' late
+grep -e '--to-revision=.* --chain=' late
+
 # A gap is named before any member stops, also if the members are down. The older point is the operator's choice.
 on 127.0.0.11 'systemctl stop etcd-rs-backup'
 put lost

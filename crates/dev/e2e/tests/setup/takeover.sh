@@ -46,6 +46,7 @@ DAYS=31 "$make_certs" --cluster short app 2>&1 | grep 'warning: the CA'
 etcd-rs-utl init short 2>&1 | grep 'Warning: the CA short/authorities/ca.crt expires on'
 openssl x509 -in short/authorities/ca.crt -signkey short/authorities/ca.key -days -1 -out expired
 mv expired short/authorities/ca.crt
+cp short/authorities/ca.crt short/cluster-files/
 "$make_certs" --cluster short late 2>&1 | grep 'expired on'
 etcd-rs-utl init short --client late 2>&1 | grep 'Error: .*expired on'
 [ ! -e short/late ]

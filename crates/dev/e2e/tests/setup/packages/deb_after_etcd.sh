@@ -1,4 +1,5 @@
-# Installs the Debian package beside a running etcd, and converts as the package advises. host.sh runs this script.
+# Installs the Debian package beside a running etcd, checks that etcd as the package advises, and converts it.
+# host.sh runs this script.
 rm -rf /var/lib/etcd
 ./etcd --name some-host --data-dir /var/lib/etcd/default &
 until curl --silent --fail localhost:2379/v3/kv/put -d '{"key":"Zm9v","value":"YmFy"}'; do kill -0 $!; done
@@ -6,8 +7,10 @@ until curl --silent --fail localhost:2379/v3/kv/put -d '{"key":"Zm9v","value":"Y
 dpkg --install etcd-rs_*.deb | tee advice
 test -z "$(enabled)$(orders)"
 
+$(grep migrate-from-etcd advice) >report
+grep 'can replace some-host' report
 stop
-$(grep migrate-from-etcd advice)
+etcd-rs-utl migrate-from-etcd /var/lib/etcd/default --data-dir /var/lib/etcd-rs/node1
 start
 test "$(etcd-rs-ctl get --print-value-only foo)" = bar
 stop

@@ -14,7 +14,7 @@ fn run_script(name: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let ours = e2e::programs().server.parent().unwrap().display();
     let output = Command::new("timeout")
-        .args(["10m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
+        .args(["25m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
         .arg(root.join("crates/dev/e2e/tests/setup").join(name))
         .current_dir(directory.path())
         .env_clear()

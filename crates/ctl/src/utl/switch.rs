@@ -117,7 +117,7 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
         Some(record) if record.phase != Phase::Done || record.target == Store::EtcdRs => {
             switch.continue_from(record)
         }
-        // A later switch to etcd-rs checks the hosts anew.
+        // A later switch to etcd-rs checks the hosts again.
         _ if target == Store::EtcdRs => switch.carry_out(switch.check()?),
         Some(record) => switch.continue_from(record),
         None => Err(Failure::error(

@@ -58,7 +58,7 @@ impl DirectoryUpdate {
         Ok(())
     }
 
-    /// Gives all members a secret of root. `new` is used only if nobody has one.
+    /// Gives all members a secret of root. `new` is used only if no directory has one.
     pub(super) fn share_secret(&mut self, file: &str, new: String) -> Outcome {
         let (source, members) = (format!("{ROOT}/{file}"), Vec::from_iter(self.plan.members.keys().cloned()));
         let mut copies = members.iter().map(|name| format!("{name}/{file}"));

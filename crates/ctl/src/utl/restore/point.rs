@@ -18,7 +18,7 @@ use crate::utl::init::quoted;
 
 /// A running backup observes the cluster each second. A longer distance to its last observation is a gap.
 const GAP_MILLIS: i64 = 10_000;
-/// The revision of a store that nobody has written to.
+/// The revision of an empty store.
 const EMPTY_REVISION: i64 = 1;
 
 /// The point that the command line asks for.

@@ -191,7 +191,7 @@ fn judge(
         _ if member.is_learner => {
             report.add(Problem, "members", format!("{name} is a learner"), "Promote or remove it.");
         }
-        // Nobody calls the peer port of a sole member.
+        // A sole member has no peer that calls its peer port.
         (Err(_), _) if is_alone => {}
         (Err(FetchError::Unreachable(error)), _) if is_own => {
             let action =

@@ -1,6 +1,6 @@
 //! Whether a request would replace a member's data with an older state than it asks for, as a pure function.
 
-/// The revision of a store that nobody has written to.
+/// The revision of an empty store.
 const EMPTY_REVISION: i64 = 1;
 
 /// A state in the backup.

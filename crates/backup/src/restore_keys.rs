@@ -10,6 +10,7 @@ use client::{Client, Compare, Delete, Op, Pages, Put, Txn};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use mvcc::RangeOptions;
+use tokio::time::timeout;
 
 use crate::{Restored, Result};
 
@@ -53,9 +54,7 @@ impl KeyOptions {
     }
 
     async fn within<T>(&self, call: impl IntoFuture<Output = client::Result<T>>) -> client::Result<T> {
-        tokio::time::timeout(self.timeout, call.into_future())
-            .await
-            .unwrap_or(Err(client::Error::DeadlineExceeded))
+        timeout(self.timeout, call.into_future()).await.unwrap_or(Err(client::Error::DeadlineExceeded))
     }
 }
 
@@ -109,7 +108,10 @@ impl Restored {
                 .keys_only()
                 .pages(LIVE_PAGE_KEYS)
                 .byte_budget(Pages::BYTE_BUDGET);
-            while let Some(live) = options.within(pages.next()).await? {
+            while let Some(live) = timeout(pages.timeout(options.timeout), pages.next())
+                .await
+                .map_err(|_| client::Error::DeadlineExceeded)??
+            {
                 let count = live.kvs.last().map_or(0, |last| old.partition_point(|key| *key <= last.key));
                 let mut keys: Listing = old.drain(..count).map(|key| (key, None)).collect();
                 keys.extend(live.kvs.into_iter().map(|kv| (kv.key.clone(), Some(kv))));

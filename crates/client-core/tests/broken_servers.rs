@@ -505,6 +505,20 @@ async fn a_grown_page_that_meets_huge_values_is_read_again_in_small_ones() {
     }
 }
 
+/// Regression: on a slow link, a grown page exceeded the timeout that small ones had met.
+#[tokio::test]
+async fn a_page_gets_the_time_of_the_small_pages_that_it_replaces() {
+    let store = Store::new(&[(70, 1), (80, 2400), (5, 1)]);
+    let address = Fake { store: Some(Arc::new(store)), ..Fake::default() }.start().await;
+    let client = Client::connect(ConnectOptions::new([address.to_string()])).await.unwrap();
+    let (mut pages, mut seconds) = (client.get("k").prefix().pages(10).byte_budget(100_000), Vec::new());
+    for _ in 0..5 {
+        seconds.push(pages.timeout(Duration::from_secs(5)).as_secs());
+        pages.next().await.unwrap().unwrap();
+    }
+    assert_eq!(seconds, [5, 10, 20, 40, 25]);
+}
+
 #[tokio::test]
 async fn a_page_of_the_first_size_that_exceeds_a_limit_is_an_error() {
     let store = Store { send_bytes_max: 5000, ..Store::new(&[(100, 1), (1, 10_000)]) };

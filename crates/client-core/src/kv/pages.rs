@@ -5,6 +5,8 @@
 //! otherwise page by page. etcd counts the whole remaining range for each page, so pages of a fixed size cost
 //! it quadratic time. A byte budget lets them grow.
 
+use std::time::Duration;
+
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use api::mvccpb::KeyValue;
@@ -81,6 +83,16 @@ impl Pages {
     pub fn byte_budget(mut self, bytes: usize) -> Self {
         self.budget = Some(bytes.min(self.receive_limit() / 2));
         self
+    }
+
+    /// How long to wait for the [next](Self::next) page, if a page of the first size gets `time`. A grown page gets as
+    /// long as all the pages that it replaces, so that it also passes a slow link.
+    #[must_use]
+    pub fn timeout(&self, time: Duration) -> Duration {
+        let is_stream = matches!(self.rest, Rest::Stream(_));
+        let pages =
+            if is_stream { 1 } else { self.keys.unsigned_abs().div_ceil(self.first_keys.unsigned_abs()) };
+        time.saturating_mul(u32::try_from(pages).unwrap_or(u32::MAX))
     }
 
     /// The next page; `None` at the end. The first page has the header, count and revision of the whole

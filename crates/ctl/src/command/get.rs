@@ -45,7 +45,7 @@ async fn run(invocation: Invocation) -> Outcome {
         (session.within(request.streamed()).await?, None)
     } else {
         let mut pages = request.pages(PAGE).byte_budget(Pages::BYTE_BUDGET);
-        (session.within(pages.next()).await?.unwrap_or_default(), Some(pages))
+        (session.next_page(&mut pages).await?.unwrap_or_default(), Some(pages))
     };
     if parsed.on("count-only") && session.format() != Format::Fields {
         return Err(Failure::bad_args("--count-only is only for `--write-out=fields`"));
@@ -72,10 +72,9 @@ pub(super) fn pages_of(client: &Client, prefix: &[u8], revision: i64) -> Pages {
     client.get(prefix.to_vec()).prefix().revision(revision).pages(32).byte_budget(Pages::BYTE_BUDGET)
 }
 
-/// Reads the next page. The command timeout applies to each page separately.
 async fn next(session: &Session, rest: &mut Option<Pages>) -> Outcome<Option<RangeResponse>> {
     match rest {
-        Some(pages) => Ok(session.within(pages.next()).await?),
+        Some(pages) => Ok(session.next_page(pages).await?),
         None => Ok(None),
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::{Client, Error};
+use api::etcdserverpb::RangeResponse;
+use client::{Client, Error, Pages};
 
 use super::{Path, inherited};
 use crate::failure::Outcome;
@@ -74,8 +75,20 @@ impl Session {
         &self,
         request: impl IntoFuture<Output = client::Result<T>>,
     ) -> client::Result<T> {
-        let limit = self.globals.command_timeout();
-        let answer = tokio::time::timeout(limit, request.into_future()).await;
+        self.within_limit(self.globals.command_timeout(), request.into_future()).await
+    }
+
+    /// Applies `--command-timeout` to each page of the first size.
+    pub(crate) async fn next_page(&self, pages: &mut Pages) -> client::Result<Option<RangeResponse>> {
+        self.within_limit(pages.timeout(self.globals.command_timeout()), pages.next()).await
+    }
+
+    async fn within_limit<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = client::Result<T>>,
+    ) -> client::Result<T> {
+        let answer = tokio::time::timeout(limit, request).await;
         match answer.unwrap_or(Err(Error::DeadlineExceeded)) {
             Err(error) => Err(self.explained(error).await),
             answer => answer,

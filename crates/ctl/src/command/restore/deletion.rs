@@ -148,7 +148,7 @@ pub(in crate::command) async fn each_key(
     let keys = client.get(prefix.to_vec()).prefix().keys_only().revision(revision);
     let mut pages = keys.pages(PAGE_KEYS).byte_budget(Pages::BYTE_BUDGET);
     let mut started = Instant::now();
-    while let Some(page) = session.within(pages.next()).await? {
+    while let Some(page) = session.next_page(&mut pages).await? {
         page.kvs.iter().for_each(|kv| each(&kv.key));
         // etcd counts the rest of the range under a lock, so its writes get as much time as the pages.
         tokio::time::sleep(started.elapsed()).await;

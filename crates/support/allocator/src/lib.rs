@@ -158,6 +158,14 @@ mod tests {
         assert!(after.page_faults > before.page_faults && after.peak_bytes >= used.len());
     }
 
+    /// `.cargo/config.toml` disables them. In a large page, this buffer would have the size class of 320 KiB.
+    #[test]
+    #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
+    fn mimalloc_is_compiled_without_large_pages() {
+        // SAFETY: This only computes a size.
+        assert!(unsafe { libmimalloc_sys::mi_good_size(260 << 10) } < 320 << 10);
+    }
+
     #[test]
     #[expect(unsafe_code, reason = "mimalloc has no safe function for this")]
     fn the_number_of_the_option_still_means_the_delay_of_one_second() {

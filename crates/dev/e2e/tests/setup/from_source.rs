@@ -1,4 +1,5 @@
-//! `make install` and `scripts/prepare` for a user who is not root. Stubs replace the programs that they call.
+//! `make install`, `scripts/prepare` and `scripts/build-static` for a user who is not root. Stubs replace most programs
+//! that they call.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -94,6 +95,38 @@ fn sudo_make_install_only_copies_a_current_build() {
     fs::rename(checkout.path("cargo.away"), checkout.path("cargo")).unwrap();
     checkout.stub("find", "echo .");
     assert!(checkout.run(install).status.success());
+}
+
+/// Regression: each `make dist` compiled the program again. This one is empty, and Cargo is real.
+#[test]
+fn a_static_build_compiles_nothing_twice_and_keeps_the_program_of_make_build() {
+    let checkout = Checkout::new();
+    fs::create_dir(checkout.path("src")).unwrap();
+    for (name, text) in [
+        ("Cargo.toml", "[workspace]\n[package]\nname = 'etcd-rs-ctl'\nedition = '2024'"),
+        ("src/lib.rs", ""),
+        ("src/main.rs", "fn main() {}"),
+    ] {
+        fs::write(checkout.path(name), text).unwrap();
+    }
+    let compiles = |line: &str| {
+        let mut shell = Command::new("/bin/sh");
+        for name in ["CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR", "CARGO_BUILD_TARGET"] {
+            shell.env_remove(name);
+        }
+        let output = shell.args(["-c", line]).current_dir(&checkout.0).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("Compiling")
+    };
+    let dynamic = || fs::read(checkout.path("target/release/etcd-rs-ctl")).unwrap();
+    assert!(compiles("cargo build --release"));
+    let built = dynamic();
+    // The build with PGO names its target.
+    for target in ["", "CARGO_BUILD_TARGET=$(rustc --print host-tuple)"] {
+        let line = format!("rm -f static; {target} scripts/build-static static '' --release && ./static");
+        assert_eq!([compiles(&line), compiles(&line)], [true, false], "{line}");
+    }
+    assert!(dynamic() == built && !compiles("cargo build --release"));
 }
 
 /// Regression: it advised apt on every distribution.

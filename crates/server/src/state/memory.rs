@@ -118,7 +118,7 @@ impl MemberState {
             return;
         }
         (last.keys, last.division) = (keys, last.budget.divide(keys));
-        self.reader.limit_cold_values(last.budget.cold_values());
+        self.reader.limit_cold_values(self.host.limit("cold value bytes", last.budget.cold_values()));
         self.reader.limit_caches(last.division.value_cache, last.division.old_indexes);
         self.watches.limit_unsent(last.budget.watch_outboxes());
         // The hub and the outbox each have a copy.

@@ -181,3 +181,36 @@ async fn unfinished_uploads_take_bounded_memory_and_starve_no_other_client() {
     }
     server.shutdown().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_value_cache_grows_for_repeated_reads_but_not_for_updates_or_one_read() {
+    const KEYS: usize = 440;
+    const VALUE_BYTES: usize = 100_000;
+    let dir = tempfile::tempdir().unwrap();
+    let (server, client) = try_start(dir.path(), 4096).await.unwrap();
+    let cached_bytes = async || -> usize {
+        let metrics = get(server.client_addresses()[0], "/metrics").await;
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("etcd_rs_value_cache_bytes ")?.parse().ok())
+            .unwrap()
+    };
+    let keys = || (0..KEYS).map(|n| Bytes::from(n.to_string()));
+    let read_all = async || {
+        for key in keys() {
+            let request = pb::RangeRequest { key, ..Default::default() };
+            client.call::<pb::RangeResponse>("/etcdserverpb.KV/Range", &request).await.unwrap();
+        }
+    };
+    for value_bytes in [0, VALUE_BYTES] {
+        for key in keys() {
+            put(&client, key, value_bytes, 0).await.unwrap();
+        }
+    }
+    read_all().await;
+    assert!(cached_bytes().await < 33 << 20);
+    read_all().await;
+    read_all().await;
+    assert!(cached_bytes().await > KEYS * VALUE_BYTES);
+    server.shutdown().await.unwrap();
+}

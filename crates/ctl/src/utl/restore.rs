@@ -281,3 +281,8 @@ fn too_late(record: &RestoreRecord, directory: &str) -> Failure {
     let (point, command) = (&record.point, record.command(directory));
     Failure::error(format!("the members have restored {point} already. To finish, run `{command}`"))
 }
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) fn decode_record(bytes: &[u8]) {
+    drop(serde_json::from_slice::<RestoreRecord>(bytes));
+}

@@ -280,3 +280,8 @@ impl Switch<'_> {
         failure.with_hint(hint)
     }
 }
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) fn decode_record_and_report(bytes: &[u8]) {
+    drop((serde_json::from_slice::<SwitchRecord>(bytes), serde_json::from_slice::<Report>(bytes)));
+}

@@ -9,7 +9,7 @@ use super::request::InitRequest;
 use crate::flags;
 
 /// Reads the bytes as a command line with one argument per line, a CA with its key, a plan, a file of variables, and what a
-/// host says of its units.
+/// host says of its units and of a restore or a switch.
 pub fn init(bytes: &[u8]) {
     let words: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     let parsed = flags::parse(&super::COMMAND.flags.iter().collect::<Vec<_>>(), &words);
@@ -27,6 +27,9 @@ pub fn init(bytes: &[u8]) {
     if let Ok(plan) = serde_json::from_slice::<ClusterPlan>(bytes) {
         assert!(plan.members.keys().all(|name| plan.member_settings(name).is_some()));
     }
+    drop(serde_json::from_slice::<super::derivation::Derivation>(bytes));
+    crate::utl::restore::decode_record(bytes);
+    crate::utl::switch::decode_record_and_report(bytes);
     let (current, old, new) = (String::from_utf8_lossy(bytes), "A=1\nB=1\n", "A=2\nB=1\n# C\nC=1\n");
     drop(check(&current));
     assert!(super::versions::includes(&current, &current));

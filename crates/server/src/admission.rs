@@ -23,7 +23,8 @@
 //!
 //! There is no deadlock, because a request waits for memory only while it holds none, and a turn for a thread is
 //! held while waiting for neither memory nor a client. Streamed ranges and snapshots do block a thread while they wait
-//! for their clients. The [`ThreadBudget`] has more threads than all limits here, so the Raft log always finds one.
+//! for their clients. The [`ThreadBudget`] has more threads than all limits here, so slow clients never take those that
+//! read the Raft log.
 //!
 //! The crate `serve` limits the heads of calls and the bytes that a connection has accepted for sending.
 

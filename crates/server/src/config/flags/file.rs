@@ -2,7 +2,7 @@
 //!
 //! The keys are the names of the flags, in any case. As in etcd, unknown keys are ignored and logged, and the
 //! last value of a repeated key counts. TLS and discovery have their own sections. Lists can be written as
-//! YAML lists or separated by commas. Durations have a unit or, as in etcd, are in nanoseconds.
+//! YAML lists or separated by commas. Durations have a unit; etcd's may also be in nanoseconds.
 //!
 //! ```yaml
 //! name: node1
@@ -149,8 +149,7 @@ fn contents(text: &str) -> Result<Contents, String> {
     for flag in table::all() {
         for (_, path, node) in found.flags.iter().filter(|(found, ..)| found.name == flag.name) {
             let value = word(&node.value);
-            let text =
-                as_typed(flag.kind, &node.value).map_err(|why| refused(path, node.line, value, why))?;
+            let text = as_typed(flag, &node.value).map_err(|why| refused(path, node.line, value, why))?;
             flag.set(&mut settings, &text)
                 .map_err(|why| refused(path, node.line, value.or(Some(&text)), &why))?;
             given.add(flag, &text);
@@ -229,10 +228,11 @@ fn same(known: &[&str], path: &[&str]) -> bool {
 }
 
 /// Converts a value to its form on the command line.
-fn as_typed(kind: Kind, value: &Value) -> Result<String, &'static str> {
+fn as_typed(flag: &Flag, value: &Value) -> Result<String, &'static str> {
     let joined = |words: Option<Vec<String>>| Ok(words.ok_or("must be a list of texts")?.join(","));
-    match (kind, value) {
-        (Kind::Duration, Value::Scalar(text)) => {
+    match (flag.kind, value) {
+        // etcd's durations are all in the `Config`. For ours, nobody would mean nanoseconds.
+        (Kind::Duration, Value::Scalar(text)) if flag.is_in_config => {
             Ok(number::<u64>(text).map_or_else(|_| text.clone(), |nanoseconds| format!("{nanoseconds}ns")))
         }
         (_, Value::Scalar(text)) => Ok(text.clone()),

@@ -53,7 +53,7 @@ pub(super) enum Kind {
     Size,
     /// A boolean. On the command line, the flag without a value means true.
     Switch,
-    /// A duration with a unit. In the configuration file, a number without a unit is in nanoseconds.
+    /// A duration with a unit. In the configuration file, etcd's durations may also be a number of nanoseconds.
     Duration,
 }
 

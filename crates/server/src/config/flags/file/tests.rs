@@ -100,6 +100,11 @@ fn errors_contain_the_line_and_the_allowed_values() {
              must be a duration with a unit, such as 100ms, 30s or 1h30m",
         ),
         (
+            "watch-leaderless-timeout: 30",
+            "line 1: invalid value \"30\" for watch-leaderless-timeout: \
+             must be a duration with a unit, such as 100ms, 30s or 1h30m",
+        ),
+        (
             "election-timeout: 1.5",
             "line 1: invalid value \"1.5\" for election-timeout: must be a whole number",
         ),

@@ -538,7 +538,7 @@ fn a_restored_member_has_the_hash_of_the_snapshot() {
         let alone = "cannot read the log of etcd; changes of the v2 API in it are missing\t{\"error\": \
                      \"read DIR/member/wal: No such file or directory (os error 2)\"}";
         let back = "clients that have seen a later revision than the snapshot's will miss changes in their watches; \
-                    restart them, or restore all members with --bump-revision 1000000000 --mark-compacted";
+                    restart them, or restore all members into new directories with --bump-revision 1000000000 --mark-compacted";
         assert_eq!(said, format!("{added}\n{alone}\n{back}\n{restored}"), "{meta:?}");
         assert_eq!(code, 0);
         assert!(files.dir.path().join("wal").is_dir(), "--wal-dir is created");

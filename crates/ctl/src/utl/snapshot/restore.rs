@@ -65,7 +65,7 @@ pub(crate) static COMMAND: Command = Command {
 /// The source in log lines.
 const PLACE: &str = "snapshot/restore";
 const REVISION_GOES_BACK: &str = "clients that have seen a later revision than the snapshot's will miss changes in their \
-    watches; restart them, or restore all members with --bump-revision 1000000000 --mark-compacted";
+    watches; restart them, or restore all members into new directories with --bump-revision 1000000000 --mark-compacted";
 
 async fn run(invocation: Invocation) -> Outcome {
     let [file] = invocation.args() else {

@@ -129,6 +129,16 @@ fn a_static_build_compiles_nothing_twice_and_keeps_the_program_of_make_build() {
     assert!(dynamic() == built && !compiles("cargo build --release"));
 }
 
+/// Regression: the build took an hour, and then the program crashed.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_static_build_first_refuses_a_compiler_whose_programs_do_not_start() {
+    let checkout = Checkout::new();
+    checkout.stub("cc", "install /usr/bin/false target/static/probe");
+    checkout
+        .refuses("PATH=$PATH:/usr/bin scripts/build-static static", "links no static program that starts");
+}
+
 /// Regression: it advised apt on every distribution.
 #[test]
 fn prepare_prints_the_command_of_the_distribution() {

@@ -231,7 +231,7 @@ fn same(known: &[&str], path: &[&str]) -> bool {
 fn as_typed(flag: &Flag, value: &Value) -> Result<String, &'static str> {
     let joined = |words: Option<Vec<String>>| Ok(words.ok_or("must be a list of texts")?.join(","));
     match (flag.kind, value) {
-        // etcd's durations are all in the `Config`. For ours, nobody would mean nanoseconds.
+        // etcd reads a bare number as nanoseconds. Its flags are all in `Config`; newer flags require a unit.
         (Kind::Duration, Value::Scalar(text)) if flag.is_in_config => {
             Ok(number::<u64>(text).map_or_else(|_| text.clone(), |nanoseconds| format!("{nanoseconds}ns")))
         }

@@ -48,6 +48,7 @@ impl Backup {
     }
 
     /// The observations of a chain before and after a time. They are far apart if no writer was following the source.
+    /// There is no later one beyond the end of the chain, although revisions may follow the earlier one.
     ///
     /// # Errors
     /// The store failed, or the object with the later observation is broken.
@@ -57,25 +58,25 @@ impl Backup {
         catalog: &Catalog,
         id: ChainId,
         time: i64,
-    ) -> Result<Option<[Point; 2]>> {
+    ) -> Result<Option<(Point, Option<Point>)>> {
         let Some(chain) = catalog.chains.iter().find(|chain| chain.id == id) else { return Ok(None) };
         let before = self.sightings_in(chain, time).await?.into_iter().max_by_key(|it| it.time);
-        let later = chain.segments.iter().filter(|it| it.name.until > time.max(it.name.since));
-        let (Some(before), Some(object)) = (before, later.min_by_key(|it| it.name.until)) else {
+        let Some(before) = before.map(|it| Point { chain: id, revision: it.revision, time: it.time }) else {
             return Ok(None);
         };
+        let later = chain.segments.iter().filter(|it| it.name.until > time.max(it.name.since));
+        let Some(object) = later.min_by_key(|it| it.name.until) else { return Ok(Some((before, None))) };
         let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
         while let Some(record) = segment.next_record()? {
             match record {
                 Record::Revision(next) => revision = next.revision,
                 Record::Observation(next) if next.time > time => {
-                    let before = Point { chain: id, revision: before.revision, time: before.time };
-                    return Ok(Some([before, Point { chain: id, revision, time: next.time }]));
+                    return Ok(Some((before, Some(Point { chain: id, revision, time: next.time }))));
                 }
                 _ => {}
             }
         }
-        Ok(None)
+        Ok(Some((before, None)))
     }
 
     async fn sightings<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Vec<Sighting<'a>>> {

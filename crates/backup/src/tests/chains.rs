@@ -39,14 +39,28 @@ async fn the_observations_around_a_time_show_a_pause_however_the_catching_up_is_
     for cut in 1..16 {
         let saved = Saved::new(&[vec![paused.snapshot(1)], paused.segments(&[0, cut, 16])].concat());
         let catalog = saved.backup.catalog().await.unwrap();
-        for (time, revisions) in
-            [(2000, Some([1, 2])), (7000, Some([2, 12])), (13_000, Some([12, 13])), (14_000, None)]
+        for (time, earlier, later) in
+            [(2000, 1, Some(2)), (7000, 2, Some(12)), (13_000, 12, Some(13)), (14_000, 13, None)]
         {
             let found = saved.backup.observations_around(&catalog, paused.chain, time).await.unwrap();
-            let expected = revisions.map(|both| both.map(|revision| (revision, observed(revision))));
-            assert_eq!(found.map(|both| both.map(|it| (it.revision, it.time))), expected, "{cut} {time}");
+            let point = |revision| Point { chain: paused.chain, revision, time: observed(revision) };
+            assert_eq!(found, Some((point(earlier), later.map(point))), "{cut} {time}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_last_observation_has_the_revision_that_a_later_time_restores_wherever_the_chain_ends() {
+    let (history, time, mut untimed) = (in_lineage(0, 0), observed(LAST) + 60_000, 0);
+    for end in 1..=25 {
+        let saved = Saved::new(&[vec![history.snapshot(1)], history.segments(&[0, end])].concat());
+        let catalog = saved.backup.catalog().await.unwrap();
+        let found = saved.backup.observations_around(&catalog, history.chain, time).await.unwrap();
+        let restored = saved.revision(&history, Target::Time(time)).await.unwrap();
+        assert_eq!(found.map(|(last, next)| (last.revision, next)), Some((restored, None)), "{end}");
+        untimed += usize::from(restored < catalog.ranges()[0].to.revision);
+    }
+    assert!(untimed > 0);
 }
 
 #[tokio::test]

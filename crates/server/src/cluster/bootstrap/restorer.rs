@@ -329,17 +329,21 @@ impl<'a> Restorer<'a> {
             Err(error) => format!("this member may have later writes, but cannot read its data: {error}"),
         };
         let BackupGap { before, after, .. } = gap;
-        let extent = match after {
+        let mut extent = match after {
             Some(after) => format!("has no time between {} and {}", before.text, after.text),
             None => format!("ends with {}", before.text),
         };
+        let mut choice = "To discard them";
+        if before.timed_revision < before.revision {
+            extent = format!("{extent}, but a time reaches only revision {}", before.timed_revision);
+            choice = "To restore the last saved revision instead";
+        }
         let mut older = format!("{}@to-revision={}@chain={}", self.number(), before.revision, before.chain);
         let is_kept =
             |option: &&str| ["bump-revision=", "skip-hash-check"].iter().any(|it| option.starts_with(it));
         older.extend(self.request_text().split('@').filter(is_kept).flat_map(|option| ["@", option]));
         Err(Error::Config(format!(
-            "the backup {extent}, and {own}. To keep those writes, remove the request from every member. To discard them, \
-             {}",
+            "the backup {extent}, and {own}. To keep those writes, remove the request from every member. {choice}, {}",
             self.command(&format!("{older}@cluster={cluster:x}"))
         )))
     }

@@ -44,12 +44,16 @@ async fn position(release: &Release) -> [u64; 2] {
 async fn save(release: &Release, color: &str) -> u64 {
     ctl(release, VOTERS[0], &format!("put color {color}")).await;
     let [_, revision] = position(release).await;
-    let line = format!("etcd_rs_backup_revision {revision}\n");
-    eventually(&line, async || {
-        release.get("etcd-backup", "/metrics").await.filter(|page| page.contains(&line))
-    })
-    .await;
+    let is_saved = async || (backup_metric(release, "revision").await == revision).then_some(());
+    eventually(&format!("revision {revision} in the backup"), is_saved).await;
     revision
+}
+
+async fn backup_metric(release: &Release, name: &str) -> u64 {
+    let page =
+        eventually("the backup's metrics", async || release.get("etcd-backup", "/metrics").await).await;
+    let start = format!("etcd_rs_backup_{name} ");
+    page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
 }
 
 async fn color(release: &mut Release) -> String {
@@ -190,6 +194,50 @@ fn a_request_for_a_time_in_a_pause_of_the_backup_waits() {
     });
 }
 
+/// Regression: the request passed the comparison, because the backup had the write, and then restored the state before it.
+#[test]
+fn a_request_for_a_time_waits_if_the_last_saved_write_has_no_time() {
+    run_alone(async {
+        let values = format!("{SINGLE},backup.flags={{--interval=1s}}");
+        let mut release = install(&values).await;
+        let failures = r#"failures_total{side="source"}"#;
+        // A backup that loses its source saves what it has. The write then has a time only if a poll came in between.
+        loop {
+            ctl(&release, VOTERS[0], "put color red").await;
+            let ([_, revision], before) = (position(&release).await, backup_metric(&release, failures).await);
+            release.stop(VOTERS[0]);
+            eventually("the last upload", async || {
+                let has_failed = backup_metric(&release, failures).await > before;
+                (has_failed && backup_metric(&release, "spool_bytes").await == 0).then_some(())
+            })
+            .await;
+            release.stop("etcd-backup");
+            if exported(&release, &[]) == revision && exported(&release, &["--to-time=now"]) < revision {
+                break;
+            }
+            release.upgrade(&[BACKUP, &values]);
+            release.ready().await;
+            save(&release, "blue").await;
+        }
+        release.upgrade_except(&[BACKUP, &values, "restore.request=1@now"], &["etcd-backup"]);
+        waits(&mut release, VOTERS[0], "but a time reaches only revision").await;
+        let request = format!("restore.request={}", advised(&release.log(VOTERS[0])));
+        release.upgrade_except(&[BACKUP, &values, &request], &["etcd-backup"]);
+        assert_eq!(color(&mut release).await, "red");
+    });
+}
+
+/// The revision that `backup export` reaches with these flags.
+fn exported(release: &Release, flags: &[&str]) -> u64 {
+    let directory = tempfile::tempdir().unwrap();
+    let mut export = Command::new(&programs().ctl);
+    export.args(["backup", "export", "--write-out=json"]).args(flags).arg("--key-file");
+    export.args([release.path("backup-key/backup.key"), release.path("bucket"), directory.path().join("db")]);
+    let output = export.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice::<Value>(&output.stdout).unwrap()["point"]["revision"].as_u64().unwrap()
+}
+
 /// The first request that a log advises.
 fn advised(log: &str) -> &str {
     let mut requests = log.split(' ').filter_map(|word| word.strip_prefix("restore.request="));
@@ -200,6 +248,9 @@ fn advised(log: &str) -> &str {
 fn a_stopped_backup_restores_an_idle_member_and_a_damaged_one() {
     run_alone(async {
         let mut release = install(SINGLE).await;
+        let [_, revision] = position(&release).await;
+        let has_time = || exported(&release, &["--to-time=now"]) == revision;
+        eventually("a time for the write", async || has_time().then_some(())).await;
         release.stop("etcd-backup");
         release.upgrade_except(&[BACKUP, SINGLE, "restore.request=1@now"], &["etcd-backup"]);
         assert_eq!(color(&mut release).await, "blue");

@@ -51,7 +51,7 @@ pub(super) async fn survey(
 }
 
 /// A backup that was stopped may catch up in the same chain. It then has the revisions of that pause, but not their times.
-/// So a range is split at the pause in which the requested time lies.
+/// So a range is split at the pause in which the requested time lies. The last revisions of a range may have no time either.
 #[cfg(feature = "program")]
 async fn list_ranges(
     settings: &Settings,
@@ -62,27 +62,33 @@ async fn list_ranges(
         cluster: point.chain.cluster,
         chain: point.chain.to_string(),
         revision: point.revision,
+        timed_revision: point.revision,
         time: point.time,
         text: point.to_string(),
     };
     let (time, store) = (requested_time(plan, now)?, Store::open(&plan.location)?);
-    let (catalog, mut ranges) = (store.catalog().await?, Vec::new());
-    for Range { from, to, .. } in catalog.ranges() {
-        let mut pause = None;
-        if let Some(time) = time.filter(|time| (from.time..to.time).contains(time)) {
+    let catalog = store.catalog().await?;
+    let (listed, mut ranges) = (catalog.ranges(), Vec::new());
+    let last_end = listed.iter().map(|range| range.to.time).filter(|end| Some(*end) < time).max();
+    for Range { from, to, .. } in listed {
+        let (is_last, mut around) = (Some(to.time) == last_end, None);
+        if let Some(time) = time.filter(|time| is_last || (from.time..to.time).contains(time)) {
             let backup = Backup::new(store.clone(), keys(settings)?, PathBuf::new());
-            pause = match backup.observations_around(&catalog, from.chain, time).await {
+            around = match backup.observations_around(&catalog, from.chain, time).await {
                 // The export reports an object that the point needs.
                 Err(backup::Error::Broken { .. }) => None,
-                found => found?.filter(|[before, _]| time - before.time > PAUSE_MILLIS),
+                found => found?.filter(|(before, _)| is_last || time - before.time > PAUSE_MILLIS),
             };
         }
-        match pause {
-            Some([before, after]) => ranges.extend([[from, before], [after, to]]),
-            None => ranges.push([from, to]),
+        match around {
+            Some((before, _)) if is_last => {
+                ranges.push([saved(from), SavedPoint { timed_revision: before.revision, ..saved(to) }]);
+            }
+            Some((before, Some(after))) => ranges.extend([[from, before].map(saved), [after, to].map(saved)]),
+            _ => ranges.push([from, to].map(saved)),
         }
     }
-    Ok((ranges.into_iter().map(|range| range.map(saved)).collect(), time))
+    Ok((ranges, time))
 }
 
 #[cfg(feature = "program")]

@@ -9,6 +9,8 @@ pub(super) struct SavedPoint {
     pub(super) cluster: u64,
     pub(super) chain: String,
     pub(super) revision: i64,
+    /// The revision that the request reaches here. A time does not reach the revisions behind the last observation.
+    pub(super) timed_revision: i64,
     /// Milliseconds since 1970.
     pub(super) time: i64,
     /// The point in words.
@@ -21,11 +23,11 @@ pub(super) type SavedRange = [SavedPoint; 2];
 /// A stretch without a backup, in which the requested time lies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BackupGap {
-    /// The point that the request would restore.
+    /// The last point before the gap.
     pub(super) before: SavedPoint,
     /// Where the backup resumes.
     pub(super) after: Option<SavedPoint>,
-    /// The last revision of the member's cluster before the gap.
+    /// The last revision of the member's cluster that the request reaches.
     saved_revision: i64,
 }
 
@@ -39,12 +41,14 @@ impl BackupGap {
         let ends = || ranges.iter().map(|[_, to]| to).filter(|to| to.time < time);
         let starts = ranges.iter().map(|[from, _]| from).filter(|from| from.time > time);
         let (before, after) = (ends().max_by_key(|to| to.time)?, starts.min_by_key(|from| from.time));
-        if after.is_some_and(|after| (after.cluster, after.revision) == (before.cluster, before.revision)) {
+        if after
+            .is_some_and(|after| (after.cluster, after.revision) == (before.cluster, before.timed_revision))
+        {
             return None;
         }
         // An earlier life of the cluster may have had the same id and a higher revision.
         let own = ends().filter(|to| to.cluster == cluster).max_by_key(|to| to.time);
-        let saved_revision = own.map_or(EMPTY_REVISION, |to| to.revision);
+        let saved_revision = own.map_or(EMPTY_REVISION, |to| to.timed_revision);
         Some(Self { before: before.clone(), after: after.cloned(), saved_revision })
     }
 
@@ -61,15 +65,19 @@ mod tests {
     const OWN: u64 = 0xa;
     const OTHER: u64 = 0xb;
 
-    /// A range is a cluster, and the revision and the time of both ends. Returns the revision that the gap names.
-    fn refused(ranges: &[(u64, [i64; 4])], time: Option<i64>, revision: i64) -> Option<i64> {
-        let point = |cluster, revision, time| SavedPoint {
+    fn point(cluster: u64, revision: i64, time: i64) -> SavedPoint {
+        SavedPoint {
             cluster,
             chain: String::new(),
             revision,
+            timed_revision: revision,
             time,
             text: String::new(),
-        };
+        }
+    }
+
+    /// A range is a cluster, and the revision and the time of both ends. Returns the revision that the gap names.
+    fn refused(ranges: &[(u64, [i64; 4])], time: Option<i64>, revision: i64) -> Option<i64> {
         let range = |&(cluster, [first, since, last, until]): &(u64, [i64; 4])| {
             [point(cluster, first, since), point(cluster, last, until)]
         };
@@ -96,6 +104,17 @@ mod tests {
         assert_eq!(refused(&paused(9), Some(250), 20), None);
         for time in [Some(150), Some(350), None] {
             assert_eq!(refused(&paused(15), time, 20), None);
+        }
+    }
+
+    #[test]
+    fn saved_writes_without_a_time_are_in_the_gap_even_if_the_cluster_was_idle_after_them() {
+        let ended = [point(OWN, 2, 100), SavedPoint { timed_revision: 7, ..point(OWN, 9, 200) }];
+        let ranges = [ended, [point(OWN, 9, 300), point(OWN, 9, 400)]];
+        for ranges in [&ranges[..1], &ranges] {
+            let gap = BackupGap::find(ranges, Some(250), OWN).unwrap();
+            assert_eq!([7, 8, 9].map(|revision| gap.drops(revision)), [false, true, true]);
+            assert_eq!(gap.before.revision, 9);
         }
     }
 

@@ -5,7 +5,7 @@ ARGS ?=
 # What the benchmark is started with: make bench ARGS="--quick --only put,get"
 CARGO ?= cargo
 # The etcd that `make test-all` compares with: a version or a directory.
-OPPONENT = $(or $(ETCD_REAL),3.7.4)
+OPPONENT = $(or $(ETCD_REAL),3.7.5)
 # The commit that `etcd-rs --version` prints.
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 

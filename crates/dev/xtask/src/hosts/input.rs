@@ -13,7 +13,7 @@ use crate::dist::{list, sha256, text};
 const DEBIAN: &str = "--variant=apt --include=systemd-sysv,dbus,passwd,ca-certificates,openssl,mount,iproute2,\
                       nftables,iptables,containerd,containernetworking-plugins,busybox-static,\
                       openssh-server,openssh-client,sudo,fish bookworm";
-const ETCD: &str = "3.7.4";
+const ETCD: &str = "3.7.5";
 const KUBERNETES_TOOLS: &str =
     "helm coredns kubeadm kubectl kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy";
 /// How the name of a file in `dist/` begins and ends.

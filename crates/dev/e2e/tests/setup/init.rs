@@ -57,6 +57,11 @@ fn a_switch_keeps_all_writes_and_follows_what_the_operator_has_changed() {
 }
 
 #[test]
+fn deploy_restore_and_the_rollback_continue_from_the_records_of_each_release() {
+    run_script("released_hosts.sh");
+}
+
+#[test]
 fn a_standby_from_init_keeps_its_clients_after_its_promotion_and_a_restart() {
     run_script("init_standby.sh");
 }

@@ -25,8 +25,6 @@ pub(crate) fn takes_proposals(raft: &Raft, election_timeout: Duration) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     heard: Mutex<Option<(u64, Instant)>>,
-    /// The same for the leader before that one.
-    heard_before: Mutex<Option<(u64, Instant)>>,
     /// Notified when a different leader is heard.
     met: Notify,
 }
@@ -37,7 +35,6 @@ impl Contact {
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let before = heard.replace((leader, Instant::now()));
         if before.is_none_or(|(before, _)| before != leader) {
-            *self.heard_before.lock().unwrap_or_else(PoisonError::into_inner) = before;
             self.met.notify_one();
         }
     }
@@ -51,13 +48,5 @@ impl Contact {
     pub(crate) fn age(&self, leader: u64) -> Option<Duration> {
         let heard = *self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.filter(|(heard, _)| *heard == leader).map(|(_, at)| at.elapsed())
-    }
-
-    /// Like [`age`](Self::age), also after the next leader was heard.
-    pub(crate) fn age_of_replaced(&self, leader: u64) -> Option<Duration> {
-        self.age(leader).or_else(|| {
-            let before = *self.heard_before.lock().unwrap_or_else(PoisonError::into_inner);
-            before.filter(|(heard, _)| *heard == leader).map(|(_, at)| at.elapsed())
-        })
     }
 }

@@ -115,8 +115,6 @@ pub(super) async fn start(
         links: Arc::clone(&context.links),
         pending: Arc::new(Pending::new(config.pending_bytes_max)),
         clock: Arc::clone(&context.clock),
-        contact: Arc::clone(&context.contact),
-        election_timeout: config.election_timeout,
         leadership: leadership.clone(),
         applied: applied.clone(),
         stopped: parts.stopped(),

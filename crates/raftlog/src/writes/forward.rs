@@ -17,7 +17,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::application::LogId;
 use crate::error::ProposeError;
-use crate::leader::contact::Contact;
 use crate::leader::leadership::Leadership;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::links::{Links, Purpose, never_sent};
@@ -31,7 +30,8 @@ use crate::types::{Data, TypeConfig};
 /// waiting.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long to wait for the response of a leader after another member has replaced it.
+/// How long to wait for the response of a leader after another member has replaced it. A leader that was only paused
+/// refuses the entry in that time, so that it can go to the new leader. A shorter wait makes its outcome unknown.
 const REPLACED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes proposals on this member or on the leader.
@@ -40,8 +40,6 @@ pub(crate) struct Proposer {
     pub(crate) links: Arc<Links>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) clock: Arc<LeaderClock>,
-    pub(crate) contact: Arc<Contact>,
-    pub(crate) election_timeout: Duration,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) applied: watch::Receiver<Option<LogId>>,
     pub(crate) stopped: watch::Receiver<bool>,
@@ -194,10 +192,7 @@ impl Proposer {
     pub(super) async fn replaced(&self, leader: u64) {
         let mut leadership = self.leadership.clone();
         drop(leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)).await);
-        // A leader that was replaced for its silence is unlikely to respond. Its successor may still commit the entry.
-        let is_silent = self.contact.age_of_replaced(leader).is_some_and(|age| age >= self.election_timeout);
-        let patience = if is_silent { self.election_timeout / 3 } else { REPLACED_TIMEOUT };
-        tokio::time::sleep(patience.min(REPLACED_TIMEOUT)).await;
+        tokio::time::sleep(REPLACED_TIMEOUT).await;
     }
 
     /// Handles a proposal forwarded by another member.

@@ -89,18 +89,18 @@ async fn a_silent_member_is_reported_but_keeps_its_connections_for_five_election
     }
 }
 
-/// Regression: a proposal waited a whole second for a frozen leader after another one had been elected.
+/// Regression: a follower gave up on a silent leader a third of an election timeout after the election.
 #[tokio::test(start_paused = true)]
-async fn a_proposal_waits_longer_for_a_leader_that_hands_over_than_for_a_frozen_one() {
-    for is_frozen in [true, false] {
+async fn a_proposal_waits_as_long_for_a_paused_leader_as_for_one_that_hands_over() {
+    for is_paused in [true, false] {
         let (members, _) = open(3, Duration::ZERO).await;
         let (leader, _) = members.settled().await;
         let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
         members.write(follower).await;
         members.pipes.hold(follower, leader, true);
-        members.pipes.hold(leader, follower, is_frozen);
-        members.pipes.hold(leader, other, is_frozen);
-        members.pipes.hold(other, leader, is_frozen);
+        for (from, to) in [(leader, follower), (leader, other), (other, leader)] {
+            members.pipes.hold(from, to, is_paused);
+        }
         let node = &members.nodes[&follower];
         let (sender, failed) = tokio::sync::oneshot::channel();
         node.submit("entry".into(), move |_| _ = sender.send(Instant::now())).unwrap();
@@ -110,16 +110,13 @@ async fn a_proposal_waits_longer_for_a_leader_that_hands_over_than_for_a_frozen_
             Instant::now()
         };
         let handover = async {
-            if !is_frozen {
+            if !is_paused {
                 members.nodes[&leader].transfer_leadership(other).await.unwrap();
             }
         };
         let (failed, replaced, ()) = tokio::join!(failed, replaced, handover);
         let waited = failed.unwrap() - replaced;
-        assert!(
-            if is_frozen { waited < ELECTION / 2 } else { waited >= ELECTION },
-            "{is_frozen}: {waited:?}"
-        );
+        assert!(waited >= Duration::from_secs(1), "{is_paused}: {waited:?}");
         members.close().await;
     }
 }

@@ -170,7 +170,7 @@ impl Shared {
     /// Returns the history from request `from` to request `last`: at least one request, and only whole
     /// requests, until one of the limits is reached. The size of a change includes the size of the record
     /// that it supersedes. The history ends before a request that exceeds `request_bytes_max`, and is `None` if
-    /// that is the first.
+    /// that is the request `from`. If only revisions without changes precede it, the history is the last of those.
     pub(crate) fn changes(
         &self,
         (from, last): (i64, i64),
@@ -196,7 +196,12 @@ impl Shared {
             bytes += size;
             !is_cut
         })?;
-        history.truncate(history.len() - usize::from(is_cut));
+        if let Some(large) = history.pop_if(|_| is_cut)
+            && history.is_empty()
+            && large.main > from
+        {
+            history.push(Changes { main: large.main - 1, changes: Vec::new() });
+        }
         history.iter_mut().for_each(settle_previous);
         Ok((!is_cut || !history.is_empty()).then_some(history))
     }

@@ -180,7 +180,8 @@ impl Reader {
     }
 
     /// Like [`changes`](Self::changes), but ends before a request with more than `request_bytes_max`. The result is
-    /// `None` if that is the first request, which the caller can then read in [parts](Self::part_of_request).
+    /// `None` if that is the request `from`, which the caller can then read in [parts](Self::part_of_request). If only
+    /// revisions without changes precede that request, the result is the last of those.
     #[doc(hidden)]
     pub fn small_changes(
         &self,

@@ -124,6 +124,16 @@ impl<'a> Batch<'a> {
         self.slice(self.place(event, variant))
     }
 
+    /// The number of events.
+    pub(crate) const fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    /// How many of these events have a previous value.
+    pub(crate) fn count_previous(&self, events: &[usize], reader: &Reader) -> usize {
+        events.iter().filter(|event| self.previous(**event, reader).is_some()).count()
+    }
+
     pub(crate) fn is_delete(&self, event: usize) -> bool {
         self.events[event].is_delete
     }

@@ -11,7 +11,10 @@
 //!
 //! Only the scan shows where a chunk ends. So if other watchers are still queued for values of that chunk afterwards, one
 //! more read fetches the values of all of them, without a scan. They all continue at the end of the chunk, and share the
-//! next read. A watcher thus waits for the values of others only after it has found no free read, or has fallen behind.
+//! next read.
+//!
+//! Only watchers that have lacked a value share cold reads, and only with those of the same [density](crate::density). A
+//! watcher that needs no more values leaves them again.
 //!
 //! **Safety.** A result may arrive at any time. History never changes, each watcher is in one queue or one read at most, and it
 //! gets only the published revisions from its next one on. The store reports a compaction that has deleted from a read.
@@ -26,6 +29,7 @@ use mvcc::{Changes, Error as StoreError};
 
 use crate::Result;
 use crate::batch::{Batch, PreviousValues};
+use crate::density::Density;
 use crate::hub::Hub;
 use crate::interval_tree::End;
 use crate::read::{Audience, FinishedRead, Found, Limits, Read, Ticket};
@@ -37,6 +41,9 @@ use crate::wire::Control;
 /// Near the published revision, a cold read has only this many revisions, so that the next watcher soon gets its turn. A read
 /// for more watchers has one revision for each, because the hub visits them all.
 const COLD_REVISIONS: usize = 128;
+/// A watcher parts from others once it has had no previous value for this many events per watcher. An earlier departure
+/// would often be premature, and each costs further scans.
+const QUIET_EVENTS_MAX: usize = 4;
 
 /// The hub's side of a [`Read`].
 #[derive(Debug)]
@@ -55,14 +62,27 @@ struct Chunk<'a> {
     last: i64,
     /// About the size of the largest response.
     bytes_max: usize,
-    /// Whether it serves several watchers with `prev_kv`.
-    is_shared: bool,
+    /// The number of watchers for which the values were read.
+    readers: usize,
+    /// Whether a watcher that needs no values may leave the others.
+    may_leave: bool,
+    /// The number of watchers that a sparse replay may have to wait for.
+    crowd: usize,
 }
 
 impl<'a> Chunk<'a> {
     fn new(history: &'a [Changes], values: &'a PreviousValues, last: i64, bytes_max: usize) -> Self {
         let batch = Batch::new(history);
-        Self { by_key: batch.by_key(), batch, values, last, bytes_max, is_shared: false }
+        Self {
+            by_key: batch.by_key(),
+            batch,
+            values,
+            last,
+            bytes_max,
+            readers: 0,
+            may_leave: false,
+            crowd: 0,
+        }
     }
 }
 
@@ -97,7 +117,8 @@ impl Hub {
     ///
     /// There are four kinds of reads: of history and of previous values, for watchers near the published revision and for those
     /// far behind. At most `running_max` of each kind run at once, and each holds about
-    /// [`history_bytes`](crate::Options::history_bytes). Two more may read [large revisions](Self::limit_responses).
+    /// [`history_bytes`](crate::Options::history_bytes). Up to five more read previous values, so that a watcher with few
+    /// events does not wait for those with many. Two more may read [large revisions](Self::limit_responses).
     pub fn start_reads(&mut self, running_max: usize) -> Vec<Read> {
         self.wake_streams_with_room();
         self.serve_without_reads();
@@ -135,10 +156,14 @@ impl Hub {
 
     fn start_read(&mut self, running_max: usize) -> Option<Read> {
         let mut needs = Need::ALL;
-        needs.rotate_left((self.next_read % 6) as usize);
+        needs.rotate_left(usize::try_from(self.next_read % Need::ALL.len() as u64).unwrap_or(0));
+        let span = |at: usize| self.watchers[at].as_ref().map(|watcher| &watcher.span);
         let (need, Turn { watchers, history }) = needs.into_iter().find_map(|need| {
-            let running_max = if need.is_large { 1 } else { running_max };
-            Some((need, self.queues[need].start(need, running_max, self.options.history_revisions)?))
+            let revisions = self.options.history_revisions;
+            Some((
+                need,
+                self.queues.start(need, running_max, revisions, |one, other| span(one) == span(other))?,
+            ))
         })?;
         let (from, first) = watchers[0];
         let (id, is_scan, published) = (self.next_read, history.is_none(), self.revision);
@@ -150,7 +175,7 @@ impl Hub {
         let stream = self.watcher(first).stream;
         let wanted_bytes = Stream::at(&mut self.streams, stream).outbox.history_bytes();
         let revisions_max =
-            if need == Need::VALUES { COLD_REVISIONS.max(watchers.len()) } else { usize::MAX };
+            if need.is_cold && !need.is_replay { COLD_REVISIONS.max(watchers.len()) } else { usize::MAX };
         let limits = Limits {
             revisions: self.options.history_revisions.min(revisions_max),
             chunk_bytes: self.options.history_bytes.min(wanted_bytes),
@@ -199,20 +224,19 @@ impl Hub {
                 self.cancel_compacted();
                 let next = |at| self.watcher(at).state.next().expect("the watcher is reading");
                 let mut watchers = Vec::from_iter(watchers.into_iter().map(|at| (next(at), at)));
+                let readers = watchers.len();
                 watchers.extend(self.queues.take_served_by(&(from..=last)));
                 for (_, at) in &watchers {
                     let watcher = self.watcher_mut(*at);
                     watcher.is_replaying = !watcher.has_kept_up && last < published;
                 }
-                self.serve(Chunk::new(&history, &values, last, usize::MAX), watchers);
+                self.serve(Chunk { readers, ..Chunk::new(&history, &values, last, usize::MAX) }, watchers);
                 if need.is_cold && is_scan {
                     self.queues[need].keep(history);
                 }
             }
             Ok(Found::TooLarge) => {
-                watchers
-                    .into_iter()
-                    .for_each(|at| self.make_ready(at, from, Need { is_large: true, ..need }));
+                watchers.into_iter().for_each(|at| self.make_ready(at, from, need.large()));
             }
             Ok(Found::Large(audiences)) => {
                 for (audience, events) in audiences {
@@ -231,8 +255,10 @@ impl Hub {
 
     /// Serves watchers, given with their next revisions, that are in no queue.
     fn serve(&mut self, mut chunk: Chunk<'_>, watchers: Vec<(i64, usize)>) {
-        let mut with_values = watchers.iter().filter(|(_, at)| self.watcher(*at).variant.wants_prev_kv());
-        chunk.is_shared = with_values.nth(1).is_some();
+        // Watchers that leave a shared read begin a scan of their own. Only one such scan runs at a time.
+        chunk.may_leave = self.queues[Need::REPLAY].is_idle();
+        let reading: usize = self.reads.values().map(|read| read.watchers.len()).sum();
+        chunk.crowd = reading + self.queues[Need { is_replay: true, ..Need::VALUES }].len();
         for (next, at) in watchers {
             let (stream, has_kept_up) = (self.watcher(at).stream, self.watcher(at).has_kept_up);
             // Like a synced watcher, one that has kept up needs room only for an event.
@@ -250,6 +276,8 @@ impl Hub {
         let (variant, stream) = (watcher.variant, watcher.stream);
         let open = self.stream(StreamId(stream)).expect("a watcher's stream is open");
         let mut events = batch.select(&chunk.by_key, (&watcher.span, variant), next);
+        let values = if variant.wants_prev_kv() { batch.count_previous(&events, &self.reader) } else { 0 };
+        let density = Density::of(values, batch.len());
         let unheld = events.partition_point(|event| !open.holds(batch.revision(*event)));
         let held = events.drain(unheld..).next().map(|event| batch.revision(event));
         // The chunk may have been read for a stream with more room.
@@ -272,14 +300,32 @@ impl Hub {
             self.count_sent(at, events.len());
         }
         match (unsent, held) {
+            (Some((unsent, Need::VALUES)), _) => {
+                let watcher = self.watcher_mut(at);
+                let quiet_events = std::mem::take(&mut watcher.quiet_events);
+                let is_rare = watcher.is_replaying && quiet_events > QUIET_EVENTS_MAX * chunk.crowd;
+                let density = if is_rare && density == Density::Sparse { Density::Rare } else { density };
+                self.make_ready(at, unsent, Need::values(density));
+            }
             (Some((unsent, need)), _) => self.make_ready(at, unsent, need),
             (None, Some(held)) => self.hold_back(at, held),
             (None, None) => {
-                // Replays that went on alone until each needed a value would end up at different revisions.
-                let is_cold = !chunk.values.is_empty() || chunk.is_shared && self.watcher(at).is_replaying;
-                self.continue_after(at, chunk.last, is_cold);
+                let need =
+                    if self.stays_cold(at, values, chunk) { Need::values(density) } else { Need::HISTORY };
+                self.continue_after(at, chunk.last, need);
             }
         }
+    }
+
+    /// Whether a watcher that had `values` previous values in a chunk continues with a cold read, which saves a scan.
+    fn stays_cold(&mut self, at: usize, values: usize, chunk: &Chunk<'_>) -> bool {
+        let watcher = self.watcher_mut(at);
+        let was_cold = matches!(watcher.state, State::Reading { .. }) && !chunk.values.is_empty();
+        watcher.quiet_events =
+            chunk.batch.len().checked_div(values).unwrap_or(watcher.quiet_events + chunk.batch.len());
+        let leaves = chunk.may_leave && watcher.quiet_events >= QUIET_EVENTS_MAX * chunk.readers;
+        let is_alone = chunk.readers == 1 && values < 2;
+        was_cold && !leaves && !is_alone
     }
 
     /// The header for events up to `last`. A watcher that has kept up gets the header of a synced one.
@@ -295,15 +341,13 @@ impl Hub {
         (watcher.active, watcher.last_sent) = (true, revision);
     }
 
-    /// Sets the state of a watcher that has its events up to `last`. If its next chunk is likely to need previous values
-    /// from the disk, it gets a cold read at once, which saves a scan.
-    pub(crate) fn continue_after(&mut self, at: usize, last: i64, is_likely_cold: bool) {
+    /// Sets the state of a watcher that has its events up to `last`, and is likely to have this need next.
+    pub(crate) fn continue_after(&mut self, at: usize, last: i64, need: Need) {
         if last >= self.revision {
             return self.join_group(at, last + 1);
         }
         let is_recent = self.recent.first().is_some_and(|first| first <= last + 1);
-        let is_cold = is_likely_cold && !is_recent && self.watcher(at).variant.wants_prev_kv();
-        self.make_ready(at, last + 1, Need { is_cold, ..Need::HISTORY });
+        self.make_ready(at, last + 1, if is_recent { Need::HISTORY } else { need });
     }
 
     /// Cancels the ready watchers that need a compacted revision. Those that have kept up get it while it is stored, and
@@ -317,7 +361,7 @@ impl Hub {
                     self.cancel_with_room(at, next, compacted);
                 } else if need.is_cold {
                     self.queues[need].remove(next, at);
-                    self.make_ready(at, next, Need { is_cold: false, ..need });
+                    self.make_ready(at, next, Need { is_large: need.is_large, ..Need::HISTORY });
                 }
             }
         }

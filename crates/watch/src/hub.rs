@@ -85,7 +85,7 @@ pub struct Hub {
     pub(crate) leader_id: u64,
     pub(crate) streams: Vec<Option<Stream>>,
     free_streams: Vec<usize>,
-    watchers: Vec<Option<Watcher>>,
+    pub(crate) watchers: Vec<Option<Watcher>>,
     free_watchers: Vec<usize>,
     /// Watchers in state `Synced`.
     pub(crate) groups: Groups,
@@ -238,6 +238,7 @@ impl Hub {
             last_sent: 0,
             has_kept_up: false,
             is_replaying: false,
+            quiet_events: 0,
             state: State::Ready { next, need: Need::HISTORY },
         };
         self.postpone_hold(stream.0, current);

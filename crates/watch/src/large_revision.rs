@@ -120,10 +120,10 @@ impl Hub {
         let open = self.stream(StreamId(watcher.stream)).expect("a watcher's stream is open");
         match events.lack {
             // A watcher without events needs no room, and must not cause a second scan.
-            None if events.count == 0 => self.continue_after(at, revision, false),
+            None if events.count == 0 => self.continue_after(at, revision, Need::HISTORY),
             _ if open.holds(revision) => self.hold_back(at, revision),
             _ if !open.outbox.has_room() => self.wait_for_room(at, revision),
-            Some(Lack::Values) => self.make_ready(at, revision, Need { is_large: true, ..Need::VALUES }),
+            Some(Lack::Values) => self.make_ready(at, revision, Need::VALUES.large()),
             Some(Lack::Memory) => {
                 self.oversized += 1;
                 self.cancel_as_compacted(at, revision + 1);
@@ -138,7 +138,7 @@ impl Hub {
                     open.outbox.push(&response);
                 }
                 self.count_sent(at, events.count);
-                self.continue_after(at, revision, false);
+                self.continue_after(at, revision, Need::HISTORY);
             }
         }
     }

@@ -64,6 +64,7 @@
 mod batch;
 mod catch_up;
 mod decoding_outbox;
+mod density;
 mod error;
 mod group;
 mod hub;

@@ -1,7 +1,9 @@
 //! The unsynced watchers that wait for a read of the store.
 //!
 //! There is a queue for each kind of read, and each queue has its own number of running reads. So a watcher that lacks
-//! a few events never waits behind those that replay a long history, or that need previous values from the disk.
+//! a few events never waits behind those that replay a long history, or that need previous values from the disk. The queues
+//! for previous values are further divided by [density](crate::density). They share one number of reads, but each may
+//! always run one.
 //!
 //! Watchers at different revisions need the same history later on. So the oldest watcher of a queue gets two reads in three:
 //! it overtakes the others, and shares its chunks with them from then on. Without that, each would read the rest of the
@@ -24,6 +26,8 @@ use std::ops::{Index, IndexMut, RangeInclusive};
 
 use mvcc::Changes;
 
+use crate::density::Density;
+
 /// The reads of the oldest watcher between two reads of a round.
 const LEAD_MAX: u8 = 2;
 
@@ -37,22 +41,40 @@ pub(crate) struct Need {
     /// Whether it is [replaying](crate::watcher::Watcher::is_replaying). Large reads take too much memory to have further
     /// queues for that.
     pub(crate) is_replay: bool,
+    /// It divides only the cold reads that are not large.
+    pub(crate) density: Density,
 }
 
 impl Need {
-    pub(crate) const HISTORY: Self = Self { is_large: false, is_cold: false, is_replay: false };
+    pub(crate) const HISTORY: Self =
+        Self { is_large: false, is_cold: false, is_replay: false, density: Density::Sparse };
     pub(crate) const VALUES: Self = Self { is_cold: true, ..Self::HISTORY };
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const REPLAY: Self = Self { is_replay: true, ..Self::HISTORY };
+    pub(crate) const ALL: [Self; 11] = [
         Self::HISTORY,
         Self::VALUES,
-        Self { is_replay: true, ..Self::HISTORY },
+        Self::values(Density::Medium),
+        Self::values(Density::Dense),
+        Self::REPLAY,
+        Self { is_replay: true, ..Self::values(Density::Rare) },
         Self { is_replay: true, ..Self::VALUES },
+        Self { is_replay: true, ..Self::values(Density::Medium) },
+        Self { is_replay: true, ..Self::values(Density::Dense) },
         Self { is_large: true, ..Self::HISTORY },
         Self { is_large: true, ..Self::VALUES },
     ];
 
+    pub(crate) const fn values(density: Density) -> Self {
+        Self { density, ..Self::VALUES }
+    }
+
+    /// The need of the same watcher if its next revision turns out to be large.
+    pub(crate) const fn large(self) -> Self {
+        Self { is_large: true, is_cold: self.is_cold, ..Self::HISTORY }
+    }
+
     fn index(self) -> usize {
-        Self::ALL.iter().position(|need| *need == self).expect("no large read is a replay")
+        Self::ALL.iter().position(|need| *need == self).expect("each need has a queue")
     }
 }
 
@@ -88,17 +110,23 @@ impl ReadQueue {
     }
 
     /// Removes the watchers of the next read, and counts it as running. A chunk has `revisions` at most.
-    pub(crate) fn start(&mut self, need: Need, running_max: usize, revisions: usize) -> Option<Turn> {
-        if self.running.len() >= running_max {
-            self.scanned.clear();
-            return None;
-        }
-        let turn = self.turn_of_scanned().or_else(|| {
+    fn start(&mut self, need: Need, revisions: usize, shares: impl Fn(usize, usize) -> bool) -> Option<Turn> {
+        let turn = self.turn_of_scanned(&shares).or_else(|| {
             let from = self.choose(need, i64::try_from(revisions).unwrap_or(i64::MAX))?;
-            Some(Turn { watchers: self.take(from..=from), history: None })
+            Some(Turn { watchers: self.take_sharing(from..=from, &shares), history: None })
         })?;
         self.running.push(turn.watchers[0].0);
         Some(turn)
+    }
+
+    /// The number of queued watchers.
+    pub(crate) fn len(&self) -> usize {
+        self.round.len() + self.next_round.len()
+    }
+
+    /// Whether no watcher is queued, and no read runs.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.len() == 0 && self.running.is_empty()
     }
 
     /// Ends a read that began at this revision.
@@ -114,10 +142,10 @@ impl ReadQueue {
         }
     }
 
-    fn turn_of_scanned(&mut self) -> Option<Turn> {
+    fn turn_of_scanned(&mut self, shares: impl Fn(usize, usize) -> bool) -> Option<Turn> {
         loop {
             let history = self.scanned.pop()?;
-            let watchers = self.take(revisions_of(&history)?);
+            let watchers = self.take_sharing(revisions_of(&history)?, &shares);
             if !watchers.is_empty() {
                 return Some(Turn { watchers, history: Some(history) });
             }
@@ -125,7 +153,8 @@ impl ReadQueue {
     }
 
     /// The revision at which the next scan begins. A replay waits while a read of older revisions runs, unless its round has
-    /// come. Other watchers take any free read, because their clients notice a delay.
+    /// come. Other watchers take any free read, because their clients notice a delay. So do dense and rare
+    /// ones, which must not wait for the values of that read.
     fn choose(&mut self, need: Need, revisions: i64) -> Option<i64> {
         let (oldest, _) = *self.round.first().into_iter().chain(self.next_round.first()).min()?;
         if self.lead < LEAD_MAX {
@@ -133,7 +162,7 @@ impl ReadQueue {
                 self.lead += 1;
                 return Some(oldest);
             }
-            if need.is_replay {
+            if need.is_replay && matches!(need.density, Density::Sparse | Density::Medium) {
                 return None;
             }
         }
@@ -171,9 +200,16 @@ impl ReadQueue {
         watchers
     }
 
-    /// Like [`within`](Self::within), and removes them.
-    pub(crate) fn take(&mut self, revisions: RangeInclusive<i64>) -> Vec<(i64, usize)> {
-        let watchers = self.within(revisions);
+    /// Like [`within`](Self::within), for the watchers that share a read with the first one. It removes them.
+    fn take_sharing(
+        &mut self,
+        revisions: RangeInclusive<i64>,
+        shares: impl Fn(usize, usize) -> bool,
+    ) -> Vec<(i64, usize)> {
+        let mut watchers = self.within(revisions);
+        if let Some(&(_, first)) = watchers.first() {
+            watchers.retain(|(_, watcher)| shares(first, *watcher));
+        }
         watchers.iter().for_each(|(next, watcher)| self.remove(*next, *watcher));
         watchers
     }
@@ -190,13 +226,34 @@ pub(crate) struct ReadQueues([ReadQueue; Need::ALL.len()]);
 impl ReadQueues {
     /// The number of watchers in all queues.
     pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(|queue| queue.round.len() + queue.next_round.len()).sum()
+        self.0.iter().map(ReadQueue::len).sum()
+    }
+
+    /// Removes the watchers of the next read of a queue, if one may start. `have_same_keys` compares two watchers.
+    pub(crate) fn start(
+        &mut self,
+        need: Need,
+        running_max: usize,
+        revisions: usize,
+        have_same_keys: impl Fn(usize, usize) -> bool,
+    ) -> Option<Turn> {
+        let of_same_kind =
+            Need::ALL.into_iter().filter(|other| Need { density: need.density, ..*other } == need);
+        let running: usize = of_same_kind.map(|other| self[other].running.len()).sum();
+        let queue = &mut self[need];
+        if !queue.running.is_empty() && (need.is_large || running >= running_max) {
+            queue.scanned.clear();
+            return None;
+        }
+        queue
+            .start(need, revisions, |one, other| need.density != Density::Dense || have_same_keys(one, other))
     }
 
     /// Removes the watchers that any chunk with these revisions can serve, and returns them in order.
     pub(crate) fn take_served_by(&mut self, revisions: &RangeInclusive<i64>) -> Vec<(i64, usize)> {
         let needs = Need::ALL.into_iter().filter(|need| !need.is_large && !need.is_cold);
-        let mut watchers = Vec::from_iter(needs.flat_map(|need| self[need].take(revisions.clone())));
+        let mut watchers =
+            Vec::from_iter(needs.flat_map(|need| self[need].take_sharing(revisions.clone(), |_, _| true)));
         watchers.sort_unstable();
         watchers
     }

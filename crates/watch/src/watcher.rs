@@ -142,5 +142,7 @@ pub(crate) struct Watcher {
     pub(crate) has_kept_up: bool,
     /// Whether the watcher has not kept up, and its last chunk of history did not reach the published revision.
     pub(crate) is_replaying: bool,
+    /// About how many events of others it has passed since it had a previous value.
+    pub(crate) quiet_events: usize,
     pub(crate) state: State,
 }

@@ -4,12 +4,14 @@
 
 mod common;
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::etcdserverpb::WatchCreateRequest;
 use common::{IDENTITY, Inbox, World, put, request};
 use etcd_rs_watch::{Options, Read};
+use mvcc::WriteTxn;
 
 const EVENTS: usize = 1200;
 const CHUNK: usize = 20;
@@ -108,18 +110,20 @@ fn scans(shape: Shape) -> usize {
 /// resumed far from each other.
 #[test]
 fn the_history_is_scanned_only_a_few_times_for_any_number_of_watchers() {
-    for (watchers, running_max) in [(1, 2), (10, 1), (10, 4), (300, 2), (300, 4)] {
+    for (watchers, running_max) in [(1, 2), (4, 4), (10, 1), (10, 4), (30, 4), (300, 2), (300, 4), (1000, 4)]
+    {
         for start in [Start::Live, Start::Together, Start::Spread] {
             for (prev_kv, gap) in [(true, 0), (true, 5000), (false, 0)] {
                 let shape = Shape { watchers, start, prev_kv, gap, running_max };
                 let scans = scans(shape);
                 // Watchers near the published revision take each free read, of history and of values.
                 let passes = match start {
-                    Start::Together => 1,
-                    Start::Spread if gap == 0 => 3,
-                    Start::Spread => running_max + 3,
-                    Start::Live if gap == 0 => running_max,
-                    Start::Live => 3 * running_max + 1,
+                    _ if watchers == 1 => 1,
+                    Start::Together if !prev_kv => 1,
+                    Start::Spread if !prev_kv => 3,
+                    Start::Live if gap == 0 => running_max + 3,
+                    // Each dense watcher has its own scans, and so has each other density.
+                    Start::Live | Start::Together | Start::Spread => 20,
                 };
                 assert!(scans <= passes * EVENTS / CHUNK + 5, "{scans} scans for {shape:?}");
             }
@@ -141,5 +145,120 @@ fn a_long_replay_does_not_keep_a_shorter_one_waiting() {
         // Each round has two turns, and each turn two reads of the oldest before it.
         let ahead = long.events().len();
         assert!(ahead <= 6 * 20, "{ahead} events with {running_max} reads at once");
+    }
+}
+
+const UPDATES: usize = 6000;
+
+/// A replay by watchers that resume together. Each has a prefix of its own, and wants previous values.
+#[derive(Clone, Copy, Debug)]
+struct Replay {
+    /// The number of heavy watchers, which have about equally many events.
+    heavy: usize,
+    /// One update in this many is for a further watcher. Yet another one gets only a new key at the end.
+    rare_every: usize,
+    running_max: usize,
+    /// The revisions of a scan.
+    chunk: usize,
+    /// The time of a scan, if a previous value takes 1.
+    scan_time: usize,
+}
+
+/// The times at which the watchers have their events, and the number of passes over the history.
+#[derive(Debug, Default)]
+struct ReplayCost {
+    heavy: usize,
+    rare: usize,
+    idle: usize,
+    passes: usize,
+}
+
+impl Replay {
+    fn run(self) -> ReplayCost {
+        let mut world = World::cold(Options { history_revisions: self.chunk, ..Options::new(IDENTITY) }, 1);
+        let (rare, idle) = (self.heavy, self.heavy + 1);
+        let name = |number: usize| {
+            let prefix =
+                if number.is_multiple_of(self.rare_every) { rare } else { scatter(number) % self.heavy };
+            format!("{prefix:04}/{number}")
+        };
+        world.write(|txn| (0..UPDATES).for_each(|number| put(txn, &name(number), "old")));
+        (0..UPDATES).for_each(|number| world.put(&name(number), "new"));
+        world.put(&format!("{idle:04}/"), "new");
+        let inboxes = Vec::from_iter((0..=idle).map(|number| watch(&mut world, number, 3, true)));
+        let (mut now, mut running, mut cost, mut events) = (0, Vec::new(), ReplayCost::default(), 0);
+        let scans_before = world.scans();
+        loop {
+            for read in world.hub.start_reads(self.running_max) {
+                let time = || world.disk_reads() + world.scans() * (self.scan_time - 1);
+                let (before, finished) = (time(), read.run());
+                running.push((now + time() - before, finished));
+            }
+            running.sort_by_key(|(end, _)| Reverse(*end));
+            let Some((end, finished)) = running.pop() else { break };
+            now = end;
+            world.hub.finish_read(finished).unwrap();
+            for (number, inbox) in inboxes.iter().enumerate() {
+                if let count @ 1.. = inbox.events().len() {
+                    events += count;
+                    *[&mut cost.heavy, &mut cost.rare, &mut cost.idle][(number + 1).saturating_sub(rare)] =
+                        now;
+                }
+            }
+        }
+        assert_eq!(events, UPDATES + 1, "{self:?}");
+        ReplayCost { passes: (world.scans() - scans_before).div_ceil(UPDATES.div_ceil(self.chunk)), ..cost }
+    }
+}
+
+/// A fixed pseudo-random number.
+fn scatter(number: usize) -> usize {
+    let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    usize::try_from((mixed ^ mixed >> 31).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 40).unwrap()
+}
+
+/// Regression: watchers that resumed together read all their values together.
+#[test]
+fn a_light_watcher_does_not_wait_for_the_values_of_heavy_ones() {
+    for (running_max, chunk, scan_time) in [(2, 128, 1), (4, 500, 4)] {
+        for (heavy, rare_every) in
+            [(1, 100), (4, 100), (8, 100), (20, 100), (30, 1000), (100, 1000), (1000, usize::MAX)]
+        {
+            let replay = Replay { heavy, rare_every, running_max, chunk, scan_time };
+            let cost = replay.run();
+            assert!(cost.rare.max(cost.idle) < cost.heavy / 4 && cost.passes < 25, "{replay:?}: {cost:?}");
+        }
+    }
+}
+
+/// Regression: one read at a time fetched the values of all prefixes.
+#[test]
+fn heavy_prefixes_read_their_values_in_parallel() {
+    let time = |heavy| {
+        Replay { heavy, rare_every: usize::MAX, running_max: 4, chunk: 128, scan_time: 1 }.run().heavy
+    };
+    let [one, two, four, eight] = [1, 2, 4, 8].map(time);
+    assert!(two < one * 6 / 10 && four.max(eight) < one * 4 / 10, "{one}, {two}, {four}, {eight}");
+}
+
+/// Regression: the large revision was scanned again for each revision before it.
+#[test]
+fn revisions_without_events_before_a_large_one_cost_one_scan() {
+    for prev_kv in [false, true] {
+        let [without, with] = [0, 5000].map(|gap| {
+            let mut world = World::cold(Options { history_bytes: 100, ..Options::new(IDENTITY) }, 1);
+            let fill = |txn: &mut WriteTxn<'_>| (0..20).for_each(|number| put(txn, &key(number, 1), "value"));
+            world.write(fill);
+            let commit = world.commit(|txn| {
+                txn.raise_revision(gap);
+                fill(txn);
+            });
+            world.hub.publish_by_reads(commit.revision);
+            let (before, inbox) = (world.disk_reads(), watch(&mut world, 0, 3, prev_kv));
+            world.sync();
+            assert_eq!(inbox.events().len(), 20);
+            world.disk_reads() - before
+        });
+        assert!(with <= without + 1, "{with} reads instead of {without}");
     }
 }

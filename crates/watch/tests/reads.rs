@@ -238,7 +238,7 @@ fn a_compaction_waits_for_no_previous_value_and_for_no_watcher_that_lags_by_itse
 fn a_compaction_waits_for_no_read_of_later_values() {
     let mut world = cold_world(1 << 20);
     let late = |key| WatchCreateRequest { prev_kv: true, ..request(key) };
-    update(&mut world, &["a0", "a1"]);
+    update(&mut world, &["a0"]);
     watch(&mut world, &[late("b0"), late("b1")]);
     update(&mut world, &["b0"]);
     update(&mut world, &["b1"]);
@@ -248,7 +248,7 @@ fn a_compaction_waits_for_no_read_of_later_values() {
     assert!(told(&inbox).is_empty(), "both reads of previous values are running");
     world.commit(|txn| drop(txn.compact(3)));
     settle(&mut world);
-    assert_eq!(told(&inbox), ["3 put a0", "3 put a1"]);
+    assert_eq!(told(&inbox), ["3 put a0"]);
 }
 
 #[test]

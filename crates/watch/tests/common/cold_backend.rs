@@ -14,6 +14,8 @@ pub(crate) struct ColdBackend {
     pub(crate) cold_every: usize,
     /// The calls that could have waited for the disk.
     pub(crate) reads: Arc<AtomicUsize>,
+    /// The scans among them.
+    pub(crate) scans: AtomicUsize,
 }
 
 impl ColdBackend {
@@ -38,6 +40,7 @@ impl Backend for ColdBackend {
     }
 
     fn scan<'a>(&'a self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Box<dyn Cursor + 'a>> {
+        self.scans.fetch_add(1, Ordering::Relaxed);
         self.disk().scan(table, from, to)
     }
 

@@ -91,8 +91,12 @@ impl World {
 
     /// The records of each revision that is a multiple of `cold_every` are on the disk.
     pub(crate) fn cold(options: Options, cold_every: usize) -> Self {
-        let backend =
-            Arc::new(ColdBackend { tables: MemBackend::forgetful(), cold_every, reads: Arc::default() });
+        let backend = Arc::new(ColdBackend {
+            tables: MemBackend::forgetful(),
+            cold_every,
+            reads: Arc::default(),
+            scans: 0.into(),
+        });
         let store = Store::open(backend.clone()).unwrap();
         let hub = Hub::new(store.reader(), options);
         Self { backend, store, hub }
@@ -102,17 +106,22 @@ impl World {
     /// without telling the hub.
     pub(crate) fn replace(&mut self) {
         self.backend.flush().unwrap();
-        let ColdBackend { tables, cold_every, reads } = &*self.backend;
+        let ColdBackend { tables, cold_every, reads, .. } = &*self.backend;
         self.backend = Arc::new(ColdBackend {
             tables: tables.crash(),
             cold_every: *cold_every,
             reads: Arc::clone(reads),
+            scans: 0.into(),
         });
         self.store.replace(Store::open(self.backend.clone()).unwrap());
     }
 
     pub(crate) fn disk_reads(&self) -> usize {
         self.backend.reads.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn scans(&self) -> usize {
+        self.backend.scans.load(Ordering::Relaxed)
     }
 
     /// Calls the hub, which must not read the disk.

@@ -1,0 +1,34 @@
+//! How much of the history concerns a watcher. That decides with whom it reads previous values.
+//!
+//! A scan costs the same for one watcher as for a thousand, so watchers should share it. But those that share a read wait
+//! for each other's values. So a watcher with many events reads alone, which its values justify, and the others share
+//! their reads only with watchers that have about as few events.
+
+/// Relative to the events of a chunk, a watcher has at least one in this many.
+const DENSE_PARTS: usize = 14;
+const MEDIUM_PARTS: usize = 40;
+
+/// A watcher's share of the previous values in its last chunk of history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Density {
+    /// A replay that has found a value after a long stretch without any. It does not wait for the sparse ones.
+    Rare,
+    /// Also the density of a watcher that has had no chunk yet.
+    Sparse,
+    Medium,
+    /// The watcher shares its reads only with watchers of the same keys.
+    Dense,
+}
+
+impl Density {
+    /// A single value says little, even in a short chunk.
+    pub(crate) const fn of(values: usize, events: usize) -> Self {
+        if values < 2 || values * MEDIUM_PARTS < events {
+            Self::Sparse
+        } else if values * DENSE_PARTS < events {
+            Self::Medium
+        } else {
+            Self::Dense
+        }
+    }
+}

@@ -475,14 +475,14 @@ async fn pages_without_a_budget_keep_their_size() {
 /// Regression: pages had a fixed size, and etcd counted all later keys for each.
 #[tokio::test]
 async fn pages_double_up_to_a_number_of_keys() {
-    let (limits, _) = Store::new(&[(70_000, 1)]).read(Some(usize::MAX), None).await.unwrap();
-    assert_eq!(limits, Vec::from_iter((0..11).map(|page| 10 << page).chain([20_000; 3])));
+    let (limits, _) = Store::new(&[(4000, 1)]).read(Some(usize::MAX), None).await.unwrap();
+    assert_eq!(limits, Vec::from_iter((0..7).map(|page| 10 << page).chain([1000; 3])));
 }
 
 #[tokio::test]
 async fn the_pages_of_a_huge_range_grow_to_a_part_of_it() {
-    let (limits, _) = Store::new(&[(400_000, 0)]).read(Some(usize::MAX), None).await.unwrap();
-    assert_eq!(limits.last(), Some(&25_000));
+    let (limits, _) = Store::new(&[(40_000, 0)]).read(Some(usize::MAX), None).await.unwrap();
+    assert_eq!(limits.last(), Some(&2500));
 }
 
 #[tokio::test]
@@ -491,15 +491,21 @@ async fn pages_follow_the_size_of_the_values() {
     assert_eq!(limits[..6], [10, 4, 4, 8, 16, 20]);
 }
 
-/// The limit is that of the budget, of the client, or of the server.
+/// Regression: the server had built the whole page, and the client discarded it.
+#[tokio::test]
+async fn a_grown_page_that_only_exceeds_the_budget_is_read_once() {
+    let (limits, largest) = Store::new(&[(700, 1), (100, 10_000)]).read(Some(50_000), None).await.unwrap();
+    assert_eq!(limits, Vec::from_iter((0..7).map(|page| 10 << page)));
+    assert!(largest > 1_000_000, "{largest}");
+}
+
+/// The limit is that of the client, or of the server.
 #[tokio::test]
 async fn a_grown_page_that_meets_huge_values_is_read_again_in_small_ones() {
     const LIMIT: usize = 200_000;
-    for (budget, receive_limit, send_bytes_max) in
-        [(LIMIT / 4, None, usize::MAX), (usize::MAX, Some(LIMIT), usize::MAX), (usize::MAX, None, LIMIT)]
-    {
+    for (receive_limit, send_bytes_max) in [(Some(LIMIT), usize::MAX), (None, LIMIT)] {
         let store = Store { send_bytes_max, ..Store::new(&[(700, 1), (100, 10_000)]) };
-        let (limits, largest) = store.read(Some(budget), receive_limit).await.unwrap();
+        let (limits, largest) = store.read(Some(usize::MAX), receive_limit).await.unwrap();
         assert_eq!(limits[6..8], [640, 10]);
         assert!(largest <= LIMIT, "{largest}");
     }

@@ -19,10 +19,8 @@ use crate::{Client, Error, Result};
 
 /// Pages stop growing at this many keys, or at a sixteenth of the range if that is more. The server reads a whole
 /// page before its size is known, and small values may be followed by huge ones.
-const GROWN_KEYS_MAX: i64 = 20_000;
+const GROWN_KEYS_MAX: i64 = 1000;
 const RANGE_PARTS: i64 = 16;
-/// A grown page is not received if it is this many times as large as the budget.
-const OVERSHOOT_MAX: usize = 4;
 
 impl Get<&Client> {
     /// Reads the range in pages of at most `keys` keys, all at the same revision, so that neither side holds
@@ -77,7 +75,8 @@ impl Pages {
     /// Lets the pages double from their first size for as long as they stay within about `bytes`, and shrink if
     /// they do not. This spares an etcd before 3.7 most of its work for a range of many small keys.
     ///
-    /// If a grown page is far larger than the budget, exceeds a message limit or times out, reading continues with
+    /// Such an etcd gives no size in advance, so a page may exceed the budget. It grows to at most 1,000 keys or a
+    /// sixteenth of the range, whichever is more. If it exceeds a message limit or times out, reading continues with
     /// the first size. If a stream fails, reading continues with pages.
     #[must_use]
     pub fn byte_budget(mut self, bytes: usize) -> Self {
@@ -105,7 +104,7 @@ impl Pages {
             match &mut self.rest {
                 Rest::Nothing => return Ok(None),
                 Rest::AllAtOnce => {
-                    let all = self.read(self.request.limit, usize::MAX).await?;
+                    let all = self.read(self.request.limit).await?;
                     self.rest = Rest::Nothing;
                     return Ok(Some(all));
                 }
@@ -145,10 +144,9 @@ impl Pages {
 
     async fn page(&mut self) -> Result<RangeResponse> {
         let page = loop {
-            let budget = self.budget.filter(|_| self.keys > self.first_keys);
-            let bytes_max = budget.map_or(usize::MAX, |bytes| bytes.saturating_mul(OVERSHOOT_MAX));
-            match self.read(self.keys, bytes_max).await {
-                Err(error) if budget.is_some() && may_be_too_large(&error) => self.keys = self.first_keys,
+            let is_grown = self.keys > self.first_keys;
+            match self.read(self.keys).await {
+                Err(error) if is_grown && may_be_too_large(&error) => self.keys = self.first_keys,
                 page => break page?,
             }
         };
@@ -165,13 +163,8 @@ impl Pages {
         Ok(page)
     }
 
-    async fn read(&self, limit: i64, bytes_max: usize) -> Result<RangeResponse> {
-        let request = RangeRequest { limit, ..self.request.clone() };
-        let bytes_max = bytes_max.min(self.receive_limit());
-        let range = self.client.unary(Repeat::Harmless, request, move |stub, request| async move {
-            stub.kv().max_decoding_message_size(bytes_max).range(request).await
-        });
-        range.await
+    async fn read(&self, limit: i64) -> Result<RangeResponse> {
+        unary!(self.client, Repeat::Harmless, kv.range(RangeRequest { limit, ..self.request.clone() })).await
     }
 
     fn receive_limit(&self) -> usize {

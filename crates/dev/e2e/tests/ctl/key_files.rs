@@ -213,9 +213,9 @@ fn du_and_get_read_an_etcd_without_streams_in_growing_pages() {
         let member = Member::start_with(Target::Real, e2e::Settings::default()).await;
         Shell::ours(&member).says(&["import", &input(&member, numbered(7000, "v"))]);
         let (requests, output) = ranges(&member, &["du", "k/"]).await;
-        assert!(requests < 10 && output == "56 kB  7000  k/\n", "{requests} {output}");
+        assert!(requests <= 12 && output == "56 kB  7000  k/\n", "{requests} {output}");
         let (requests, output) = ranges(&member, &["get", "--prefix", "k/"]).await;
-        assert!(requests <= 3 && output.lines().count() == 14_000, "{requests}");
+        assert!(requests <= 7 && output.lines().count() == 14_000, "{requests}");
     });
 }
 

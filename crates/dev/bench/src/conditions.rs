@@ -2,8 +2,8 @@
 //!
 //! Both work from outside the server, so they affect each product alike, and both can change while it runs.
 
+mod disk;
 mod link;
-mod sync;
 
 use std::collections::VecDeque;
 use std::os::fd::BorrowedFd;
@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+pub(crate) use self::disk::{sync_time, with_slow_reads, with_slow_syncs};
 pub(crate) use self::link::{relay, round_trip};
-pub(crate) use self::sync::{sync_time, with_slow_syncs};
 use crate::server::now;
 
 /// A delay that several threads share.
@@ -22,7 +22,8 @@ use crate::server::now;
 pub(crate) struct Delay(Arc<AtomicU64>);
 
 impl Delay {
-    fn set(&self, delay: Duration) {
+    /// Changes the delay of all later calls.
+    pub(crate) fn set(&self, delay: Duration) {
         self.0.store(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 

@@ -1,4 +1,4 @@
-//! Slow syncs. A seccomp filter stops each `fsync` and `fdatasync`, and a thread lets the call go on after the delay.
+//! A slow disk. A seccomp filter stops each sync or each read, and a thread lets the call go on after the delay.
 //! Unlike a preloaded library, this also reaches Go programs and static ones. It needs Linux 5.19.
 
 #![expect(unsafe_code, reason = "only the C library has these system calls")]
@@ -21,26 +21,42 @@ pub(crate) fn with_slow_syncs<T: Send>(
     delay: &Delay,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
+    with_slow_calls([libc::SYS_fsync, libc::SYS_fdatasync], delay, work)
+}
+
+/// Like [`with_slow_syncs`], for the reads at an offset. They do not include those of a mapped file.
+pub(crate) fn with_slow_reads<T: Send>(
+    delay: &Delay,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    with_slow_calls([libc::SYS_pread64, libc::SYS_preadv], delay, work)
+}
+
+fn with_slow_calls<T: Send>(
+    numbers: [libc::c_long; 2],
+    delay: &Delay,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let ((sender, receiver), delay) = (mpsc::channel(), delay.clone());
     // This thread must not have the filter itself, because it ends when no thread has the filter any more.
     thread::spawn(move || receiver.iter().for_each(|calls| delay_calls(&calls, &delay)));
     let filtered = move || {
-        sender.send(filter_syncs()?).map_err(io::Error::other)?;
+        sender.send(filter_calls(numbers)?).map_err(io::Error::other)?;
         work()
     };
     thread::scope(|scope| scope.spawn(filtered).join()).unwrap_or_else(|panic| panic::resume_unwind(panic))
 }
 
-/// Stops the syncs of this thread, and returns the file that reports them.
+/// Stops these system calls of this thread, and returns the file that reports them.
 #[expect(clippy::cast_possible_truncation, reason = "the C library gives small constants wide types")]
-fn filter_syncs() -> io::Result<OwnedFd> {
+fn filter_calls(numbers: [libc::c_long; 2]) -> io::Result<OwnedFd> {
     let step = |code: u32, skipped, k| sock_filter { code: code as u16, jt: skipped, jf: 0, k };
     let skip_if = |call, skipped| step(libc::BPF_JMP | libc::BPF_JEQ, skipped, call as u32);
     let mut steps = [
         // Load the number of the system call.
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        skip_if(libc::SYS_fsync.unsigned_abs(), 2),
-        skip_if(libc::SYS_fdatasync.unsigned_abs(), 1),
+        skip_if(numbers[0].unsigned_abs(), 2),
+        skip_if(numbers[1].unsigned_abs(), 1),
         step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
         step(libc::BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF),
     ];
@@ -55,7 +71,7 @@ fn filter_syncs() -> io::Result<OwnedFd> {
     match unsafe {
         libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
     } {
-        -1 => Err(io::Error::other(format!("cannot filter syncs: {}", io::Error::last_os_error()))),
+        -1 => Err(io::Error::other(format!("cannot filter system calls: {}", io::Error::last_os_error()))),
         // SAFETY: the call has opened this file, and nothing else owns it.
         file => Ok(unsafe { OwnedFd::from_raw_fd(file as i32) }),
     }

@@ -23,8 +23,12 @@ use crate::messages::{
 use crate::streams::{Streams, cut};
 use crate::wire::Connection;
 
-const FAULTS: [(&str, CallFault); 3] =
-    [("killed", CallFault::Killed), ("frozen", CallFault::Frozen), ("cut-off", CallFault::CutOff)];
+const FAULTS: [(&str, CallFault); 4] = [
+    ("killed", CallFault::Killed),
+    ("frozen", CallFault::Frozen),
+    ("paused", CallFault::Paused),
+    ("cut-off", CallFault::CutOff),
+];
 const CALLS: [(&str, Call); 11] = [
     ("put", Call::Put),
     ("read", Call::Read),
@@ -53,6 +57,8 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The time for the members to open their connections.
 const SETTLE: Duration = Duration::from_secs(1);
+/// The time from the election to the end of a pause.
+const PAUSE_AFTER_ELECTION: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CallFault {
@@ -60,6 +66,8 @@ enum CallFault {
     Killed,
     /// The member's process is stopped, and its host still acknowledges packets.
     Frozen,
+    /// The leader is frozen until just after the others have elected a new one.
+    Paused,
     /// All packets to and from the member's host are lost.
     CutOff,
 }
@@ -84,7 +92,9 @@ enum Call {
 pub(super) fn cells() -> Vec<Box<dyn GridCell>> {
     let mut cells: Vec<Box<dyn GridCell>> = Vec::new();
     for (role, hits_leader) in [("leader", true), ("follower", false)] {
-        for (fault_name, fault) in FAULTS {
+        for (fault_name, fault) in
+            FAULTS.into_iter().filter(|(_, fault)| hits_leader || *fault != CallFault::Paused)
+        {
             for (access, has_auth) in [("anonymous", false), ("auth", true)] {
                 let name = format!("calls.{role}.{fault_name}.{access}");
                 cells.push(Box::new(CallCell { name, hits_leader, fault, has_auth }));
@@ -135,10 +145,15 @@ impl GridCell for CallCell {
 
             let member = if self.hits_leader { leader } else { third };
             self.fault.begin(trial, member).await?;
-            let waits = join_all(callers.iter_mut().map(|(name, caller)| caller.wait(trial, name))).await;
+            let waits = join_all(callers.iter_mut().map(|(name, caller)| caller.wait(trial, name)));
+            let (waits, resumed) =
+                tokio::join!(waits, self.fault.end_pause(trial, member, &mut admin, leader_id));
+            resumed?;
             for ((name, _), wait) in callers.iter().zip(waits) {
                 trial.measure(Measurement::of_time(name, Quantity::Wait, wait?))?;
             }
+            let value = callers.iter().map(|(_, caller)| u64::from(caller.has_failed)).sum();
+            trial.measure(Measurement { step: "calls".to_owned(), quantity: Quantity::Failures, value })?;
             // The probes at the end of the trial have no token.
             if self.has_auth {
                 retry("disable authentication", async || admin.admit_all().await).await?;
@@ -152,7 +167,7 @@ impl CallFault {
     async fn begin(self, trial: &mut Trial<'_>, member: u8) -> Result<()> {
         match self {
             Self::Killed => trial.kill(member)?,
-            Self::Frozen => {
+            Self::Frozen | Self::Paused => {
                 trial.signal(member, Signal::STOP)?;
                 // The member's threads stop one after the other.
                 sleep(BACKOFF).await;
@@ -162,10 +177,26 @@ impl CallFault {
         trial.note(&format!("the fault of m{member} has begun"))
     }
 
+    /// Resumes a paused leader soon after the follower of `admin` knows another one.
+    async fn end_pause(self, trial: &Trial<'_>, member: u8, admin: &mut Admin, leader_id: u64) -> Result<()> {
+        if self != Self::Paused {
+            return Ok(());
+        }
+        let elected = async || {
+            let status: pb::StatusResponse = admin.ask(STATUS, &pb::StatusRequest {}).await?;
+            ensure!(![0, leader_id].contains(&status.leader), "there is no new leader");
+            Ok(())
+        };
+        retry("elect another leader", elected).await?;
+        sleep(PAUSE_AFTER_ELECTION).await;
+        trial.signal(member, Signal::CONT)
+    }
+
     async fn end(self, trial: &mut Trial<'_>, member: u8) -> Result<()> {
         match self {
             Self::Killed => trial.start(member),
             Self::Frozen => trial.signal(member, Signal::CONT),
+            Self::Paused => Ok(()),
             Self::CutOff => trial.network.unsilence(member).await,
         }
     }
@@ -186,13 +217,15 @@ struct Caller {
     watch: Option<Streams>,
     address: SocketAddr,
     token: Option<String>,
+    /// Whether a call has failed since the fault.
+    has_failed: bool,
 }
 
 impl Caller {
     async fn connect(address: SocketAddr, token: Option<String>, call: Call) -> Result<Self> {
         let mut client = BulkClient::connect(address).await?;
         client.token.clone_from(&token);
-        Ok(Self { call, client, watch: None, address, token })
+        Ok(Self { call, client, watch: None, address, token, has_failed: false })
     }
 
     /// The time until the call succeeds, up to [`WAIT_MAX`].
@@ -201,6 +234,7 @@ impl Caller {
         let attempts = async {
             let mut last = String::new();
             while let Err(error) = self.attempt().await {
+                self.has_failed = true;
                 let text = format!("{error:#}");
                 if text != last {
                     trial.note(&format!("{name} fails after {:.1?}: {text}", begun.elapsed()))?;

@@ -4,18 +4,23 @@
 mod meter;
 mod shape;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb as pb;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use prost::Message;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::process::Command;
+use tokio::time::{Instant, timeout};
 
 use self::meter::CostMeter;
 use self::shape::{CostShape, KEYS, Spread, Watchers};
 use super::GridCell;
+use super::measurement::{Measurement, Quantity};
 use super::trial::Trial;
 use crate::closed_loop::{self, Numbered, Shape, Until};
+use crate::conditions::Delay;
 use crate::load::faults::members::{call, client_address, retry, status};
 use crate::load::faults::output_of;
 use crate::messages::{
@@ -24,12 +29,13 @@ use crate::messages::{
 use crate::server::Target;
 use crate::streams::Streams;
 
-const LOADS: [(&str, CostLoad); 9] = [
+const LOADS: [(&str, CostLoad); 10] = [
     ("watch.live.plain", CostLoad::Live { prev_kv: false }),
     ("watch.live.prev-kv", CostLoad::Live { prev_kv: true }),
     ("watch.resumed.plain", CostLoad::Resumed { prev_kv: false, is_staggered: false }),
     ("watch.resumed.prev-kv", CostLoad::Resumed { prev_kv: true, is_staggered: false }),
     ("watch.staggered.prev-kv", CostLoad::Resumed { prev_kv: true, is_staggered: true }),
+    ("watch.light", CostLoad::Light),
     ("range.current", CostLoad::Range { is_past: false }),
     ("range.past", CostLoad::Range { is_past: true }),
     ("leases", CostLoad::Leases),
@@ -44,6 +50,11 @@ const PUTS_PER_TXN: u64 = 50;
 const WARM_RANGES: u64 = 10;
 /// No lease expires during a trial.
 const TTL: i64 = 600;
+/// The time of a disk read in [`CostLoad::Light`]. It stands for a larger store on a faster disk.
+const SLOW_READ: Duration = Duration::from_millis(50);
+const LIGHT_PREFIX: &str = "/light/";
+/// The figure of a light watcher that gets no event.
+const LIGHT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CostLoad {
@@ -51,6 +62,9 @@ enum CostLoad {
     Live { prev_kv: bool },
     /// The watchers start before an update of all keys, or each at its own revision within that update.
     Resumed { prev_kv: bool, is_staggered: bool },
+    /// The watchers start before an update of all keys, whose previous values are on a slow disk. A further watcher has one
+    /// event, which needs no previous value. The only figure is the time until it has that event.
+    Light,
     /// Each prefix is listed, at the current revision or before an update of all keys.
     Range { is_past: bool },
     /// The keys of each prefix have a lease, which is renewed, listed, and revoked under watchers.
@@ -66,6 +80,7 @@ pub(super) fn cells() -> Vec<Box<dyn GridCell>> {
             let is_in_grid = match load {
                 CostLoad::Range { .. } | CostLoad::Leases => shape.spread != Spread::Watchers,
                 CostLoad::Resumed { is_staggered: true, .. } => shape.count > 1,
+                CostLoad::Light => shape.spread == Spread::Prefixes,
                 _ => true,
             };
             if is_in_grid {
@@ -99,24 +114,26 @@ impl GridCell for CostCell {
             setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
             trial.found(1).await?;
             let filled = self.fill().await?;
-            if !matches!(self.load, CostLoad::Live { .. } | CostLoad::Leases) {
+            if !matches!(self.load, CostLoad::Live { .. } | CostLoad::Light | CostLoad::Leases) {
                 self.update().await?;
             }
             let changes = changes().await?;
             // The new process has no value in its memory.
             trial.stop(0).await?;
+            trial.read_delay = (self.load == CostLoad::Light).then(Delay::default);
             trial.start(0)?;
             retry("restart", async || call(0, RANGE, &messages::get("key".into(), false)).await).await?;
-            self.measure(&mut CostMeter::new(trial)?, filled, &changes).await
+            self.measure(trial, filled, &changes).await
         })
     }
 }
 
 impl CostCell {
     /// `filled` is the revision before the update, and `changes` has the last change of each key.
-    async fn measure(&self, meter: &mut CostMeter<'_, '_>, filled: i64, changes: &[Change]) -> Result<()> {
-        let shape = self.shape;
+    async fn measure(&self, trial: &mut Trial<'_>, filled: i64, changes: &[Change]) -> Result<()> {
+        let (shape, mut meter) = (self.shape, CostMeter::new(trial)?);
         match self.load {
+            CostLoad::Light => self.measure_light_watcher(trial, filled).await?,
             CostLoad::Live { prev_kv } => {
                 let mut watchers = Watchers::live(shape, prev_kv).await?;
                 for step in READS {
@@ -172,6 +189,22 @@ impl CostCell {
             }
         }
         Ok(())
+    }
+
+    async fn measure_light_watcher(&self, trial: &mut Trial<'_>, filled: i64) -> Result<()> {
+        // After the restart, so that the scans of the history need no disk.
+        self.update().await?;
+        call(0, PUT, &messages::put(LIGHT_PREFIX.into(), messages::value(0))).await?;
+        let starts = self.shape.resumptions(filled + 1, 0, &changes().await?)?;
+        let mut watchers = Watchers::open(self.shape, true, &starts).await?;
+        let delay = trial.read_delay.take().context("the member's reads have no delay")?;
+        delay.set(SLOW_READ);
+        let begun = Instant::now();
+        timeout(LIGHT_WAIT_MAX, watchers.first_event_beside(LIGHT_PREFIX, filled + 1))
+            .await
+            .unwrap_or(Ok(()))?;
+        delay.set(Duration::ZERO);
+        trial.measure(Measurement::of_time("light", Quantity::Wait, begun.elapsed()))
     }
 
     /// Puts all keys, and returns the revision.

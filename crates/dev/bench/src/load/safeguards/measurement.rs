@@ -17,16 +17,19 @@ pub(super) enum Quantity {
     Memory,
     /// The time until a call succeeds, in milliseconds.
     Wait,
+    /// The number of callers that got an error.
+    Failures,
 }
 
 impl Quantity {
-    const ALL: [Self; 3] = [Self::Cpu, Self::Memory, Self::Wait];
+    const ALL: [Self; 4] = [Self::Cpu, Self::Memory, Self::Wait, Self::Failures];
 
     const fn word(self) -> &'static str {
         match self {
             Self::Cpu => "cpu",
             Self::Memory => "memory",
             Self::Wait => "wait",
+            Self::Failures => "failures",
         }
     }
 
@@ -36,6 +39,7 @@ impl Quantity {
             Self::Cpu => 25,
             Self::Memory => 16,
             Self::Wait => 1500,
+            Self::Failures => 1,
         }
     }
 }
@@ -93,7 +97,11 @@ impl Measurement {
 
 impl fmt::Display for Measurement {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unit = if self.quantity == Quantity::Memory { "MiB" } else { "ms" };
+        let unit = match self.quantity {
+            Quantity::Cpu | Quantity::Wait => "ms",
+            Quantity::Memory => "MiB",
+            Quantity::Failures => "failed",
+        };
         write!(formatter, "{} {} {unit}", self.step, self.value)
     }
 }

@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    const EARLIER: &str = "cold=cpu=100 warm=cpu=10 cold=memory=40 put=wait=1200";
+    const EARLIER: &str = "cold=cpu=100 warm=cpu=10 cold=memory=40 put=wait=1200 calls=failures=0";
     const TRADE: [Trade; 1] = [Trade {
         earlier: "0.1.3",
         cells: "cost.list",
@@ -147,6 +147,8 @@ mod tests {
             ("cold=memory=60", true),
             ("put=wait=2500", false),
             ("put=wait=5000", true),
+            ("calls=failures=1", false),
+            ("calls=failures=2", true),
         ] {
             assert_eq!(judge("cost.watch", "0.1.3", &[figure, figure]).has_failed(), has_failed, "{figure}");
         }

@@ -18,6 +18,7 @@ use super::measurement::Measurement;
 use super::outcome::{CellOutcome, Observation};
 use super::probe;
 use crate::cgroup;
+use crate::conditions::{Delay, with_slow_reads};
 use crate::flags::Flags;
 use crate::load::faults::members::{call, command, id, peer_url, retry, status};
 use crate::load::faults::network::Network;
@@ -68,6 +69,8 @@ pub(super) struct Trial<'a> {
     pub(super) network: Network,
     /// The environment of each member, as `NAME=VALUE`.
     pub(super) variables: Vec<&'static str>,
+    /// The delay of each disk read, for the members that start from now on.
+    pub(super) read_delay: Option<Delay>,
     members: Vec<TrialMember>,
     steps: Vec<Observation>,
     measurements: Vec<Measurement>,
@@ -81,7 +84,16 @@ impl<'a> Trial<'a> {
         fs::create_dir_all(&flags.out)?;
         let log = File::create(flags.out.join("steps.log"))?;
         let (members, steps, measurements) = Default::default();
-        Ok(Self { flags, network, variables: Vec::new(), members, steps, measurements, log })
+        Ok(Self {
+            flags,
+            network,
+            variables: Vec::new(),
+            read_delay: None,
+            members,
+            steps,
+            measurements,
+            log,
+        })
     }
 
     /// Starts a cluster, and waits until all members take writes.
@@ -151,7 +163,12 @@ impl<'a> Trial<'a> {
         if let (0, Some(group)) = (member, &self.flags.cell_group) {
             cgroup::confine(&mut command, group)?;
         }
-        self.member(member).process = Some(command.stdout(log.try_clone()?).stderr(log).spawn()?);
+        command.stdout(log.try_clone()?).stderr(log);
+        let process = match &self.read_delay {
+            Some(delay) => with_slow_reads(delay, || command.spawn())?,
+            None => command.spawn()?,
+        };
+        self.member(member).process = Some(process);
         Ok(())
     }
 

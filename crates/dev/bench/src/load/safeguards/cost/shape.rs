@@ -145,6 +145,25 @@ impl Watchers {
             .await
             .map(drop)
     }
+
+    /// Adds a watcher with previous values to the first connection, so that all requests arrive together. Waits until that
+    /// watcher has an event, and discards those of the others.
+    pub(super) async fn first_event_beside(&mut self, prefix: &str, start_revision: i64) -> Result<()> {
+        let create = pb::WatchCreateRequest { start_revision, ..messages::watch_with_previous(prefix) };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let (streams, mut has_event) = (&mut self.0[0].streams, false);
+        let own = streams.open(WATCH, &framed(&pb::WatchRequest { request_union }))?;
+        while !has_event {
+            let take = |stream, response: &[u8]| {
+                let (events, _) =
+                    skim_watch_response(response, |_| Some(())).context("a damaged response")?;
+                has_event |= stream == own && events > 0;
+                Ok(())
+            };
+            streams.turn(take).await?;
+        }
+        Ok(())
+    }
 }
 
 impl WatchConnection {

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Context, Poll};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -11,7 +11,6 @@ use api::status::{self, Code};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use opentelemetry::Context;
 use prost::Message as _;
 
 use super::caller::Caller;
@@ -32,8 +31,6 @@ struct WatchCall {
     /// Whether the client may send more requests. Events are sent even after it has closed its side of the
     /// stream.
     asking: bool,
-    /// The spans of the watches, which end with the call.
-    spans: Vec<Context>,
     /// Completes when the member has had no leader for `--watch-leaderless-timeout`.
     leaderless: Option<BoxFuture<'static, ()>>,
     stream: Stream,
@@ -47,7 +44,6 @@ pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &m
         messages: messages.take(),
         creating: None,
         asking: true,
-        spans: Vec::new(),
         leaderless: (!timeout.is_zero()).then(|| server.leaderless.clone().lasts(timeout).boxed()),
         stream: server.member.watches.open(),
     }))
@@ -67,14 +63,15 @@ impl WatchCall {
         clients::count_message(&self.server, &self.caller, api::Method::Watch, range, failure);
     }
 
-    fn start(&mut self, request: WatchCreateRequest) {
+    fn start(&self, request: WatchCreateRequest) {
         self.count(&request, None);
-        self.spans.extend(traced::message("watch", || traced::watch(&request)));
+        // The span marks only the creation. A stream may outlive any number of watches.
+        let _span = traced::message("watch", || traced::watch(&request));
         self.stream.create(request);
     }
 
     /// Passes requests to the hub while it has room for them and their responses.
-    fn take_requests(&mut self, cx: &mut TaskContext<'_>) -> Result<(), Failure> {
+    fn take_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Failure> {
         loop {
             if let Some(creating) = &mut self.creating {
                 let Poll::Ready((request, permission)) = creating.as_mut().poll(cx) else { break };
@@ -146,7 +143,7 @@ pub(super) fn reason(failure: &Failure) -> String {
 }
 
 impl Frames for WatchCall {
-    fn poll_frames(&mut self, cx: &mut TaskContext<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
+    fn poll_frames(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
         if let Err(failure) = self.take_requests(cx) {
             return Poll::Ready(Some(Err(failure)));
         }

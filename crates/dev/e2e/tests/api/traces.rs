@@ -191,6 +191,11 @@ async fn requests_of_streams_have_spans(target: Target) {
     let mut watch =
         member.watch().watch(within(tokio_stream::once(create), true)).await.unwrap().into_inner();
     assert!(watch.message().await.unwrap().unwrap().created);
+    if target != Target::Real {
+        // Regression: the stream kept the span of each watch.
+        let has_span = || collector.spans.lock().unwrap().iter().any(|(_, span)| span.name == "watch");
+        etcd_rs_e2e::eventually("the span of the watch", async || has_span().then_some(())).await;
+    }
     drop((renewed, watch));
     member.stop("TERM").await;
 

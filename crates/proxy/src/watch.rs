@@ -139,7 +139,7 @@ impl Reader {
         let (next, wants_progress) = (request.start_revision, request.progress_notify);
         self.hub.namespace.watch(&mut request);
         let topic = Arc::new(Topic::new(self.identity.clone(), request));
-        self.client.watches().insert(watch_id, topic.clone());
+        self.client.watches().insert(watch_id, Some(topic.clone()));
         let (created, is_created) = tokio::sync::oneshot::channel();
         self.hub.open(Resume { watch_id, topic, next, wants_progress }, &self.client, Some(created));
         if is_created.await != Ok(true) {
@@ -170,8 +170,8 @@ impl Reader {
     }
 }
 
-/// The watches of a client by their ids.
-type Watches = BTreeMap<i64, Arc<Topic>>;
+/// The watches of a client by their ids. One that the member has cancelled keeps only its id, until the client cancels it.
+type Watches = BTreeMap<i64, Option<Arc<Topic>>>;
 
 fn encode(response: &WatchResponse) -> Bytes {
     response.encode_to_vec().into()

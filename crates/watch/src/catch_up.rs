@@ -35,7 +35,7 @@ use crate::interval_tree::End;
 use crate::read::{Audience, FinishedRead, Found, Limits, Read, Ticket};
 use crate::read_queue::{Need, Turn};
 use crate::stream::{Stream, StreamId};
-use crate::watcher::{Span, State};
+use crate::watcher::{Span, State, Watcher};
 use crate::wire::Control;
 
 /// Near the published revision, a cold read has only this many revisions, so that the next watcher soon gets its turn. A read
@@ -378,9 +378,8 @@ impl Hub {
     }
 
     pub(crate) fn cancel_as_compacted(&mut self, at: usize, compact_revision: i64) {
-        let watcher = self.watcher_mut(at);
-        (watcher.state, watcher.has_kept_up) = (State::Compacted, false);
-        let (stream, id) = (watcher.stream, watcher.id);
+        let Watcher { stream, id, .. } = self.forget_watcher(at);
+        Stream::at(&mut self.streams, stream).compacted.insert(id);
         let canceled = Control { canceled: true, compact_revision, ..Control::default() };
         self.push_control(StreamId(stream), id, 0, canceled);
     }

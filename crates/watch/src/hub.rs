@@ -51,7 +51,7 @@ impl Options {
 pub struct Stats {
     /// Open streams.
     pub streams: usize,
-    /// Watchers in any state.
+    /// Watchers in any state, without those that a compaction has cancelled.
     pub watchers: usize,
     /// Watchers that still need history.
     pub unsynced: usize,
@@ -262,10 +262,12 @@ impl Hub {
     /// Cancels a watcher. It gets only the response to this request, and no more events. An unknown id gets
     /// no response.
     pub fn cancel(&mut self, stream: StreamId, watch_id: i64) {
-        let Some(watcher) = self.stream(stream).and_then(|s| s.watchers.get(&watch_id).copied()) else {
-            return;
-        };
-        self.remove_watcher(watcher);
+        let Some(open) = self.streams.get_mut(stream.0).and_then(Option::as_mut) else { return };
+        match open.watchers.get(&watch_id).copied() {
+            Some(watcher) => self.remove_watcher(watcher),
+            None if open.compacted.remove(&watch_id) => {}
+            None => return,
+        }
         let canceled = Control { canceled: true, ..Control::default() };
         self.push_control(stream, watch_id, self.current_revision(), canceled);
     }
@@ -414,11 +416,16 @@ impl Hub {
             State::Reading { read, .. } => self.leave_read(at, read),
             State::Held { .. } => drop(self.hold_of(at).held.remove(&at)),
             State::Waiting { next } => self.stop_waiting(at, next),
-            State::Compacted => {}
         }
+        self.forget_watcher(at);
+    }
+
+    /// Removes a watcher that is in no group, queue or read.
+    pub(crate) fn forget_watcher(&mut self, at: usize) -> Watcher {
         let watcher = self.watchers[at].take().expect("the watcher exists");
         self.free_watchers.push(at);
         Stream::at(&mut self.streams, watcher.stream).watchers.remove(&watcher.id);
+        watcher
     }
 }
 

@@ -73,7 +73,7 @@ impl Hub {
         let watchers = || open.watchers.values().map(|at| self.watcher(*at));
         let is_answered =
             watchers().all(|watcher| watcher.has_kept_up && watcher.start_revision <= self.revision);
-        if !is_answered || open.watchers.is_empty() {
+        if !is_answered || open.watchers.is_empty() || !open.compacted.is_empty() {
             return;
         }
         let lagging = watchers().filter(|watcher| watcher.state.next().is_some()).map(|watcher| watcher.id);
@@ -107,12 +107,15 @@ impl Hub {
         let before = self.held_streams.len();
         for stream in Vec::from_iter(self.held_streams.iter().copied()) {
             let mut hold = Stream::at(&mut self.streams, stream).hold.take().expect("the stream has a hold");
-            let ids = &self.streams[stream].as_ref().expect("the stream is open").watchers;
+            let open = self.streams[stream].as_ref().expect("the stream is open");
             // The lagging watcher that decides, unless it has got the revision or its client has cancelled it.
             let decisive = |id: &i64| {
-                let watcher = self.watcher(*ids.get(id)?);
+                let Some(at) = open.watchers.get(id) else {
+                    return open.compacted.contains(id).then_some(false);
+                };
+                let watcher = self.watcher(*at);
                 let lacks_events = watcher.state.next().is_some_and(|next| next <= hold.revision);
-                (lacks_events || watcher.state == State::Compacted).then_some(watcher.has_kept_up)
+                lacks_events.then_some(watcher.has_kept_up)
             };
             while hold.lagging.pop_if(|id| decisive(id).is_none()).is_some() {}
             match hold.lagging.last().and_then(decisive) {

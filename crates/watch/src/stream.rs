@@ -18,6 +18,9 @@ pub(crate) struct Stream {
     touched: bool,
     /// The watchers' ids and their indices in the hub.
     pub(crate) watchers: BTreeMap<i64, usize>,
+    /// The ids of the watchers that a compaction has cancelled. As in etcd, such an id stays in use and blocks the progress
+    /// responses of the stream until the client cancels it.
+    pub(crate) compacted: BTreeSet<i64>,
     /// The next id to assign to a watcher without a requested id.
     next_id: i64,
     /// Watchers in state `Waiting`, ordered by their next revision.
@@ -33,6 +36,7 @@ impl Stream {
             outbox,
             touched: false,
             watchers: BTreeMap::new(),
+            compacted: BTreeSet::new(),
             next_id: 0,
             waiting: BTreeSet::new(),
             delayed_progress: Vec::new(),
@@ -67,13 +71,17 @@ impl Stream {
     /// requested id is in use.
     pub(crate) fn choose_id(&mut self, asked: i64) -> Option<i64> {
         if asked != 0 {
-            return (!self.watchers.contains_key(&asked)).then_some(asked);
+            return (!self.has_id(asked)).then_some(asked);
         }
-        while self.watchers.contains_key(&self.next_id) {
+        while self.has_id(self.next_id) {
             self.next_id += 1;
         }
         self.next_id += 1;
         Some(self.next_id - 1)
+    }
+
+    fn has_id(&self, id: i64) -> bool {
+        self.watchers.contains_key(&id) || self.compacted.contains(&id)
     }
 }
 

@@ -100,9 +100,6 @@ pub(crate) enum State {
     Held { next: i64 },
     /// The watcher needs history from this revision on, but its stream has no room.
     Waiting { next: i64 },
-    /// The revision that the watcher needs is compacted, and the client has been told so. The watcher keeps
-    /// its id and blocks progress responses of its stream until the client cancels it.
-    Compacted,
 }
 
 impl State {
@@ -113,7 +110,7 @@ impl State {
             | Self::Reading { next, .. }
             | Self::Held { next }
             | Self::Waiting { next } => Some(next),
-            Self::Synced { .. } | Self::Compacted => None,
+            Self::Synced { .. } => None,
         }
     }
 }

@@ -173,3 +173,28 @@ fn a_closing_stream_tells_their_progress_only_to_watchers_that_can_resume_from_i
     world.put("quiet", "v");
     assert_eq!((inbox.read().len(), world.hub.stats().watchers), (0, 0));
 }
+
+/// Regression: a watcher that a compaction had cancelled was kept and counted until its client cancelled it.
+#[test]
+fn a_compacted_watcher_keeps_only_its_id() {
+    let (mut world, inbox) = (World::new(), Inbox::endless());
+    (0..5).for_each(|_| world.put("a", "1"));
+    world.compact(5);
+    let stream = world.hub.open(inbox.clone());
+    world.hub.create(stream, &request("a"));
+    world.hub.create(stream, &WatchCreateRequest { start_revision: 2, ..request("a") });
+    world.sync();
+    assert_eq!(inbox.read().pop().map(|last| (last.watch_id, last.compact_revision)), Some((1, 5)));
+    assert_eq!((world.hub.stats().watchers, world.hub.ranges(10).len()), (1, 1));
+
+    // The id of each response, and whether it reports a creation and a cancellation.
+    let told = || Vec::from_iter(inbox.read().iter().map(|one| (one.watch_id, one.created, one.canceled)));
+    let same_id = WatchCreateRequest { watch_id: 1, ..request("a") };
+    world.hub.progress(stream);
+    world.hub.create(stream, &same_id);
+    assert_eq!(told(), [(-1, true, true)]);
+    (0..2).for_each(|_| world.hub.cancel(stream, 1));
+    world.hub.progress(stream);
+    world.hub.create(stream, &same_id);
+    assert_eq!(told(), [(1, false, true), (-1, false, false), (1, true, false)]);
+}

@@ -125,7 +125,9 @@ impl Hub {
     pub(super) fn cancel(&self, client: &Arc<Subscriber>, watch_id: i64) {
         let Some(topic) = client.watches().remove(&watch_id) else { return };
         let mut state = self.state();
-        state.unsubscribe(&topic, (client.id, watch_id));
+        if let Some(topic) = topic {
+            state.unsubscribe(&topic, (client.id, watch_id));
+        }
         client.forget_behind(watch_id);
         let header = Some(state.header);
         client.push(encode(&WatchResponse { header, canceled: true, ..WatchResponse::default() }), watch_id);
@@ -136,7 +138,8 @@ impl Hub {
         let mut state = self.state();
         client.set_left();
         let watches = std::mem::take(&mut *client.watches());
-        for (watch_id, topic) in watches {
+        for (watch_id, topic) in watches.into_iter().filter_map(|(watch_id, topic)| Some((watch_id, topic?)))
+        {
             state.unsubscribe(&topic, (client.id, watch_id));
         }
     }

@@ -62,7 +62,7 @@ impl State {
     pub(super) fn request_progress(&mut self, client: &Arc<Subscriber>, attempts: u32) {
         let mut links = BTreeSet::new();
         for (watch_id, topic) in &*client.watches() {
-            match self.subscription(topic, (client.id, *watch_id)) {
+            match topic.as_ref().and_then(|topic| self.subscription(topic, (client.id, *watch_id))) {
                 Some((source, _)) => drop(links.insert(source.link)),
                 None if attempts == 0 => return,
                 // The client may be creating this watch.
@@ -151,14 +151,19 @@ impl State {
     /// The ids of the sources of all watches of a client.
     fn source_ids(&self, client: &Subscriber) -> Vec<i64> {
         let watches = client.watches();
-        watches.iter().filter_map(|(watch_id, topic)| self.source_id(topic, (client.id, *watch_id))).collect()
+        watches
+            .iter()
+            .filter_map(|(watch_id, topic)| self.source_id(topic.as_ref()?, (client.id, *watch_id)))
+            .collect()
     }
 
     /// Tells a client the revision that all its watches have reached. Returns `false` to ask again.
     fn answer(&self, client: &Subscriber, header: ResponseHeader) -> bool {
         let (mut reached, mut passed, mut subscriptions) = (i64::MAX, 0, Vec::new());
         for (watch_id, topic) in &*client.watches() {
-            let Some((source, subscription)) = self.subscription(topic, (client.id, *watch_id)) else {
+            let Some((source, subscription)) =
+                topic.as_ref().and_then(|topic| self.subscription(topic, (client.id, *watch_id)))
+            else {
                 return false;
             };
             let is_awaited = |link: &Link| link.inquiry.waiting.contains_key(&client.id);

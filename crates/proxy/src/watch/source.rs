@@ -231,6 +231,7 @@ impl Source {
                     response.cancel_reason
                 )));
             } else {
+                client.watches().entry(watch_id).and_modify(|topic| *topic = None);
                 client.push(bytes.clone(), watch_id);
             }
         }

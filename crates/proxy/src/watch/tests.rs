@@ -41,7 +41,7 @@ impl World {
         let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
         let (topic, memory) = (Arc::new(Topic::new(Identity::default(), request)), ClientMemory::default());
         let client = Arc::new(Subscriber::new(self.hub.next_id(), ConnectionId::default(), memory.clone()));
-        client.watches().insert(0, topic.clone());
+        client.watches().insert(0, Some(topic.clone()));
         let (created, _) = tokio::sync::oneshot::channel();
         self.hub.open(Resume { watch_id: 0, topic, next, wants_progress: true }, &client, Some(created));
         self.latest(Opened { id: 0, link: 0, client, memory })

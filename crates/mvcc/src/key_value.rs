@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use api::LeaseId;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
@@ -100,10 +99,9 @@ pub(crate) fn deleted(key: &[u8], revision: Revision) -> Bytes {
     KeyValue { key, mod_revision: revision.main(), ..KeyValue::default() }.to_bytes()
 }
 
-/// The message of a key without its value, built from the index alone. For such a result etcd omits the
-/// lease; `lease` sets it.
-pub(crate) fn without_value(key: &[u8], meta: &KeyMeta, lease: LeaseId) -> Bytes {
-    KeyValue::new(key, &KeyMeta { lease, ..*meta }, &[]).to_bytes()
+/// The message of a key without its value, built from the index alone.
+pub(crate) fn without_value(key: &[u8], meta: &KeyMeta) -> Bytes {
+    KeyValue::new(key, meta, &[]).to_bytes()
 }
 
 /// The position of `part` within `whole`; `0..0` for an empty part.

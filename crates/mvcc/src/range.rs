@@ -54,12 +54,10 @@ impl Entry for crate::history::Past {
     }
 }
 
-/// The messages of these entries without values and leases.
+/// The messages of these entries without values. They have their leases as in etcd 3.6, which Vitess needs for its locks.
 pub(crate) fn only_keys<E: Entry>(found: &[E]) -> Vec<Bytes> {
     let mut buffer = E::Buffer::default();
-    let valueless =
-        |entry: &E| key_value::without_value(entry.key(&mut buffer), &entry.meta(), api::LeaseId::NONE);
-    found.iter().map(valueless).collect()
+    found.iter().map(|entry| key_value::without_value(entry.key(&mut buffer), &entry.meta())).collect()
 }
 
 /// The ranks of a span's keys in the tree.
@@ -117,20 +115,14 @@ pub(crate) fn finish<E: Entry>(
     let kvs = if options.target == Target::Value {
         let mut valued = by_value(found, options.order, messages)?;
         valued.truncate(options.returned_max());
-        valued.into_iter().map(|(entry, kv)| if options.keys_only { valueless(&entry) } else { kv }).collect()
+        let (found, kvs): (Vec<E>, _) = valued.into_iter().unzip();
+        if options.keys_only { only_keys(&found) } else { kvs }
     } else {
         sort(&mut found, options.target, options.order);
         found.truncate(options.returned_max());
         if options.keys_only { only_keys(&found) } else { fetch(&found, messages)? }
     };
     Ok(RangeResult { revision: 0, count: count(keys), more, kvs })
-}
-
-/// A key without its value, but with its lease: etcd returns the lease here because it had to load the value
-/// to sort.
-fn valueless<E: Entry>(entry: &E) -> Bytes {
-    let meta = entry.meta();
-    key_value::without_value(entry.key(&mut E::Buffer::default()), &meta, meta.lease)
 }
 
 /// The sort is stable, so entries with equal fields stay in their order.

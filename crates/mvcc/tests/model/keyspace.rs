@@ -171,9 +171,6 @@ impl Keyspace {
         if options.keys_only {
             for kv in &mut kvs {
                 kv.value.clear();
-                if options.target != Target::Value {
-                    kv.lease = 0;
-                }
             }
         }
         Answer::Found { revision: self.now(), count, more, kvs }

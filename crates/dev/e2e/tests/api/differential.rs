@@ -67,7 +67,7 @@ async fn ask(member: &Member, operation: Operation, compaction: i64) -> Result<A
             let mut answer = member.kv().range(request).await?.into_inner();
             masked(&mut answer.header);
             if keys_only {
-                // Newer versions omit it.
+                // etcd 3.7 omits it.
                 answer.kvs.iter_mut().for_each(|kv: &mut KeyValue| kv.lease = 0);
             }
             Answer::Range(answer)

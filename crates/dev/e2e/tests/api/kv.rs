@@ -399,14 +399,6 @@ mod newer {
             refused(member.kv().range(request).await, Code::InvalidArgument, text);
         }
 
-        /// With `keys_only` the keys come from the index, which has no leases. (Since 3.7.)
-        async fn keys_only_omits_the_lease(member) {
-            member.grant(7, 100).await;
-            member.put_with(pb::PutRequest { lease: 7, ..put("a", "1") }).await;
-            let answer = member.range(pb::RangeRequest { keys_only: true, ..get("a") }).await;
-            assert_eq!(answer.kvs[0].lease, 0);
-        }
-
         /// The parts of a streamed range together are the range; only the last one has a header. (Since 3.7.)
         async fn a_streamed_range_is_the_range_in_parts(member) {
             for number in 0..100 {
@@ -451,6 +443,23 @@ mod newer {
 
     each_target! {
         ours + proxy;
+
+        /// Regression: `keys_only` omitted the lease as etcd 3.7 does, which breaks the locks of Vitess.
+        async fn keys_only_has_the_lease(member) {
+            member.grant(7, 100).await;
+            member.put_with(pb::PutRequest { lease: 7, ..put("a", "1") }).await;
+            let revision = member.revision().await;
+            for (revision, expected) in [(0, 7), (revision, 7), (0, 0)] {
+                for sort_target in 0..5 {
+                    let request = pb::RangeRequest { keys_only: true, revision, sort_target, ..range("a", "b") };
+                    assert_eq!(member.range(request.clone()).await.kvs[0].lease, expected);
+                    let mut stream = member.kv().range_stream(request).await.unwrap().into_inner();
+                    let piece = stream.message().await.unwrap().unwrap().range_response.unwrap();
+                    assert_eq!(piece.kvs[0].lease, expected);
+                }
+                member.put("a", "2").await;
+            }
+        }
 
         /// A streamed range is sorted as a whole. (etcd sorts each part separately and continues after its
         /// last key, so it repeats and omits keys.)

@@ -30,7 +30,7 @@ pub(super) static COMMAND: Command = Command {
     short: "Copies keys to another cluster and keeps them up to date",
     long: "Copies all keys with the prefix, then applies their changes to the destination, also after a lost connection.\n\
            With --rev, copies nothing and applies the changes from that revision on; the prefix is then removed from the\n\
-           keys unless --dest-prefix is given.\n\
+           keys unless --dest-prefix is given. Without --no-dest-prefix, the command warns of that.\n\
            Prints the number of changes every 30 seconds.",
     flags: &[
         Flag::string("dest-cacert", "", "verify the destination's certificate with this CA bundle"),
@@ -94,6 +94,13 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let endpoint = String::from_utf8_lossy(endpoint).into_owned();
     let plan = MirrorPlan::new(&invocation.parsed)?;
+    if plan.drops_prefix_unasked(&invocation.parsed) {
+        err_line(format!(
+            "Warning: with --rev, the keys lose their prefix, and may overwrite other keys at the destination. \
+             Pass `--dest-prefix {}` to keep the prefix, or --no-dest-prefix to confirm.",
+            crate::go::quote(plan.prefix.as_bytes())
+        ));
+    }
     let (session, parsed) = invocation.session()?;
     let client = destination(&session, &parsed, endpoint).await?;
     let source = session.connect().await?;
@@ -159,6 +166,10 @@ impl MirrorPlan {
         let max_txn_ops = usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
         Ok(Self { prefix, dest_prefix, revision, max_txn_ops })
     }
+
+    fn drops_prefix_unasked(&self, parsed: &Parsed) -> bool {
+        self.dest_prefix != self.prefix && !parsed.is_set("dest-prefix") && !parsed.on("no-dest-prefix")
+    }
 }
 
 /// Connects to the destination, with the timeouts and limits of the source.
@@ -178,11 +189,14 @@ async fn destination(session: &Session, parsed: &Parsed, endpoint: String) -> Ou
 mod tests {
     use super::*;
 
-    fn plan(line: &str) -> Result<(String, i64, usize), String> {
+    fn parse(line: &str) -> Result<Parsed, String> {
         let known: Vec<&'static Flag> = COMMAND.flags.iter().collect();
         let args: Vec<Vec<u8>> = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
-        let parsed = crate::flags::parse(&known, &args)?;
-        let plan = MirrorPlan::new(&parsed).map_err(|failure| failure.message.unwrap())?;
+        crate::flags::parse(&known, &args)
+    }
+
+    fn plan(line: &str) -> Result<(String, i64, usize), String> {
+        let plan = MirrorPlan::new(&parse(line)?).map_err(|failure| failure.message.unwrap())?;
         Ok((plan.dest_prefix, plan.revision, plan.max_txn_ops))
     }
 
@@ -196,6 +210,23 @@ mod tests {
         assert_eq!(plan("d --prefix a --no-dest-prefix"), expected("", 0));
         assert_eq!(plan("d --prefix a --rev 7"), expected("", 7));
         assert_eq!(plan("d --prefix a --rev 7 --dest-prefix b"), expected("b", 7));
+    }
+
+    #[test]
+    fn only_a_prefix_that_rev_removes_by_itself_causes_a_warning() {
+        for (line, warns) in [
+            ("d --prefix a --rev 7", true),
+            ("d --prefix a --rev 7 --no-dest-prefix=false", true),
+            ("d --prefix a --rev 7 --no-dest-prefix", false),
+            ("d --prefix a --rev 7 --dest-prefix b", false),
+            ("d --prefix a --rev 7 --dest-prefix=", false),
+            ("d --prefix a --rev 1", false),
+            ("d --prefix a", false),
+            ("d --rev 7", false),
+        ] {
+            let parsed = parse(line).unwrap();
+            assert_eq!(MirrorPlan::new(&parsed).unwrap().drops_prefix_unasked(&parsed), warns, "{line}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Writes to the destination cluster.
 
+use std::collections::HashSet;
+
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use client::{Client, Delete, Op, Put, Result, Txn};
@@ -55,7 +57,9 @@ impl<'a> Destination<'a> {
     /// `max_txn_ops`.
     pub(super) async fn apply(&self, events: &[Event]) -> Result<()> {
         for revision in events.chunk_by(|one, next| revision(one) == revision(next)) {
-            for ops in revision.chunks(self.max_txn_ops) {
+            let last = last_of_each_key(revision);
+            self.tally.add(revision.len() - last.len());
+            for ops in last.chunks(self.max_txn_ops) {
                 let txn: Vec<Op> = ops.iter().map(|event| self.mapping.op(event)).collect();
                 persist(async || self.client.txn(Txn::new().then(txn.clone())).await).await?;
                 self.tally.add(ops.len());
@@ -64,6 +68,16 @@ impl<'a> Destination<'a> {
         }
         Ok(())
     }
+}
+
+/// A revision may change a key twice, as a delete of all keys and a put do. The destination would reject both changes in
+/// one transaction.
+fn last_of_each_key(events: &[Event]) -> Vec<&Event> {
+    let mut keys = HashSet::new();
+    let is_last = |event: &&Event| keys.insert(event.kv.as_ref().map(|kv| kv.key.clone()));
+    let mut last = Vec::from_iter(events.iter().rev().filter(is_last));
+    last.reverse();
+    last
 }
 
 fn revision(event: &Event) -> i64 {

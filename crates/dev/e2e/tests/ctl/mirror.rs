@@ -60,6 +60,11 @@ async fn change(member: &Member) {
     member.delete_with(delete("a/00100", "a/00350")).await;
     let ops = (0..120).map(|number| put(&format!("a/txn{number}"), "at once").op()).collect();
     member.txn(Vec::new(), ops, Vec::new()).await;
+    // Regression: the destination rejected a revision that changes a key twice, in either order.
+    let rewrite = [put("a/~1", "1").op(), delete("a/~", "\0").op(), put("a/~1", "2").op()];
+    member.txn(Vec::new(), rewrite[..2].to_vec(), Vec::new()).await;
+    member.put("a/~1", "1").await;
+    member.txn(Vec::new(), rewrite[1..].to_vec(), Vec::new()).await;
     member.put("elsewhere", "not to be seen").await;
     member.put("a/last", "yes").await;
 }

@@ -1,13 +1,16 @@
 //! `lock`: holds a lock until a signal, or while a command runs.
 
+use std::convert::Infallible;
 use std::process::{ExitStatus, Stdio};
 
+use api::etcdserverpb::RangeResponse;
 use tokio::process::Command as Process;
 
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use crate::go;
+use crate::output::err_line;
 use crate::printer::Answer;
 use crate::signals::Signals;
 
@@ -16,7 +19,9 @@ pub(super) static COMMAND: Command = Command {
     usage: "<lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
     long: "With a command, runs it while holding the lock, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and\n\
-           exits with its exit code. Without one, prints the key of the lock and holds it until SIGINT or SIGTERM.",
+           exits with its exit code. Warns if it cannot renew the lock, but lets the command finish. Then fails if the\n\
+           lock is lost or cannot be checked.\n\
+           Without a command, prints the key of the lock and holds it until SIGINT or SIGTERM.",
     flags: &[Flag::new("ttl", Kind::Int, "10", "time to live of the lock if this client fails, in seconds")],
     action: run!(lock),
 };
@@ -41,9 +46,19 @@ async fn lock(invocation: Invocation) -> Outcome {
         }
     };
     if !command.is_empty() {
-        let ended = run(&command, &lock).await;
-        let unlocked = session.within(lock.unlock()).await;
+        let ended = tokio::select! {
+            ended = run(&command, &lock) => ended,
+            never = warn_of_loss(&lock_session) => match never {},
+        };
+        let found = session.within(client.get(lock.key()).keys_only()).await;
+        let held = expect_held(&found, &lock);
+        // Without a response, the key expires with its lease. A second timeout would only delay the exit.
+        let unlocked = if found.is_ok() { session.within(lock.unlock()).await.map(drop) } else { Ok(()) };
+        if let (Err(_), Err(Failure { message: Some(lost), .. })) = (&ended, &held) {
+            err_line(format!("Warning: {lost}"));
+        }
         ended?;
+        held?;
         unlocked?;
         return Ok(());
     }
@@ -53,6 +68,24 @@ async fn lock(invocation: Invocation) -> Outcome {
             Ok(())
         }
         ended = hold(&session, &lock_session, &lock) => ended,
+    }
+}
+
+/// Warns once the renewals have failed. Only the key tells whether the lock is lost, because a new leader extends leases.
+async fn warn_of_loss(lock_session: &client::Session) -> Infallible {
+    drop(lock_session.lost().await);
+    err_line("Warning: cannot renew the lock; another client may take it while the command runs");
+    std::future::pending().await
+}
+
+/// Fails unless the lock has been held since it was acquired.
+fn expect_held(found: &client::Result<RangeResponse>, lock: &client::Lock) -> Outcome {
+    match found {
+        Ok(found) if found.kvs.iter().any(|kv| kv.create_revision == lock.revision()) => Ok(()),
+        Ok(_) => Err(Failure::error("the command has ended, but the lock was lost while it ran")),
+        Err(error) => {
+            Err(Failure::error(format!("the command has ended, but its lock cannot be checked: {error}")))
+        }
     }
 }
 

@@ -176,3 +176,28 @@ fn locks_and_elections_are_shared_with_etcdctl_with_etcd_rs() {
     e2e::programs();
     run(Target::Binary, all);
 }
+
+/// Regression: the status was 0, although another client could have held the lock.
+#[test]
+fn a_command_that_outlives_its_lock_finishes_and_fails() {
+    run(Target::Binary, async |member| {
+        let (shell, gate) = (e2e::Shell::ours(&member), member.scratch().join("gate"));
+        for (is_lost, own_code, code) in [(true, 0, 1), (true, 7, 7), (false, 0, 0)] {
+            let script = format!(
+                "echo $ETCD_LOCK_KEY; until rm \"$0\" 2>&-; do sleep 0.1; done; echo done; exit {own_code}"
+            );
+            let ttl = if is_lost { "--ttl=9" } else { "--ttl=600" };
+            let holder = shell.start(&["lock", ttl, "l", "--", "sh", "-c", &script, gate.to_str().unwrap()]);
+            let key = holder.line();
+            if is_lost {
+                shell.says(&["lease", "revoke", key.strip_prefix("l/").unwrap()]);
+                let warning = holder.complaint();
+                assert!(warning.starts_with("Warning: cannot renew the lock"), "{warning}");
+            }
+            std::fs::write(&gate, "").unwrap();
+            let (status, output, errors) = holder.ended().await;
+            assert_eq!((status.code(), output), (Some(code), vec!["done".to_owned()]), "{errors:?}");
+            assert_eq!(errors.iter().any(|line| line.contains("the lock was lost")), is_lost, "{errors:?}");
+        }
+    });
+}

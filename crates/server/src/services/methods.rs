@@ -173,7 +173,7 @@ static METHODS: &[ServedMethod] = &[
     unary!(Status, User, Refusal, maintenance::status).on_learner(),
     // A user may read alarms; the handler requires the role root for changes.
     unary!(Alarm, User, Call, maintenance::alarm),
-    unary!(Defragment, Root, Call, maintenance::defragment),
+    unary!(Defragment, Root, Call, maintenance::defragment).on_learner(),
     unary!(Hash, Root, Call, maintenance::hash),
     unary!(HashKv, Root, Call, maintenance::hash_kv),
     unary!(MoveLeader, Root, Call, maintenance::move_leader),

@@ -44,7 +44,8 @@ const OWN: &[Method] = &[
 ];
 /// The reads that a standby needs behind its fence.
 const COPIED: &[Method] = &[Watch, Snapshot, Hash, HashKv, LeaseLeases, LeaseTimeToLive, AuthStatus];
-const ON_LEARNER: &[Method] = &[Status, Snapshot, Top, Activity, Load, Builds, ClusterLoad, CheckCluster];
+const ON_LEARNER: &[Method] =
+    &[Status, Defragment, Snapshot, Top, Activity, Load, Builds, ClusterLoad, CheckCluster];
 /// These would end the role that is tested.
 const CHANGE_ROLE: &[Method] = &[StandbyPromote, StandbyFence, StandbyForget];
 

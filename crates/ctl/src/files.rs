@@ -11,6 +11,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::failure::{Failure, Outcome};
+
 pub(crate) use part_file::PartFile;
 pub(crate) use scratch_dir::ScratchDir;
 
@@ -20,6 +22,16 @@ pub(crate) const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Converts an argument to a path.
 pub(crate) fn path(argument: &[u8]) -> PathBuf {
     OsString::from_vec(argument.to_vec()).into()
+}
+
+/// Converts the name of a snapshot to write. Whoever passes `-` expects a pipe, and not all secrets in a file of that name.
+pub(crate) fn snapshot_path(argument: &[u8]) -> Outcome<PathBuf> {
+    if argument == b"-" {
+        return Err(Failure::bad_args(
+            "cannot write a snapshot to standard output; for a file named -, pass ./-",
+        ));
+    }
+    Ok(path(argument))
 }
 
 /// Whether `path` still refers to this file.

@@ -138,3 +138,25 @@ fn the_added_commands_for_files_print_json() {
         assert_eq!(serde_json::from_slice::<Value>(&saved.unwrap().stdout).unwrap(), json!({ "path": file }));
     });
 }
+
+/// Regression: a file named `-` got the snapshot, and the pipe a line of text.
+#[test]
+fn a_snapshot_to_a_dash_is_refused_unless_that_is_a_path() {
+    etcd_rs_e2e::run(Target::Binary, async |member| {
+        let (shell, dir) = (Shell::ours(&member), tempfile::tempdir().unwrap());
+        let mut offline = std::process::Command::new(&programs().utl);
+        offline.args(["snapshot", "save", "data", "-"]);
+        for mut command in [
+            shell.command(&["snapshot", "save", "-"]),
+            shell.command(&["backup", "export", "store", "-"]),
+            offline,
+        ] {
+            let output = command.current_dir(&dir).output().unwrap();
+            assert_eq!((output.status.code(), output.stdout.len()), (Some(128), 0), "{output:?}");
+            assert!(String::from_utf8_lossy(&output.stderr).contains("./-"), "{output:?}");
+        }
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+        let output = shell.command(&["snapshot", "save", "./-"]).current_dir(&dir).output().unwrap();
+        assert!(output.status.success() && dir.path().join("-").is_file(), "{output:?}");
+    });
+}

@@ -5,10 +5,10 @@
 //! contain older ones too: these are ignored with a warning, unless no other remains. As in etcd, a name that
 //! Go does not know is refused.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite};
+use tokio_rustls::rustls::crypto::{CipherSuiteCommon, CryptoProvider};
+use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, Tls12CipherSuite};
 
 use crate::error::{Error, Result};
 
@@ -106,12 +106,24 @@ pub(crate) fn warn_of_ignored(names: &[String]) {
     }
 }
 
+/// The suites of ring, without a limit on the records of a TLS 1.2 connection. With AES-GCM, rustls would close it silently
+/// after 2^24 records, because TLS 1.2 cannot change its key. Go has no such limit.
+static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
+    let unlimited = |suite| {
+        let SupportedCipherSuite::Tls12(suite) = suite else { return suite };
+        let common = CipherSuiteCommon { confidentiality_limit: u64::MAX, ..suite.common };
+        SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*suite })))
+    };
+    tokio_rustls::rustls::crypto::ring::DEFAULT_CIPHER_SUITES.iter().copied().map(unlimited).collect()
+});
+
 /// The cryptography provider, restricted to the listed suites for TLS 1.2.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
     #[cfg(feature = "p521")]
     let mut provider = crate::nist_p521::provider();
     #[cfg(not(feature = "p521"))]
     let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    provider.cipher_suites.clone_from(&SUITES);
     let mut wanted = Vec::new();
     for name in names {
         if let Meaning::Offered(suite) = meaning(name)? {
@@ -131,6 +143,20 @@ mod tests {
 
     fn names(list: &[&str]) -> Vec<String> {
         list.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    /// Regression: a connection with TLS 1.2 closed after 2^24 records.
+    #[test]
+    fn only_tls_13_limits_the_records_of_a_key() {
+        let limited = |suite: &SupportedCipherSuite| match suite {
+            SupportedCipherSuite::Tls12(suite) => suite.common.confidentiality_limit < u64::MAX,
+            SupportedCipherSuite::Tls13(suite) => suite.common.confidentiality_limit < u64::MAX,
+        };
+        let suites = Vec::from_iter(provider(&[]).unwrap().cipher_suites.iter().copied().filter(limited));
+        assert_eq!(
+            Vec::from_iter(suites.iter().map(SupportedCipherSuite::suite)),
+            [CipherSuite::TLS13_AES_256_GCM_SHA384, CipherSuite::TLS13_AES_128_GCM_SHA256]
+        );
     }
 
     #[test]

@@ -20,6 +20,9 @@ use crate::{Client, Error, Result};
 
 /// With the pauses of [`Backoff`] about ten seconds, which is longer than an election takes.
 const READ_ATTEMPTS: u32 = 20;
+/// How often a call is repeated at once if its connection ends before sending it. The first repetition may still find that
+/// connection. An endpoint that closes each connection counts as down after these.
+const UNSENT_REPEATS: u32 = 2;
 
 /// Whether a request is idempotent, so that it may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +149,7 @@ impl Core {
         let mut unreachable_since = Instant::now();
         let mut backoff = Backoff::new();
         let mut logged_in = false;
-        let mut left = READ_ATTEMPTS;
+        let (mut left, mut unsent_left) = (READ_ATTEMPTS, UNSENT_REPEATS);
         loop {
             let connection = self.pool.pick();
             let waiting = connection.waiting();
@@ -160,6 +163,10 @@ impl Core {
                 Err(failure) => failure,
             };
             self.check_runtime()?;
+            if unsent_left > 0 && tcp::is_unsent(&failure) {
+                unsent_left -= 1;
+                continue;
+            }
             let failure = connection.failed(failure);
             let verdict = match self.pool.another_may_accept(&failure) {
                 true => Verdict::Again,

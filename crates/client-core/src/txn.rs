@@ -52,10 +52,9 @@ impl Client {
         let call = self.unary(Repeat::Harmless, txn.request, |stub, request| async move {
             in_flight.fetch_add(1, Ordering::Relaxed);
             let answer = stub.kv().txn(request).await;
-            if !answer
-                .as_ref()
-                .is_err_and(|status| !never_sent(status) && is_inconclusive(effective_code(status)))
-            {
+            if !answer.as_ref().is_err_and(|status| {
+                !never_sent(status) && !tcp::is_unsent(status) && is_inconclusive(effective_code(status))
+            }) {
                 in_flight.fetch_sub(1, Ordering::Relaxed);
             }
             answer

@@ -16,6 +16,7 @@ mod cache;
 mod dial;
 mod listen;
 mod lookup;
+mod unsent;
 
 pub use address::{host, listened, resolve};
 #[doc(hidden)]
@@ -24,3 +25,5 @@ pub use cache::Staleness;
 pub use dial::{KEEPALIVE, connect, connect_to_peer, connect_to_peer_within, tune};
 pub use listen::{BindOptions, bind, listen};
 pub use lookup::addresses;
+#[doc(hidden)]
+pub use unsent::is_unsent;

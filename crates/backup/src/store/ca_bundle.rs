@@ -1,9 +1,9 @@
-//! Trusts the certificates in `AWS_CA_BUNDLE`, beside those of the system.
+//! Trusts the certificates in `AWS_CA_BUNDLE`, beside those of the system, and follows their renewal.
 //!
 //! rustls refuses a server that presents the certificate of a CA, even a trusted one. But `openssl req -x509` creates
 //! such certificates, so these servers are verified as the members of a cluster are.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -15,45 +15,86 @@ use reqwest::{NoProxy, Proxy};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+/// The default has only the certificates of the system.
+#[derive(Clone, Debug, Default)]
 pub(super) struct CaBundle {
-    path: String,
+    path: Option<String>,
+    text: Vec<u8>,
     certificates: Vec<Certificate>,
 }
 
 impl CaBundle {
-    pub(super) fn from_env() -> Result<Option<Self>, String> {
+    pub(super) fn from_env() -> Result<Self, String> {
         let path = std::env::var("AWS_CA_BUNDLE").unwrap_or_default().trim().to_owned();
         if path.is_empty() {
-            return Ok(None);
+            return Ok(Self::default());
         }
         let text =
             std::fs::read(&path).map_err(|error| format!("AWS_CA_BUNDLE: cannot read {path}: {error}"))?;
-        match Certificate::from_pem_bundle(tls::key_text(&text).as_bytes()) {
-            Ok(certificates) if !certificates.is_empty() => Ok(Some(Self { path, certificates })),
-            _ => Err(format!("AWS_CA_BUNDLE: {path} has no certificate in PEM format")),
-        }
+        Self::parse(&path, text)
+            .ok_or_else(|| format!("AWS_CA_BUNDLE: {path} has no certificate in PEM format"))
+    }
+
+    fn parse(path: &str, text: Vec<u8>) -> Option<Self> {
+        let certificates = Certificate::from_pem_bundle(tls::key_text(&text).as_bytes()).ok()?;
+        (!certificates.is_empty()).then(|| Self { path: Some(path.to_owned()), text, certificates })
+    }
+
+    /// The file's new contents. A file that is missing or unusable may be in the middle of its renewal.
+    fn changed(&self) -> Option<Self> {
+        let path = self.path.as_ref()?;
+        Self::parse(path, std::fs::read(path).ok().filter(|text| *text != self.text)?)
     }
 }
 
 impl HttpConnector for CaBundle {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let options =
-            self.certificates.iter().cloned().fold(options.clone(), ClientOptions::with_root_certificate);
-        let usual = ReqwestConnector::default().connect(&options)?;
-        Ok(HttpClient::new(BundleClient {
-            path: self.path.clone(),
-            options,
-            usual,
-            self_signed: OnceLock::new(),
-        }))
+        let client = BundleClient::new(self.clone(), options.clone())?;
+        Ok(HttpClient::new(RenewingClient(Mutex::new(Arc::new(client)))))
     }
+}
+
+/// Replaces its client when the file changes. It also does so after a certificate was rejected, because a new client reads
+/// the certificates of the system again.
+#[derive(Debug)]
+struct RenewingClient(Mutex<Arc<BundleClient>>);
+
+impl RenewingClient {
+    fn current(&self) -> MutexGuard<'_, Arc<BundleClient>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the old client if rustls rejects the bundle.
+    fn renew(&self, bundle: CaBundle) {
+        let mut current = self.current();
+        if let Ok(client) = BundleClient::new(bundle, current.options.clone()) {
+            *current = Arc::new(client);
+        }
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let changed = self.current().bundle.changed();
+        if let Some(bundle) = changed {
+            self.renew(bundle);
+        }
+        let client = Arc::clone(&self.current());
+        let response = client.send(request).await;
+        if response.as_ref().is_err_and(|error| has_cause(error, "InvalidCertificate")) {
+            self.renew(client.bundle.clone());
+        }
+        response
+    }
+}
+
+/// The cause is inside an `io::Error`, whose `source` skips it.
+fn has_cause(error: &HttpError, name: &str) -> bool {
+    format!("{error:?}").contains(name)
 }
 
 /// The client for one host: object_store connects once for the bucket, and once for each source of credentials.
 #[derive(Debug)]
 struct BundleClient {
-    path: String,
+    bundle: CaBundle,
     options: ClientOptions,
     usual: HttpClient,
     /// Replaces `usual` once the host has presented a trusted certificate of a CA.
@@ -61,13 +102,19 @@ struct BundleClient {
 }
 
 impl BundleClient {
+    fn new(bundle: CaBundle, options: ClientOptions) -> object_store::Result<Self> {
+        let trusting =
+            bundle.certificates.iter().cloned().fold(options.clone(), ClientOptions::with_root_certificate);
+        let usual = ReqwestConnector::default().connect(&trusting)?;
+        Ok(Self { bundle, options, usual, self_signed: OnceLock::new() })
+    }
+
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if let Some(client) = self.self_signed.get() {
             return client.execute(request).await;
         }
         match self.usual.execute(request.clone()).await {
-            // The cause is inside an `io::Error`, whose `source` skips it.
-            Err(error) if format!("{error:?}").contains("CaUsedAsEndEntity") => {
+            Err(error) if has_cause(&error, "CaUsedAsEndEntity") => {
                 let client = request.uri().host().and_then(|host| self.client_for(host)).ok_or(error)?;
                 let response = client.execute(request).await?;
                 drop(self.self_signed.set(client));
@@ -79,7 +126,7 @@ impl BundleClient {
 
     fn client_for(&self, host: &str) -> Option<HttpClient> {
         let settings =
-            tls::Settings { trusted_ca_file: Some(self.path.clone().into()), ..Default::default() };
+            tls::Settings { trusted_ca_file: Some(self.bundle.path.clone()?.into()), ..Default::default() };
         let config = tls::Connector::http1(settings).ok()?.config_for(host);
         let mut builder = reqwest::Client::builder().tls_backend_preconfigured(config).https_only(true);
         if let Some(url) = self.options.get_config_value(&ClientConfigKey::ProxyUrl) {
@@ -91,7 +138,7 @@ impl BundleClient {
     }
 }
 
-impl HttpService for BundleClient {
+impl HttpService for RenewingClient {
     fn call<'a: 'f, 'f>(&'a self, request: HttpRequest) -> BoxFuture<'f, Result<HttpResponse, HttpError>> {
         Box::pin(self.send(request))
     }

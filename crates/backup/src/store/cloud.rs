@@ -43,10 +43,8 @@ impl Bucket<'_> {
         }
         let objects: Arc<dyn ObjectStore> = match self.scheme {
             "s3" => {
-                let mut builder = configured!(AmazonS3Builder::new(), "AWS_", options);
-                if let Some(bundle) = CaBundle::from_env()? {
-                    builder = builder.with_http_connector(bundle);
-                }
+                let mut builder = configured!(AmazonS3Builder::new(), "AWS_", options)
+                    .with_http_connector(CaBundle::from_env()?);
                 let is_http =
                     |key| builder.get_config_value(&key).is_some_and(|url| url.starts_with("http://"));
                 if is_http(AmazonS3ConfigKey::Endpoint) || is_http(AmazonS3ConfigKey::S3Endpoint) {
@@ -59,11 +57,13 @@ impl Bucket<'_> {
             }
             "gs" => Arc::new(
                 configured!(GoogleCloudStorageBuilder::from_env(), "GOOGLE_", options)
+                    .with_http_connector(CaBundle::default())
                     .with_bucket_name(self.name)
                     .build()?,
             ),
             _ => Arc::new(
                 configured!(MicrosoftAzureBuilder::from_env(), "AZURE_", options)
+                    .with_http_connector(CaBundle::default())
                     .with_container_name(self.name)
                     .build()?,
             ),

@@ -112,6 +112,37 @@ fn a_bucket_may_have_a_private_ca_and_object_lock() {
     });
 }
 
+/// Regression: a running backup kept the certificates that it had read at its start.
+#[test]
+fn a_running_backup_follows_the_renewal_of_the_trusted_certificates() {
+    for variable in ["AWS_CA_BUNDLE", "SSL_CERT_FILE"] {
+        run(Target::Binary, async |member| {
+            let address = format!("127.0.0.1:{}", free_port());
+            let mut backup = in_bucket(&member, &format!("https://{address}"));
+            backup.variables.push((variable, "ca.crt".to_owned()));
+            let renew = async |script: &str| {
+                let output = Command::new("sh").args(["-ec", script]).current_dir(backup.path("")).output();
+                assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+                minio(&backup, &address).await
+            };
+            let mut server = renew(CERTIFICATES).await;
+            let running = backup.begin(&member, "").await;
+            let self_signed = format!(
+                "{CERTIFICATES}; cp ca.key .minio/certs/private.key; cp ca.crt .minio/certs/public.crt"
+            );
+            // Only a bundle can trust a server whose certificate is that of a CA.
+            let scripts = [CERTIFICATES, &self_signed, &self_signed];
+            for script in &scripts[..if variable == "AWS_CA_BUNDLE" { 3 } else { 1 }] {
+                drop(server);
+                server = renew(script).await;
+                member.put("renewed", "").await;
+                backup.saved(&member).await;
+            }
+            backup.finish(running, &member).await;
+        });
+    }
+}
+
 #[test]
 fn a_backup_to_s3_outlasts_a_store_that_is_down() {
     run(Target::Binary, async |member| {

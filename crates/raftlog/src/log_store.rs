@@ -242,6 +242,15 @@ impl LogStore {
         }))
     }
 
+    /// The size of the files that have only entries after this index. It is less than the size of those entries.
+    pub(crate) fn bytes_after(&self, index: Option<u64>) -> Result<u64> {
+        let mut tables = self.shared.disk.tables()?;
+        tables.sort_unstable();
+        let begins = std::iter::once(None).chain(tables.iter().map(|(last, _)| Some(*last)));
+        let later = tables.iter().zip(begins).filter(|(_, before)| *before >= index);
+        Ok(later.map(|((_, size), _)| *size as u64).sum())
+    }
+
     /// The size of the files that purging can free.
     pub(crate) fn file_bytes(&self) -> Result<usize> {
         Ok(self.shared.disk.tables()?.iter().map(|(_, size)| size).sum())

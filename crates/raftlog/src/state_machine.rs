@@ -35,6 +35,7 @@ use crate::log_store::LogStore;
 use crate::log_store::lag::Lag;
 use crate::types::{self, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, record};
 
+pub(crate) mod flush_policy;
 #[cfg(test)]
 mod tests;
 pub(crate) mod worker;

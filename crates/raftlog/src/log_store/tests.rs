@@ -22,7 +22,8 @@ use crate::metrics::ApplyMetrics;
 use crate::node::Node;
 use crate::node::tests::members::Machine;
 use crate::state_machine::StateMachine;
-use crate::state_machine::worker::{ApplyWorker, FlushPolicy};
+use crate::state_machine::flush_policy::FlushPolicy;
+use crate::state_machine::worker::ApplyWorker;
 use crate::types::{CommittedLeaderId, Data, Payload, RaftMembership};
 
 const CACHE: usize = 1 << 20;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use host::Host;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
+use openraft::metrics::RaftDataMetrics;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -46,8 +47,10 @@ use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
 use crate::settings::Settings;
 use crate::state_machine::StateMachine;
-use crate::state_machine::worker::{ApplyWorker, FlushPolicy, MEMBERSHIP_FORGOTTEN};
+use crate::state_machine::flush_policy::FlushPolicy;
+use crate::state_machine::worker::{ApplyWorker, MEMBERSHIP_FORGOTTEN};
 use crate::ticks::Ticks;
+use crate::types::TypeConfig;
 use crate::types::membership::Membership;
 use crate::types::proposal::Pending;
 use crate::writes::forward::Proposer;
@@ -72,8 +75,7 @@ pub(super) async fn start(
     let is_founded = prepare_log(&log, &state, &config).await?;
     let roster =
         if incarnation == 0 { Some(Arc::new(Roster::open(log.clone(), config.id).await?)) } else { None };
-    let (applied, apply_metrics, flush_due) =
-        start_application(parts, application, &state, &queue, config.snapshot_bytes)?;
+    let (applied, apply_metrics, flush_due) = start_application(parts, application, &state, &queue, &config)?;
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
@@ -185,11 +187,12 @@ fn start_application(
     application: Box<dyn Application>,
     state: &Applied,
     queue: &Arc<ApplyQueue>,
-    snapshot_bytes: u64,
+    config: &Config,
 ) -> Result<(watch::Receiver<Option<LogId>>, Arc<ApplyMetrics>, mpsc::Receiver<()>)> {
     let metrics = Arc::new(ApplyMetrics::default());
     let (published, applied) = watch::channel(state.last);
-    let (flush_policy, flush_due) = FlushPolicy::new(snapshot_bytes);
+    let (mut flush_policy, flush_due) = FlushPolicy::new(config.snapshot_bytes);
+    flush_policy.resume(&parts.log, state.last, config)?;
     let worker = ApplyWorker {
         host: parts.log.host(),
         application,
@@ -409,7 +412,19 @@ async fn found(raft: &Raft, members: BTreeMap<u64, Member>) -> Result<()> {
 
 /// Creates a snapshot whenever one is due. Ends with the application or with openraft.
 async fn flush_when_due(raft: Raft, mut due: mpsc::Receiver<()>) {
-    while due.recv().await.is_some() && raft.trigger().snapshot().await.is_ok() {}
+    while due.recv().await.is_some() {
+        // A sole voter applies entries before openraft knows, and a snapshot at the old position would purge nothing.
+        let mut metrics = raft.data_metrics();
+        let is_new = |metrics: &RaftDataMetrics<TypeConfig>| metrics.last_applied > metrics.snapshot;
+        while !is_new(&metrics.borrow_watched()) {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+        if raft.trigger().snapshot().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Passes each committed membership to the roster. Ends with openraft.

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use openraft::RaftSnapshotBuilder;
 use tokio::sync::watch;
 
-use super::worker::{ApplyWorker, FlushPolicy};
+use super::flush_policy::FlushPolicy;
+use super::worker::ApplyWorker;
 use super::{Builder, SnapshotData, snapshot_meta};
 use crate::application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 use crate::apply_queue::{ApplyQueue, Command, Job};

@@ -7,8 +7,9 @@ use std::thread;
 
 use host::{Host, Work};
 use openraft::storage::ApplyResponder;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
+use super::flush_policy::FlushPolicy;
 use crate::application::{Application, ApplicationError, Applied, Entry, LogId};
 use crate::apply_queue::{ApplyQueue, Command, Job};
 use crate::error::{Error, Result};
@@ -36,31 +37,6 @@ pub(crate) struct ApplyWorker {
     pub(crate) flush_policy: FlushPolicy,
     /// The thread that completes the newest flush; it waits for earlier ones.
     pub(crate) flushing: Option<host::Worker>,
-}
-
-/// Requests a snapshot after a number of applied bytes. openraft only counts entries.
-pub(crate) struct FlushPolicy {
-    pub(crate) bytes_max: u64,
-    /// The number of bytes applied since the last flush or request for one.
-    pub(crate) bytes: u64,
-    pub(crate) due: mpsc::Sender<()>,
-}
-
-impl FlushPolicy {
-    /// Also returns the receiver of the requests.
-    pub(crate) fn new(bytes_max: u64) -> (Self, mpsc::Receiver<()>) {
-        let (due, receiver) = mpsc::channel(1);
-        (Self { bytes_max, bytes: 0, due }, receiver)
-    }
-
-    fn applied(&mut self, entries: &[Entry]) {
-        self.bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
-        if self.bytes > self.bytes_max {
-            self.bytes = 0;
-            // Sending fails if a request is pending, which is enough.
-            self.due.try_send(()).ok();
-        }
-    }
 }
 
 /// Cleans up when the thread ends for any reason: drops the queued jobs, so that no caller waits for them,
@@ -212,7 +188,7 @@ impl ApplyWorker {
 impl ApplyWorker {
     /// Makes all applied entries durable, on another thread if the application supports it.
     fn flush(&mut self, reply: oneshot::Sender<Result<Applied>>) -> Result<()> {
-        self.flush_policy.bytes = 0;
+        self.flush_policy.flushed(self.applied.last);
         let Some(finish) = self.application.begin_flush() else {
             let flushed =
                 self.application.flush().and_then(|flushed| with_membership(flushed, &self.applied));

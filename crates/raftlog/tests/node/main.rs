@@ -6,6 +6,7 @@ mod journal;
 mod kill;
 
 use std::fs;
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -302,6 +303,38 @@ async fn the_size_of_entries_also_triggers_flushing_and_purging() {
     }
     assert!(node.status().purged.unwrap().index <= journal.flushed().last.unwrap().index);
     node.shutdown().await.unwrap();
+}
+
+/// Regression: each start began both counts anew, so a member that restarted often never purged its log.
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_neither_prevent_nor_hasten_the_purge() {
+    const ENTRY_BYTES: u64 = 800;
+    const KEPT: u64 = 10;
+    let hasher = RandomState::new();
+    let noise = |entry| {
+        Bytes::from_iter((0..ENTRY_BYTES / 8).flat_map(|word| hasher.hash_one((entry, word)).to_le_bytes()))
+    };
+    // openraft skips a purge of less than 1024 entries, which would hide an early snapshot.
+    let period = 3000;
+    for (snapshot_entries, snapshot_bytes) in [(period, u64::MAX), (1_000_000, period * ENTRY_BYTES)] {
+        let (dir, journal) = (TempDir::new().unwrap(), Journal::default());
+        let config = Config { snapshot_entries, snapshot_bytes, keep_entries: KEPT, ..config(dir.path()) };
+        let (mut purges, mut last) = (vec![0], 0);
+        while purges.len() < 3 {
+            let node = Node::open(config.clone(), journal.clone()).await.unwrap();
+            leads(&node).await;
+            for _ in 0..3 {
+                propose(&node, &Vec::from_iter((last..last + period / 10).map(noise))).await;
+                last = node.status().last.unwrap().index;
+            }
+            purges.extend(node.status().purged.map(|purged| purged.index + KEPT));
+            purges.dedup();
+            node.shutdown().await.unwrap();
+            assert!(last < 20 * period, "{purges:?}");
+        }
+        // A snapshot may lack the last batch, and the entries have some bytes besides their data.
+        assert!(purges.windows(2).all(|pair| pair[1] - pair[0] >= period * 8 / 10), "{purges:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -88,7 +88,7 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
                 }
             });
         }
-        let (mut verdicts, mut summary) = (Vec::new(), String::new());
+        let (mut verdicts, mut summary, mut programs) = (Vec::new(), String::new(), BTreeMap::new());
         for (test, took, outcome) in results {
             let cpu = outcome.as_ref().map_or(Duration::ZERO, |success| success.cpu).as_secs_f64();
             if outcome.is_err() && is_interrupted.load(Ordering::Relaxed) {
@@ -104,10 +104,22 @@ fn run_all(tests: &[Test], etcds: &BTreeMap<&str, &str>, is_interrupted: &Atomic
                 summary += &output;
             }
             verdicts.push(verdict);
+            *programs.entry(test.id.split("::").next().unwrap_or_default()).or_default() += cpu;
         }
+        print_programs(programs);
         print!("\n{summary}");
         verdicts
     })
+}
+
+/// Prints the CPU time of each test program that has taken a second, the costliest last.
+fn print_programs(seconds: BTreeMap<&str, f64>) {
+    let mut programs = Vec::from_iter(seconds.into_iter().filter(|(_, cpu)| *cpu >= 1.0));
+    programs.sort_by(|one, other| one.1.total_cmp(&other.1));
+    println!();
+    for (program, cpu) in programs {
+        println!("{cpu:7.0} s CPU  {program}");
+    }
 }
 
 /// The verdict on a test's output, the word for that verdict, and the part of the output that explains it.

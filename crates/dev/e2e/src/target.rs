@@ -119,17 +119,17 @@ fn block_on(body: Pin<Box<dyn Future<Output = ()> + '_>>) {
 /// `everywhere;` marks tests in which etcd-rs agrees with every supported version of etcd. `since "3.7";`
 /// marks behaviour of etcd from that version on; an older etcd is not tested. `ours;` marks behaviour that is
 /// specific to etcd-rs, or not known from any etcd. With `+ proxy` before the semicolon, the tests also run
-/// through the gRPC proxy.
+/// through the gRPC proxy. That member is in the test's process, so no further test needs such a member.
 #[macro_export]
 macro_rules! each_target {
     (everywhere $(+ $proxy:ident)?; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real] [$($proxy)?]; $($tests)+);
+        $crate::each_target!(@each [binary Binary, real_etcd Real] [$($proxy)?]; $($tests)+);
     };
     (since $version:literal $(+ $proxy:ident)?; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary, real_etcd Real $version] [$($proxy)?]; $($tests)+);
+        $crate::each_target!(@each [binary Binary, real_etcd Real $version] [$($proxy)?]; $($tests)+);
     };
     (ours $(+ $proxy:ident)?; $($tests:tt)+) => {
-        $crate::each_target!(@each [in_process InProcess, binary Binary] [$($proxy)?]; $($tests)+);
+        $crate::each_target!(@each [binary Binary] [$($proxy)?]; $($tests)+);
     };
     (@each $targets:tt $proxy:tt; $($(#[$doc:meta])+ async fn $name:ident($member:ident) $body:block)+) => {$(
         $(#[$doc])+
@@ -143,7 +143,9 @@ macro_rules! each_target {
             $crate::each_target!(@proxied $proxy);
         }
     )+};
-    (@proxied []) => {};
+    (@proxied []) => {
+        $crate::each_target!(@tests [in_process InProcess]);
+    };
     (@proxied [proxy]) => {
         #[test]
         fn through_proxy() {

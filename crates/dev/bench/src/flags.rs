@@ -78,7 +78,7 @@ pub(crate) struct Flags {
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Run a quick check: at most 2 seconds per workload, one round, 50,000 keys, a tenth of the leases and objects.
-    /// `kubernetes` runs ten times as fast. `safeguards` runs the other binaries only where etcd-rs has a flaw.
+    /// `kubernetes` runs ten times as fast.
     #[arg(long)]
     pub(crate) quick: bool,
     /// Stop the servers with SIGTERM instead of SIGKILL, so that an instrumented one writes its profile.

@@ -230,16 +230,13 @@ impl Grid<'_> {
         GridRow { line, has_failed }
     }
 
+    /// No other product can do better than a flawless outcome, so they run only after a flaw.
     async fn run(&self, name: &str, run: usize) -> Vec<Result<CellOutcome>> {
         let mut trials = self.products.iter().map(|product| self.start_trial(name, product, run));
-        let mut outcomes = Vec::new();
-        if self.flags.quick {
-            outcomes = join_all(trials.next()).await;
-            if outcomes[0].as_ref().is_ok_and(CellOutcome::is_flawless) {
-                return outcomes;
-            }
+        let mut outcomes = join_all(trials.next()).await;
+        if !outcomes[0].as_ref().is_ok_and(CellOutcome::is_flawless) {
+            outcomes.extend(join_all(trials).await);
         }
-        outcomes.extend(join_all(trials).await);
         outcomes
     }
 

@@ -10,7 +10,7 @@ OPPONENT = $(or $(ETCD_REAL),3.7.5)
 COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)"
 
 .PHONY: help prepare prepare-tests build quick-build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
-.PHONY: release-check test-kubernetes
+.PHONY: release-check test-kubernetes test-safeguards
 .PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
 
 help: ## List these commands.
@@ -67,9 +67,13 @@ test-all: prepare-tests ## Run all tests; AFTER_TEST=1 leaves out those of `make
 	@$(RUN_TESTS) $(if $(AFTER_TEST),,quick) \
 		full="$$(ETCD_REAL=$(OPPONENT) scripts/real-etcd)" old="$$(ETCD_REAL= scripts/real-etcd)" -- $(ONLY)
 
-test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=COMMIT, or FROM=PROGRAM for an older etcd-rs.
+test-upgrade: prepare ## Upgrade and downgrade three members under load: FROM=COMMIT or FROM=BINARY; SERVER=BINARY replaces this build.
+ifneq ($(SERVER),)
+	@mkdir -p target/upgrade && for name in etcd-rs etcd-rs-ctl etcd-rs-utl; do \
+		ln -sf "$$(realpath "$(SERVER)")" target/upgrade/$$name; done
+endif
 	@old=$$(CARGO="$(CARGO)" scripts/build-commit "$(FROM)") && \
-		UPGRADE_FROM="$$old" $(CARGO) test --locked --workspace --test cluster upgrade::
+		UPGRADE_FROM="$$old" $(if $(SERVER),ETCD_RS_BIN=target/upgrade) $(CARGO) test --locked --workspace --test cluster upgrade::
 
 test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT of the last release; both need `make dist`.
 	@$(CARGO) xtask hosts "$(or $(FROM),$(error set FROM to a checkout of the last release))" "$(or $(TO),.)"
@@ -77,8 +81,14 @@ test-hosts: ## Run the packages under a real systemd and kubelet: FROM=CHECKOUT 
 test-kubernetes: $(if $(SERVER),,build) ## Run the storage tests of Kubernetes against this build, or against SERVER=BINARY; needs Go.
 	@scripts/kubernetes-tests "$(or $(SERVER),target/release/etcd-rs)"
 
+# The harness is that of the tests, which needs no optimised build.
+test-safeguards: prepare $(if $(SERVER),,build) ## Look for outages and costs that FROM=BINARY lacks: SERVER=BINARY, CELLS=calls,cost.
+	$(BUILD) --bin etcd-rs-bench --example keep_alive >/dev/null
+	@ETCD_REAL="$$(ETCD_REAL=$(OPPONENT) scripts/real-etcd)" && export ETCD_REAL && exec $(DEBUG)/etcd-rs-bench --only safeguards \
+		--server "$(or $(SERVER),target/release/etcd-rs)" $(if $(FROM),--earlier "$(FROM)") $(CELLS:%=--cells %) $(ARGS)
+
 release-check: ## Run or resume all checks of a release: FROM=COMMIT or FROM=BINARY of the last one; ONLY="sim chaos" selects steps.
-	@exec scripts/release-check "$(FROM)" $(ONLY)
+	@BASELINE="$(BASELINE)" exec scripts/release-check "$(FROM)" $(ONLY)
 
 lint: ## Check formatting, lints, documentation, generated code, house rules, dependencies and workflows.
 	@scripts/prepare lint
@@ -111,9 +121,9 @@ record-release: ## Record the API, flags, metrics and data directories of this c
 doc: prepare ## Build the documentation, warnings denied, into target/doc.
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --no-deps
 
-bench: build ## Measure against a real etcd; the table and its plot go to target/bench.
+bench: prepare $(if $(SERVER)$(findstring --server,$(ARGS)),,build) ## Measure this build or SERVER=BINARY against a real etcd, into target/bench.
 	$(CARGO) build --release --locked --package etcd-rs-bench
-	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && exec target/release/etcd-rs-bench $(ARGS)
+	@ETCD_REAL="$$(scripts/real-etcd)" && export ETCD_REAL && exec target/release/etcd-rs-bench $(if $(SERVER),--server "$(SERVER)") $(ARGS)
 
 PLANTED = CARGO="$(CARGO)" scripts/sim-planted
 SIM = $(if $(BUG),$(PLANTED) --bug $(BUG),$(CARGO) run --locked --profile sim --package etcd-rs-sim --)

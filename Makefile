@@ -11,7 +11,7 @@ COMMIT = ETCD_RS_GIT_SHA="$$(git rev-parse --short HEAD 2>/dev/null || echo unkn
 
 .PHONY: help prepare prepare-tests build quick-build run cluster test test-all lint doc bench sim sim-standby sim-long sim-planted chaos fuzz install dist clean
 .PHONY: release-check test-kubernetes test-safeguards
-.PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust record-release
+.PHONY: test-upgrade test-hosts check-dependencies check-advisories check-macos check-oldest-rust check-outside-project record-release
 
 help: ## List these commands.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 20
@@ -103,6 +103,9 @@ check-dependencies: ## Check the licences and sources of the dependencies agains
 
 check-advisories: ## Check the dependencies for known vulnerabilities.
 	@$(DENY) advisories
+
+check-outside-project: ## Build the crates in a project outside this checkout, with Cargo's defaults for RocksDB.
+	COLD=1 scripts/outside-project
 
 check-macos: prepare ## Check the types of the libraries and programs for macOS, on Linux.
 	CARGO="$(CARGO)" scripts/check-macos

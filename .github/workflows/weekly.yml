@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [sim, chaos, fuzz, check-advisories]
+        target: [sim, sim-planted, chaos, fuzz, check-advisories, check-outside-project]
         rust: [1.95.0]
         include:
           # The newest stable Rust.

@@ -14,7 +14,8 @@ const STAND_IN: &str = r#"#!/bin/sh
 line="${0##*/} $* [${FROM:-}${ONLY:-}${SEEDS:-}${MAKEFLAGS:-}]"
 echo "$line" >>"$CALLS"
 case $line in *"${AT:-nowhere}"*) eval "$ACT" ;; esac
-if [ "${1:-}" = -C ]; then mkdir -p "$2/target/release" && cp "$0" "$2/target/release/etcd-rs"; fi
+if [ "${1:-}" = -C ]; then cd "$2" && shift 2; fi
+if [ "${1:-}" = dist ]; then mkdir -p target/static && cp "$0" target/static/etcd-rs; fi
 "#;
 /// Sends a signal to `scripts/release-check`, which is the oldest ancestor with that name.
 const INTERRUPT: &str = r#"pid=$PPID
@@ -36,13 +37,13 @@ impl Checkout {
             (Self(TempDir::new().unwrap()), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.."));
         // Only `cp` writes what runs, because the fork of another test could keep a file of this process busy.
         checkout.shell(&format!(
-            "mkdir -p bin repo/.ci repo/scripts && cp '{0}/Makefile' repo && cp '{0}/scripts/release-check' repo/scripts",
+            "mkdir -p bin repo/scripts && cp '{0}/Makefile' repo && cp '{0}/scripts/release-check' repo/scripts",
             root.display()
         ));
         fs::write(checkout.path("stand-in"), STAND_IN).unwrap();
         fs::set_permissions(checkout.path("stand-in"), fs::Permissions::from_mode(0o755)).unwrap();
         checkout.shell(
-            "for file in bin/make bin/go bin/etcd-rs repo/.ci/run repo/scripts/outside-project; do cp stand-in $file; done
+            "for file in bin/make bin/go bin/etcd-rs repo/scripts/outside-project; do cp stand-in $file; done
              cd repo && echo /target >.gitignore && git init -q && git add . && git commit -q -m first && git tag last",
         );
         checkout
@@ -118,10 +119,22 @@ fn all_steps_pass_and_inherit_no_variable_of_make() {
     let checkout = Checkout::new();
     let run = checkout.check("FROM=last SEEDS=1");
     assert!(run.has_passed, "{}", run.output);
-    assert_eq!([run.result("ci"), run.result("macos")], ["passed"; 2]);
+    assert_eq!([run.result("dist"), run.result("macos")], ["passed"; 2]);
     assert!(run.calls.iter().all(|call| call.ends_with(" []")), "{:?}", run.calls);
     assert!((1_000_000..99_000_000).contains(&run.first_seed()));
-    assert!(run.call("make test-upgrade FROM=/").unwrap().ends_with("/etcd-rs []"));
+    for step in [
+        "test-upgrade FROM=/",
+        "test-safeguards CELLS=disks",
+        "test-safeguards CELLS=cost",
+        "test-kubernetes",
+    ] {
+        let call = run.call(&format!("make {step}")).unwrap();
+        let server = call.split_once(" SERVER=").unwrap().1.trim_end_matches(" []");
+        assert!(
+            server.contains("/target/release-check/") && Path::new(&format!("{server}-ctl")).exists(),
+            "{call}"
+        );
+    }
 
     let again = checkout.check("FROM=last");
     assert!(again.has_passed && again.calls.is_empty(), "{:?}", again.calls);
@@ -154,13 +167,16 @@ fn an_interrupted_step_has_not_passed_and_the_next_run_resumes_there() {
 }
 
 #[test]
-fn results_count_only_for_the_same_commit_and_last_release() {
+fn results_count_only_for_the_same_code_and_last_release() {
     let checkout = Checkout::new();
     let mut seeds = vec![checkout.check("FROM=last ONLY=sim").first_seed()];
-    for change in ["true", "echo >>bin/etcd-rs", "git -C repo commit -q --allow-empty -m second"] {
+    let commit = |file| format!("cd repo && echo >>{file} && git add . && git commit -q -m {file}");
+    for change in ["true", "echo >>bin/etcd-rs", &commit("code.rs")] {
         checkout.shell(change);
         seeds.push(checkout.check("FROM=../bin/etcd-rs ONLY=sim").first_seed());
     }
+    checkout.shell(&commit("README.md"));
+    checkout.shell(&commit("image.png"));
     assert!(seeds.iter().any(|seed| *seed != seeds[0]), "{seeds:?}");
     assert_eq!(checkout.check("FROM=../bin/etcd-rs ONLY=fuzz").result("sim"), "passed");
 }
@@ -170,13 +186,31 @@ fn a_step_that_has_not_run_says_why_and_fails_the_check() {
     let checkout = Checkout::new();
     let run = checkout.check("FROM=last ONLY=fuzz");
     assert_eq!(
-        (run.has_passed, run.result("fuzz"), run.result("ci")),
+        (run.has_passed, run.result("fuzz"), run.result("sim")),
         (false, "passed", "not run: not selected")
     );
 
-    let run = checkout.check_with("FROM=last", " build ", "exit 1");
-    assert_eq!((run.has_passed, run.result("upgrade")), (false, "not run: it needs the step last-release"));
-    assert_eq!(run.call("make bench"), None);
+    for (at, step) in [("make dist", "dist"), ("make -C", "last-release")] {
+        let run = checkout.check_with("FROM=last", at, "exit 1");
+        assert_eq!(
+            (run.has_passed, run.result("upgrade")),
+            (false, &*format!("not run: it needs the step {step}"))
+        );
+        assert_eq!(run.call("make test-safeguards"), None);
+        checkout.shell("rm -r repo/target");
+    }
+}
+
+#[test]
+fn cpu_times_are_compared_only_with_a_binary_of_dist() {
+    let checkout = Checkout::new();
+    checkout.shell("cp /bin/true dynamic");
+    let run = checkout.check("FROM=../dynamic");
+    assert!(!run.has_passed && run.result("cost").contains("needs a BASELINE"), "{}", run.output);
+    assert_eq!(run.result("safeguards"), "passed");
+
+    let run = checkout.check("FROM=../dynamic BASELINE=../bin/etcd-rs");
+    assert!(run.has_passed && run.calls[0].contains("/bin/etcd-rs SERVER="), "{}", run.output);
 }
 
 #[test]
@@ -202,6 +236,7 @@ fn a_wrong_argument_starts_no_step() {
     for (arguments, complaint) in [
         ("", "name the commit"),
         ("FROM=nothing", "neither a binary nor a commit"),
+        ("FROM=last BASELINE=nothing", "is no binary"),
         ("FROM=last ONLY=si", "no step si"),
     ] {
         let run = checkout.check(arguments);

@@ -226,6 +226,10 @@ mod tests {
     use std::cell::RefCell;
 
     use api::etcdserverpb::{RangeRequest, RangeResponse};
+    use bytes::Bytes;
+    use http_body_util::Full;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::io::AsyncReadExt as _;
     use tonic::ConnectError;
 
     use super::*;
@@ -289,6 +293,44 @@ mod tests {
     #[test]
     fn a_request_that_was_never_sent_goes_to_the_next_endpoint() {
         assert_eq!(judge(&refused(), Repeat::Unsafe), Verdict::NextEndpoint);
+    }
+
+    /// The error of a call whose connection ends before or after the server has got it.
+    async fn closed(is_sent: bool) -> Status {
+        let (ours, mut theirs) = tokio::io::duplex(1 << 16);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(ours));
+        let (mut sender, connection) = handshake.await.unwrap();
+        let request = hyper::Request::post("http://a/").body(Full::new(Bytes::from("message")));
+        let response = sender.send_request(request.unwrap());
+        if is_sent {
+            tokio::spawn(connection);
+            let mut read = Vec::new();
+            while !read.ends_with(b"message") {
+                read.push(theirs.read_u8().await.unwrap());
+            }
+            drop(theirs);
+        } else {
+            drop(connection);
+        }
+        let mut status = Status::unknown("transport error");
+        status.set_source(Arc::new(response.await.unwrap_err()));
+        status
+    }
+
+    /// Regression: writes failed when their connection had used all its stream ids.
+    #[tokio::test]
+    async fn a_write_is_repeated_only_if_its_connection_has_not_sent_it() {
+        let mut overflow = Status::unknown("transport error");
+        overflow.set_source(Arc::new(std::io::Error::other("user error: stream ID overflowed")));
+        let core = core(&["127.0.0.1:0"; 2]);
+        let attempts = vec![(0, Err(overflow)), (0, Err(closed(false).await)), (0, Ok(()))];
+        call(&core, Repeat::Unsafe, attempts).await.unwrap();
+        assert!(!one_is_left(&core));
+        for failure in [closed(true).await, Status::unknown("user error: stream ID overflowed")] {
+            call(&core, Repeat::Unsafe, vec![(0, Err(failure))]).await.unwrap_err();
+        }
+        let always = vec![(0, Err(closed(false).await)); 3];
+        call(&core, Repeat::Unsafe, always).await.unwrap_err();
     }
 
     #[tokio::test(start_paused = true)]

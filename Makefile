@@ -1,8 +1,7 @@
 # `make run` and `make test` are all one needs; `make help` lists the rest.
 
-# What the server is started with: make run ARGS="--data-dir /tmp/x --log-format console"
+# The flags of the server or the benchmark: make run ARGS="--data-dir /tmp/x", make bench ARGS="--quick --only put,get"
 ARGS ?=
-# What the benchmark is started with: make bench ARGS="--quick --only put,get"
 CARGO ?= cargo
 # The etcd that `make test-all` compares with: a version or a directory.
 OPPONENT = $(or $(ETCD_REAL),3.7.5)

@@ -24,11 +24,11 @@ pub(crate) fn path(argument: &[u8]) -> PathBuf {
     OsString::from_vec(argument.to_vec()).into()
 }
 
-/// Converts the name of a snapshot to write. Whoever passes `-` expects a pipe, and not all secrets in a file of that name.
-pub(crate) fn snapshot_path(argument: &[u8]) -> Outcome<PathBuf> {
+/// Converts the name of a snapshot or a key file to write. Whoever passes `-` expects a pipe, and not secrets in a file of that name.
+pub(crate) fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
     if argument == b"-" {
         return Err(Failure::bad_args(
-            "cannot write a snapshot to standard output; for a file named -, pass ./-",
+            "cannot write this file to standard output; for a file named -, pass ./-",
         ));
     }
     Ok(path(argument))

@@ -135,7 +135,7 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
 
 async fn export(invocation: Invocation) -> Outcome {
     let (session, parsed) = super::begin(invocation, 2)?;
-    let (options, path) = (options(&parsed)?, files::snapshot_path(&parsed.positionals[1])?);
+    let (options, path) = (options(&parsed)?, files::output_path(&parsed.positionals[1])?);
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     check_destination(&parsed, &path, directory)?;
     let (_temporary, backup) = super::open(&parsed, directory.to_owned())?;

@@ -29,7 +29,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let [file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot save expects one argument <filename>"));
     };
-    let path = files::snapshot_path(file)?;
+    let path = files::output_path(file)?;
     let (session, client) = invocation.connect().await?;
     if client.endpoints().len() > 1 {
         let endpoints = client.endpoints().join(" ");

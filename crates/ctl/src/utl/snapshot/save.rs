@@ -33,7 +33,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let [data_dir, file] = invocation.args() else {
         return Err(Failure::bad_args("snapshot save expects two arguments <data directory> <filename>"));
     };
-    let (data_dir, path) = (files::path(data_dir), files::snapshot_path(file)?);
+    let (data_dir, path) = (files::path(data_dir), files::output_path(file)?);
     let (session, parsed) = invocation.session()?;
     let mut log = LogOptions::default();
     log.wal_dir = parsed.get("wal-dir").filter(|dir| !dir.is_empty()).map(Into::into);

@@ -149,6 +149,7 @@ fn a_snapshot_to_a_dash_is_refused_unless_that_is_a_path() {
         for mut command in [
             shell.command(&["snapshot", "save", "-"]),
             shell.command(&["backup", "export", "store", "-"]),
+            shell.command(&["backup", "new-key", "-"]),
             offline,
         ] {
             let output = command.current_dir(&dir).output().unwrap();

@@ -179,7 +179,8 @@ static METHODS: &[ServedMethod] = &[
     unary!(MoveLeader, Root, Call, maintenance::move_leader),
     unary!(Downgrade, Root, Call, maintenance::downgrade),
     stream!(Snapshot, Root, Call, snapshot::open).on_learner(),
-    unary!(Authenticate, Nothing, Call, auth::authenticate),
+    // A client with a password logs in at each member that it defragments.
+    unary!(Authenticate, Nothing, Call, auth::authenticate).on_learner(),
     // The handlers of the other Auth methods check the permissions after a barrier, because this member may
     // lag behind.
     change!(AuthEnable, Change::Enable),

@@ -124,8 +124,11 @@ async fn an_observer_serves_all_methods_and_a_learner_only_its_own() {
     cluster.stop("o").await;
     cluster.join("o").await;
     for &method in Method::ALL {
-        let expected =
-            if ON_LEARNER.contains(&method) { "" } else { status::NOT_SUPPORTED_FOR_LEARNER.text() };
+        let expected = match method {
+            Authenticate => status::AUTH_NOT_ENABLED.text(),
+            _ if ON_LEARNER.contains(&method) => "",
+            _ => status::NOT_SUPPORTED_FOR_LEARNER.text(),
+        };
         assert_eq!(call(cluster.client("o"), method).await, expected, "{method:?}");
     }
     cluster.end().await;

@@ -88,3 +88,21 @@ faults! {
         .await;
     }
 }
+
+/// Regression: a learner refused the defragmentation, and the login before it.
+#[test]
+fn a_cluster_with_a_learner_is_defragmented() {
+    e2e::run_alone(async {
+        let shape = e2e::Shape { members: 1, ..e2e::Shape::calm() };
+        let mut cluster = e2e::Cluster::start_with(e2e::Target::Binary, shape).await;
+        cluster.grow_learner().await;
+        let shell = e2e::Shell::ours(&cluster[0]);
+        let published = async || (!shell.says(&["member", "list"]).contains("unstarted")).then_some(());
+        e2e::eventually("the learner's client URL", published).await;
+        assert_eq!(shell.says(&["defrag", "--cluster"]).lines().count(), 2);
+        for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            shell.says(&Vec::from_iter(line.split(' ')));
+        }
+        assert_eq!(shell.says(&["--user=root:secret", "defrag", "--cluster"]).lines().count(), 2);
+    });
+}

@@ -29,8 +29,8 @@ pub(super) static COMMAND: Command = Command {
     usage: "[options] <destination>",
     short: "Copies keys to another cluster and keeps them up to date",
     long: "Copies all keys with the prefix, then applies their changes to the destination, also after a lost connection.\n\
-           With --rev, copies nothing and applies the changes from that revision on; the prefix is then removed from the\n\
-           keys unless --dest-prefix is given. Without --no-dest-prefix, the command warns of that.\n\
+           With --rev above 1, copies nothing and applies the changes from that revision on. The prefix is then removed\n\
+           from the keys, with a warning unless --dest-prefix or --no-dest-prefix is given.\n\
            Prints the number of changes every 30 seconds.",
     flags: &[
         Flag::string("dest-cacert", "", "verify the destination's certificate with this CA bundle"),
@@ -98,7 +98,7 @@ async fn run(invocation: Invocation) -> Outcome {
         err_line(format!(
             "Warning: with --rev, the keys lose their prefix, and may overwrite other keys at the destination. \
              Pass `--dest-prefix {}` to keep the prefix, or --no-dest-prefix to confirm.",
-            crate::go::quote(plan.prefix.as_bytes())
+            shell_word(&plan.prefix)
         ));
     }
     let (session, parsed) = invocation.session()?;
@@ -112,10 +112,22 @@ async fn run(invocation: Invocation) -> Outcome {
         err_line(format!(
             "mirrored up to revision {reached}; continue with `--rev {} --dest-prefix {}`",
             reached + 1,
-            crate::go::quote(to.as_bytes())
+            shell_word(to)
         ));
     }
     ended
+}
+
+/// Quotes a prefix for a command that the user pastes into a shell.
+fn shell_word(prefix: &str) -> String {
+    let escaped = crate::go::quote(prefix.as_bytes());
+    if !escaped.contains(['$', '`', '!', '\\']) {
+        return escaped;
+    }
+    // In this form a shell reads Go's escapes, and a control character stays out of the terminal.
+    let inner = escaped.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or_default();
+    let dollar = if inner.contains(['\\', '\'']) { "$" } else { "" };
+    format!("{dollar}'{}'", inner.replace('\'', "\\'"))
 }
 
 /// Runs `work`, and meanwhile prints the number of changes and shows the progress.
@@ -226,6 +238,16 @@ mod tests {
         ] {
             let parsed = parse(line).unwrap();
             assert_eq!(MirrorPlan::new(&parsed).unwrap().drops_prefix_unasked(&parsed), warns, "{line}");
+        }
+    }
+
+    /// Regression: a shell expanded the prefix of the hint, and the continued mirror wrote other keys.
+    #[test]
+    fn a_shell_reads_a_quoted_prefix_unchanged() {
+        for prefix in ["", "a/", "a b", "it's", "/$svc/", "`id`", "a\tb", "a\\b", "\"", "it's $5!", "é"] {
+            let script = format!("printf %s {}", shell_word(prefix));
+            let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), prefix, "{script}");
         }
     }
 

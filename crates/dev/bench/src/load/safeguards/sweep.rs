@@ -7,13 +7,7 @@ use super::measurement::Measurement;
 use super::outcome::CellOutcome;
 
 /// The deliberate regressions. Delete an entry once `earlier` is no longer the last release.
-pub(super) const TRADES: &[Trade] = &[Trade {
-    earlier: "0.1.3",
-    cells: "cost.leases",
-    figure: "revoke cpu",
-    limit_percent: 200,
-    reason: "another thread reads the deletes again with their previous values, so that no other stream waits for the disk",
-}];
+pub(super) const TRADES: &[Trade] = &[];
 
 /// The name of the complaint that the members do not write after a trial.
 const RECOVERY: &str = "recovery";

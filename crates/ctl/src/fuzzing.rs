@@ -1,7 +1,7 @@
 //! Fuzz targets for the parsers of user input. They panic if an invariant is violated.
 
 pub use crate::command::fuzzing::{flags, import, line};
-pub use crate::utl::init::fuzzing::init;
+pub use crate::deployment::fuzzing::init;
 use crate::{go, kubernetes};
 
 /// Parses and formats Go's strings, numbers and durations.

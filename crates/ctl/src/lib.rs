@@ -1,7 +1,8 @@
 //! `etcd-rs-ctl` and `etcd-rs-utl`, command lines compatible with etcdctl and etcdutl.
 //!
-//! `etcd-rs-ctl` connects to members; `etcd-rs-utl` works on the files of stopped members (`utl`). Both are
-//! small programs on top of this library, and each can run as the other under the other's name (`program`).
+//! `etcd-rs-ctl` connects to members. `etcd-rs-utl` works on the files of stopped members (`utl`), and deploys clusters to
+//! their hosts (`deployment`). Both are small programs on top of this library, and each can run as the other under the
+//! other's name (`program`).
 //!
 //! A command line is parsed with the flags of its command (`flags`, `command`), combined with the environment
 //! (`global`) and sent with the client library. The response is printed in one of five formats (`printer`).
@@ -9,6 +10,7 @@
 
 #[macro_use]
 mod command;
+mod deployment;
 mod discovery;
 mod failure;
 mod files;

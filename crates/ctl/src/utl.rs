@@ -1,4 +1,4 @@
-//! The commands of `etcd-rs-utl`, which work on files or on hosts. They use no environment variables.
+//! The commands of `etcd-rs-utl`, which use no environment variables. Those that work on hosts are in `deployment`.
 //!
 //! They have the same structure as those of `etcd-rs-ctl` (`command`), with a root command and global flags
 //! of their own.
@@ -7,21 +7,17 @@ pub(crate) mod bbolt;
 mod data_dir;
 pub(crate) mod database;
 mod defrag;
-mod deploy;
 pub(crate) mod hashkv;
-mod hosts;
-pub(crate) mod init;
 pub(crate) mod log;
 pub(crate) mod migrate;
 pub(crate) mod migrate_from_etcd;
 mod required;
-mod restore;
 mod rewrite;
 pub(crate) mod snapshot;
-mod stopped;
-mod switch;
+pub(crate) mod stopped;
 
 use crate::command::{Action, Command, completion, help, version};
+use crate::deployment::{deploy, init, restore, switch};
 use crate::flags::{Flag, Kind};
 
 /// The global flags.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use server::{Error, Migrate, Migrated};
 
-use super::switch;
 use crate::command::{Action, Command, Invocation, say};
+use crate::deployment::switch;
 use crate::failure::{Failure, Outcome};
 use crate::files;
 use crate::flags::{Flag, Parsed};

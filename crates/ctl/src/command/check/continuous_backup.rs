@@ -8,9 +8,9 @@ use client::Client;
 use diagnosis::{BackupFacts, SavedEnd};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::deployment::init::share;
 use crate::failure::Outcome;
 use crate::global::Globals;
-use crate::utl::init::share;
 
 /// A backup saves a write within 5 s by default.
 const TIMEOUT: Duration = Duration::from_secs(9);

@@ -23,7 +23,7 @@ impl MemberProcess {
             fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let mut found: Vec<Self> = pids.filter_map(Self::read).collect();
         if let Some(data_dir) = data_dir {
-            let data_dir = data_dir.canonicalize().map_err(crate::utl::init::failed(data_dir))?;
+            let data_dir = data_dir.canonicalize().map_err(crate::deployment::init::failed(data_dir))?;
             found.retain(|process| process.data_dir() == data_dir);
         } else if !found.iter().all(Self::is_etcd_rs) {
             found.retain(|process| !process.is_etcd_rs());

@@ -18,30 +18,30 @@
 //! **Each interruption has a way on, and a way back.** No unit starts before a host has recorded the release. Until then the
 //! old data is complete, so either command first undoes the swaps. Afterwards the new data counts.
 
-pub(super) mod check;
+pub(crate) mod check;
 mod conversion;
 mod member_host;
 mod record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::check::{Report, Severity};
 use self::member_host::{MemberHost, check, on_each};
 use self::record::{Phase, Store, SwitchRecord};
 use super::hosts::{self, DRY_RUN, Host, LOCAL, Waits, confirm, report};
-use super::init::{MemberDirectory, quoted};
+use super::init::quoted;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Parsed};
 
 const WAIT: &str = "2m";
-pub(super) const CERT: Flag = Flag::string(
+pub(crate) const CERT: Flag = Flag::string(
     "cert",
     "",
     "a client certificate on etcd's host, if the member's own ones cannot call its client port",
 );
-pub(super) const KEY: Flag = Flag::string("key", "", "the key of --cert");
+pub(crate) const KEY: Flag = Flag::string("key", "", "the key of --cert");
 const FLAGS: [Flag; 5] = [
     CERT,
     DRY_RUN,
@@ -103,8 +103,7 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
     addresses.dedup();
     let (mut hosts, mut password, mut identities) = (Vec::new(), None, BTreeSet::new());
     for address in addresses {
-        let member = MemberDirectory { name: address.clone(), address, files: BTreeMap::new() };
-        let host = Host::connect(&member, &mut password)?;
+        let host = Host::connect(&address, &address, &mut password)?;
         if !identities.insert(record::identity(&host)?) {
             return Err(host
                 .failure("another argument names the same host, or one with the same machine ID and name"));

@@ -2,14 +2,14 @@
 
 use super::package::{Package, PackageChange};
 use super::restart_reasons::{ServiceTarget, Variables, differing};
+use crate::deployment::hosts::{BACKUP, ClusterHost, ETC, MEMBER, REQUEST, Service, report};
+use crate::deployment::init::versions::{self, VERSIONS_FILE};
+use crate::deployment::init::{INSTALL, MemberDirectory, env_file};
 use crate::failure::Outcome;
-use crate::utl::hosts::{BACKUP, ETC, Host, MEMBER, REQUEST, Service, report};
-use crate::utl::init::versions::{self, VERSIONS_FILE};
-use crate::utl::init::{INSTALL, MemberDirectory, env_file};
 
 #[derive(Debug)]
 pub(super) struct HostPlan<'a> {
-    pub(super) host: &'a Host,
+    pub(super) host: &'a ClusterHost,
     /// The host's place in a census.
     pub(super) index: usize,
     /// Whether the host has never run this member.
@@ -40,7 +40,7 @@ pub(super) fn has_request(member: &MemberDirectory) -> bool {
 
 impl<'a> HostPlan<'a> {
     /// Uploads the member's files to a private directory, and changes nothing else.
-    pub(super) fn survey(host: &'a Host, index: usize, package: Option<&Package>) -> Outcome<Self> {
+    pub(super) fn survey(host: &'a ClusterHost, index: usize, package: Option<&Package>) -> Outcome<Self> {
         let package = package.map(|package| package.offer(host)).transpose()?.flatten();
         if package.is_none() && !host.try_run("id etcd-rs && command -v etcd-rs-ctl")?.is_success {
             return Err(host.failure("the host lacks the etcd-rs package; add --package FILE"));
@@ -122,7 +122,7 @@ impl<'a> HostPlan<'a> {
 
 impl ServicePlan {
     fn survey(
-        host: &Host,
+        host: &ClusterHost,
         service: Service,
         files: &[String],
         has_package: bool,
@@ -153,7 +153,7 @@ impl ServicePlan {
     }
 
     /// Starts the service, or restarts it unless a package has just done so.
-    pub(super) fn renew_process(&self, host: &Host) -> Outcome {
+    pub(super) fn renew_process(&self, host: &ClusterHost) -> Outcome {
         let (service, process) = (self.target.service, self.target.service.process(host)?);
         if process.is_started() && self.target.differences(&process).is_empty() {
             return Ok(());
@@ -165,7 +165,7 @@ impl ServicePlan {
 }
 
 /// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.
-fn install(host: &Host, before: &str, mode: &str) -> Outcome<String> {
+fn install(host: &ClusterHost, before: &str, mode: &str) -> Outcome<String> {
     let response = host.try_run(&format!("{before}sh member/install {mode}"))?;
     if !response.is_success {
         return Err(host.failure(response.stderr.trim_start_matches("install: ")));

@@ -1,4 +1,4 @@
-//! The fuzz target for the arguments of `init`, and for the files that it reads.
+//! The part of the fuzz target that needs the private types of `init`.
 
 use super::authority::CertificateAuthority;
 use super::certificate::{self, StoredCertificate};
@@ -8,9 +8,8 @@ use super::plan::ClusterPlan;
 use super::request::InitRequest;
 use crate::flags;
 
-/// Reads the bytes as a command line with one argument per line, a CA with its key, a plan, a file of variables, and what a
-/// host says of its units and of a restore or a switch.
-pub fn init(bytes: &[u8]) {
+/// Reads the bytes as a command line with one argument per line, a CA with its key, a plan, and a file of variables.
+pub(crate) fn decode_arguments_and_files(bytes: &[u8]) {
     let words: Vec<_> = bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     let parsed = flags::parse(&super::COMMAND.flags.iter().collect::<Vec<_>>(), &words);
     if let Ok(request) = parsed.and_then(|parsed| InitRequest::parse(&parsed)) {
@@ -28,14 +27,10 @@ pub fn init(bytes: &[u8]) {
         assert!(plan.members.keys().all(|name| plan.member_settings(name).is_some()));
     }
     drop(serde_json::from_slice::<super::derivation::Derivation>(bytes));
-    crate::utl::restore::decode_record(bytes);
-    crate::utl::switch::decode_record_and_report(bytes);
     let (current, old, new) = (String::from_utf8_lossy(bytes), "A=1\nB=1\n", "A=2\nB=1\n# C\nC=1\n");
     drop(check(&current));
     assert!(super::versions::includes(&current, &current));
     certificate::has_issuer(&current, &current);
-    crate::utl::hosts::Process::parse(&current);
-    crate::utl::switch::check::with_binary(&current, "/etcd".as_ref(), "/etcd-rs".as_ref());
     let given = checksums(old);
     assert_eq!(merge(&current, &given, old).text, current);
     let merged = merge(&current, &given, new).text;

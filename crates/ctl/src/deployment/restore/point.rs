@@ -8,13 +8,13 @@ use backup::times;
 use serde_json::Value;
 
 use super::record::RestoreRecord;
+use crate::deployment::hosts::{
+    Census, ClusterHost, MEMBER, REQUEST, SavedPoint, as_service, report, saved_ends, shell_word,
+};
+use crate::deployment::init::quoted;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 use crate::progress::ElapsedTime;
-use crate::utl::hosts::{
-    Census, Host, MEMBER, REQUEST, SavedPoint, as_service, report, saved_ends, shell_word,
-};
-use crate::utl::init::quoted;
 
 /// A running backup observes the cluster each second. A longer distance to its last observation is a gap.
 const GAP_MILLIS: i64 = 10_000;
@@ -76,7 +76,7 @@ impl Choice {
     /// Replays the point on the first host, whose member will restore it. `last_number` is that of the last record.
     pub(super) fn verify(
         &self,
-        hosts: &[Host],
+        hosts: &[ClusterHost],
         census: &Census,
         last_number: u64,
         directory: &str,
@@ -94,7 +94,7 @@ impl Choice {
             )));
         }
         let source = settings.get("ETCD_RESTORE_FROM").map(String::as_str);
-        let list = |host: &Host, location| {
+        let list = |host: &ClusterHost, location| {
             saved_ends(host, &MEMBER.settings(host)?, location)?.map_err(|error| host.failure(&error))
         };
         // Each member lists the backup before it gives up its data.
@@ -145,7 +145,7 @@ impl Choice {
 
     fn export(
         &self,
-        host: &Host,
+        host: &ClusterHost,
         settings: &BTreeMap<String, String>,
         location: &str,
         time: Option<i64>,
@@ -239,7 +239,7 @@ fn gap(
     })
 }
 
-fn newest_data(hosts: &[Host], census: &Census) -> Outcome<NewestData> {
+fn newest_data(hosts: &[ClusterHost], census: &Census) -> Outcome<NewestData> {
     if let Some(status) = census.serving() {
         return Ok(NewestData::Known { revision: status.revision, cluster: Some(status.cluster) });
     }
@@ -254,7 +254,7 @@ fn newest_data(hosts: &[Host], census: &Census) -> Outcome<NewestData> {
 }
 
 /// A member that waits for a quorum tells nothing, and locks its data.
-fn stored_data(host: &Host) -> Outcome<NewestData> {
+fn stored_data(host: &ClusterHost) -> Outcome<NewestData> {
     let _shown = ElapsedTime::show("reading a member's data");
     let response = host.try_run_job(&format!(
         "{}[ -d \"$data/member/state\" ] || exit 0
@@ -273,7 +273,11 @@ fn stored_data(host: &Host) -> Outcome<NewestData> {
 }
 
 /// What a restore does to the data that the members have now.
-pub(super) fn consequences(record: &RestoreRecord, hosts: &[Host], census: &Census) -> Outcome<String> {
+pub(super) fn consequences(
+    record: &RestoreRecord,
+    hosts: &[ClusterHost],
+    census: &Census,
+) -> Outcome<String> {
     let point = record.revision;
     let mut text = match newest_data(hosts, census)? {
         NewestData::None => "No member has data in place, so this run discards nothing.".to_owned(),

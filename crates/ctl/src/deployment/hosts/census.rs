@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::cluster_host::ClusterHost;
 use super::connection::shell_word;
-use super::host::Host;
 use super::service::{MEMBER, Process};
+use crate::deployment::init::env_file;
 use crate::failure::Outcome;
-use crate::utl::init::env_file;
 
 const TOKEN: &str = "ETCD_INITIAL_CLUSTER_TOKEN";
 /// Members that seem to lack a quorum may be in an election.
@@ -50,7 +50,7 @@ pub(crate) struct Census {
 }
 
 impl MemberState {
-    pub(super) fn of(host: &Host) -> Outcome<Self> {
+    pub(super) fn of(host: &ClusterHost) -> Outcome<Self> {
         let process = MEMBER.process(host)?;
         let wanted = env_file::values(&host.member.text(MEMBER.file));
         let is_ready =
@@ -77,7 +77,7 @@ impl MemberState {
 }
 
 impl Census {
-    pub(crate) fn take(hosts: &[Host]) -> Outcome<Self> {
+    pub(crate) fn take(hosts: &[ClusterHost]) -> Outcome<Self> {
         let start = Instant::now();
         loop {
             let census = Self::take_once(hosts)?;
@@ -89,7 +89,7 @@ impl Census {
         }
     }
 
-    fn take_once(hosts: &[Host]) -> Outcome<Self> {
+    fn take_once(hosts: &[ClusterHost]) -> Outcome<Self> {
         let members = hosts.iter().map(MemberState::of).collect::<Outcome<Vec<_>>>()?;
         let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
         for (host, witness) in hosts.iter().zip(&members).filter(|(_, member)| member.serving().is_ok()) {
@@ -139,7 +139,7 @@ fn client_url(process: &Process) -> &str {
     process.variable("ETCD_ADVERTISE_CLIENT_URLS").split(',').next().unwrap_or_default()
 }
 
-fn status(host: &Host, url: &str) -> Outcome<Result<MemberStatus, String>> {
+fn status(host: &ClusterHost, url: &str) -> Outcome<Result<MemberStatus, String>> {
     let found = match query(host, url, "endpoint status")? {
         Ok(list) => list[0]["Status"].clone(),
         Err(error) => return Ok(Err(error)),
@@ -161,7 +161,7 @@ fn status(host: &Host, url: &str) -> Outcome<Result<MemberStatus, String>> {
 }
 
 /// Runs a command of `etcd-rs-ctl` as root. The inner error is that command's.
-fn query(host: &Host, url: &str, command: &str) -> Outcome<Result<Value, String>> {
+fn query(host: &ClusterHost, url: &str, command: &str) -> Outcome<Result<Value, String>> {
     let response = host.try_run(&format!(
         "env -i PATH=\"$PATH\" etcd-rs-ctl --endpoints={} --cacert=root/ca.crt --cert=root/client.crt \
          --key=root/client.key --dial-timeout=5s --command-timeout=5s --write-out=json {command}",

@@ -7,7 +7,7 @@ use diagnosis::{BackupFacts, SavedEnd};
 
 use super::backup::saved_ends;
 use super::census::{Census, MemberState, MemberStatus};
-use super::host::Host;
+use super::cluster_host::ClusterHost;
 use super::report;
 use super::service::{BACKUP, MEMBER, Service};
 use crate::failure::{Failure, Outcome};
@@ -55,17 +55,17 @@ impl Waits<'_> {
         result
     }
 
-    fn timed_out(self, service: Service, host: &Host, what: &str, reason: &str) -> Failure {
+    fn timed_out(self, service: Service, host: &ClusterHost, what: &str, reason: &str) -> Failure {
         let (noun, limit) = (service.noun, crate::go::Duration::from(self.limit));
         service.failure(host, &format!("{noun} {what} after {limit}, which --wait can extend: {reason}"))
     }
 
     /// Waits until a member serves. It watches `others`, too, because the member may need them.
-    pub(crate) fn serving(self, host: &Host, others: &[&Host]) -> Outcome<MemberStatus> {
-        let hosts: Vec<&Host> =
+    pub(crate) fn serving(self, host: &ClusterHost, others: &[&ClusterHost]) -> Outcome<MemberStatus> {
+        let hosts: Vec<&ClusterHost> =
             others.iter().copied().filter(|it| it.name() != host.name()).chain([host]).collect();
         // A repeated command gives a failed attempt to restore another chance.
-        let last_line = |host: &&Host| MEMBER.last_line(host, &MEMBER.process(host)?);
+        let last_line = |host: &&ClusterHost| MEMBER.last_line(host, &MEMBER.process(host)?);
         let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
         let served = self.poll(host.name(), || {
             let state = MemberState::of(host)?;
@@ -80,7 +80,7 @@ impl Waits<'_> {
         served.map_err(|reason| self.timed_out(MEMBER, host, "does not serve", &reason))
     }
 
-    fn expect_progress(self, host: &Host, earlier: &str) -> Outcome {
+    fn expect_progress(self, host: &ClusterHost, earlier: &str) -> Outcome {
         let process = MEMBER.process(host)?;
         if process.is_down() {
             return Err(MEMBER.failure(host, MEMBER_ENDED));
@@ -102,7 +102,7 @@ impl Waits<'_> {
     }
 
     /// Watches a member that cannot become ready alone, long enough to see a failure. Returns early if it is ready.
-    pub(crate) fn started(self, host: &Host, watched: Duration) -> Outcome {
+    pub(crate) fn started(self, host: &ClusterHost, watched: Duration) -> Outcome {
         let mut since = None;
         let started = self.poll(host.name(), || {
             let process = MEMBER.process(host)?;
@@ -120,7 +120,7 @@ impl Waits<'_> {
     }
 
     /// Waits until the `required` members serve as one cluster without an alarm. Returns the status of one of them.
-    pub(crate) fn cluster(self, hosts: &[Host], required: &[&Host]) -> Outcome<MemberStatus> {
+    pub(crate) fn cluster(self, hosts: &[ClusterHost], required: &[&ClusterHost]) -> Outcome<MemberStatus> {
         required.iter().try_for_each(|host| self.serving(host, required).map(drop))?;
         let checked = Self { limit: self.limit.min(ALARM_WAIT), ..self }.poll("the cluster", || {
             let census = Census::take(hosts)?;
@@ -154,7 +154,7 @@ impl Waits<'_> {
     }
 
     /// Waits until the backup on this host follows the cluster, by the rule of `check cluster`.
-    pub(crate) fn backup(self, host: &Host, status: &MemberStatus) -> Outcome {
+    pub(crate) fn backup(self, host: &ClusterHost, status: &MemberStatus) -> Outcome {
         let (settings, start) = (BACKUP.settings(host)?, Instant::now());
         let followed = self.poll("the backup", || {
             let process = BACKUP.process(host)?;

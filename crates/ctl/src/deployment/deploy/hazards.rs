@@ -1,10 +1,10 @@
 //! Settings with which a member starts and serves, but which lose data or break the cluster later. A deploy refuses them.
 
 use super::host_plan::HostPlan;
+use crate::deployment::hosts::{Census, ClusterHost, ETC, MEMBER, REQUEST, shell_word};
+use crate::deployment::init::has_issuer;
 use crate::failure::Outcome;
 use crate::go;
-use crate::utl::hosts::{Census, ETC, Host, MEMBER, REQUEST, shell_word};
-use crate::utl::init::has_issuer;
 
 const DATA_DIR: &str = "ETCD_DATA_DIR";
 const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
@@ -53,9 +53,9 @@ fn is_used(request: &str, census: &Census) -> bool {
 
 /// Fails if a member that trusts another one now would not during or after the rollout. Their open connections would hide
 /// that until the next restart.
-pub(super) fn check_trust(hosts: &[Host], plans: &[HostPlan<'_>]) -> Outcome {
+pub(super) fn check_trust(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Outcome {
     // The installed file, and the one that replaces it.
-    let versions = |host: &Host, file: &str| {
+    let versions = |host: &ClusterHost, file: &str| {
         let is_copied = plans
             .iter()
             .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|it| it == file));

@@ -5,6 +5,7 @@
 
 mod backup;
 mod census;
+mod cluster_host;
 mod connection;
 mod host;
 mod service;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 pub(super) use self::backup::{SavedPoint, as_service, saved_ends};
 pub(super) use self::census::Census;
+pub(super) use self::cluster_host::ClusterHost;
 pub(super) use self::connection::{LOCAL, shell_word};
 pub(super) use self::host::{ETC, Host};
 pub(super) use self::service::{BACKUP, MEMBER, Process, Service};
@@ -35,15 +37,15 @@ pub(super) const REQUEST: &str = "ETCD_RESTORE_REQUEST";
 pub(super) fn connect(
     directory: &ClusterDirectory,
     excuse: impl Fn(&str) -> Option<String>,
-) -> Outcome<Vec<Host>> {
+) -> Outcome<Vec<ClusterHost>> {
     let (mut hosts, mut password) = (Vec::new(), None);
     for member in &directory.members {
-        match Host::connect(member, &mut password) {
+        match Host::connect(&member.name, &member.address, &mut password) {
             Ok(host) => {
                 host.lock()?;
                 // The queries to the members need it.
                 host.upload_directory("root", &directory.root_files)?;
-                hosts.push(host);
+                hosts.push(ClusterHost { host, member: member.clone() });
             }
             Err(failure) => match excuse(&member.name) {
                 Some(hint) => return Err(failure.with_hint(hint)),

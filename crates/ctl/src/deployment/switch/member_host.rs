@@ -5,9 +5,9 @@ use std::thread;
 
 use super::check::{MemberFacts, Report, UnitFacts};
 use super::record::{RECORD_FILE, Store, SwitchRecord};
+use crate::deployment::hosts::{ETC, Host, Waits, report, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
-use crate::utl::hosts::{ETC, Host, Waits, report, shell_word};
 
 /// Defines `write FILE TEXT` for the drop-ins, whose names come after those of the site.
 const PRELUDE: &str = r#"

@@ -11,7 +11,7 @@ use server::Config;
 use super::Report;
 use super::Severity::{Advice, Manual, Problem};
 use super::process::MemberProcess;
-use crate::utl::init::env_file;
+use crate::deployment::init::env_file;
 
 const BY_HAND: &str =
     "For kubeadm, follow kubeadm.md. Otherwise convert the data directory by hand; see migration.md.";

@@ -8,7 +8,6 @@ use crate::failure::{Failure, Outcome};
 use crate::go;
 use crate::output::err_line;
 use crate::progress::{self, Progress};
-use crate::utl::init::MemberDirectory;
 
 pub(crate) const ETC: &str = "/etc/etcd-rs";
 /// An interrupted run keeps the lock until its last command has ended, or until its connection has been silent for 30 s.
@@ -21,17 +20,17 @@ const LINES_SHOWN: usize = 10;
 
 #[derive(Debug)]
 pub(crate) struct Host {
-    pub(crate) member: MemberDirectory,
+    name: String,
+    address: String,
     connection: Connection,
 }
 
 impl Host {
-    pub(crate) fn connect(member: &MemberDirectory, password: &mut Option<String>) -> Outcome<Self> {
-        let MemberDirectory { name, address, .. } = member;
-        let place = if name == address { name.clone() } else { format!("{name} at {address}") };
+    pub(crate) fn connect(name: &str, address: &str, password: &mut Option<String>) -> Outcome<Self> {
+        let place = if name == address { name.to_owned() } else { format!("{name} at {address}") };
         let connection = Connection::open(address, password)
             .map_err(|error| Failure::error(format!("cannot log in to {place}: {error}")))?;
-        Ok(Self { member: member.clone(), connection })
+        Ok(Self { name: name.to_owned(), address: address.to_owned(), connection })
     }
 
     /// Checks the host's tools, and takes its lock.
@@ -55,7 +54,7 @@ impl Host {
     }
 
     pub(crate) fn name(&self) -> &str {
-        &self.member.name
+        &self.name
     }
 
     /// An error about this host. The text may come from the host.
@@ -74,8 +73,7 @@ impl Host {
             lines.windows(2).rposition(|pair| pair[0].starts_with("Error: ") && pair[1].starts_with("Usage"));
         let end = error.map_or(lines.len(), |error| error + 1);
         let log = go::printable_lines(lines[end.saturating_sub(LINES_SHOWN)..end].join("\n").as_bytes());
-        self.failure(text)
-            .with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", self.member.address))
+        self.failure(text).with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", self.address))
     }
 
     fn request(&self, script: &str, stdin: &[u8]) -> Outcome<Response<Vec<u8>>> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::utl::hosts::{BACKUP, ETC, Process, REQUEST, Service};
+use crate::deployment::hosts::{BACKUP, ETC, Process, REQUEST, Service};
 
 /// A member that is ready has no use for these variables.
 const READ_BEFORE_READY: [&str; 2] = ["ETCD_INITIAL_CLUSTER", REQUEST];

@@ -107,5 +107,5 @@ pub(crate) fn quoted(path: &Path) -> String {
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._:@-".contains(&byte)) {
         return text.into_owned();
     }
-    crate::utl::hosts::shell_word(&text)
+    crate::deployment::hosts::shell_word(&text)
 }

@@ -3,10 +3,10 @@
 use super::check::LogEnd;
 use super::member_host::{MemberHost, aside, on_each};
 use super::record::{Store, SwitchRecord, initial_cluster};
+use crate::deployment::hosts::{report, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::output::err_line;
 use crate::progress::ElapsedTime;
-use crate::utl::hosts::{report, shell_word};
 
 pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outcome {
     let ends = on_each(members, log_end)?;

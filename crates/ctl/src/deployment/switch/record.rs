@@ -8,8 +8,8 @@ use server::MemberRecord;
 
 use super::check::MemberFacts;
 use super::member_host::MemberHost;
+use crate::deployment::hosts::{ETC, Host};
 use crate::failure::{Failure, Outcome};
-use crate::utl::hosts::{ETC, Host};
 
 pub(super) const RECORD_FILE: &str = ".switch";
 

@@ -13,7 +13,7 @@ mod record;
 use self::point::Choice;
 use self::record::RestoreRecord;
 pub(super) use self::record::expect_none_pending;
-use super::hosts::{self, BACKUP, Census, DRY_RUN, Host, MEMBER, REQUEST, Waits, confirm, report};
+use super::hosts::{self, BACKUP, Census, ClusterHost, DRY_RUN, MEMBER, REQUEST, Waits, confirm, report};
 use super::init::{ClusterDirectory, env_file, quoted};
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -57,7 +57,7 @@ pub(crate) static COMMAND: Command = Command {
 };
 
 struct Restore<'a> {
-    hosts: &'a [Host],
+    hosts: &'a [ClusterHost],
     parsed: &'a Parsed,
     waits: Waits<'a>,
 }

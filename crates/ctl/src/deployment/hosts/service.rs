@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::host::{ETC, Host};
+use crate::deployment::init::env_file;
 use crate::failure::{Failure, Outcome};
-use crate::utl::init::env_file;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Service {

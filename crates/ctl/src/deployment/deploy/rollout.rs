@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::host_plan::HostPlan;
+use crate::deployment::hosts::{BACKUP, Census, ClusterHost, MEMBER, Waits, confirm, report};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 use crate::output::err_line;
-use crate::utl::hosts::{BACKUP, Census, Host, MEMBER, Waits, confirm, report};
 
 /// A member rejects its settings and its files within this time.
 const START_WATCH: Duration = Duration::from_secs(3);
@@ -18,7 +18,7 @@ const UNSEEN_QUORUM_WATCH: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Rollout<'a> {
-    pub(super) hosts: &'a [Host],
+    pub(super) hosts: &'a [ClusterHost],
     pub(super) parsed: &'a Parsed,
     pub(super) waits: Waits<'a>,
     /// Whether the user has accepted a pause of the writes.

@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use crate::deployment::hosts::Host;
+use crate::deployment::init::failed;
 use crate::failure::{Failure, Outcome};
-use crate::utl::hosts::Host;
-use crate::utl::init::failed;
 
 /// The scripts for one kind of package, which is in the file `package`.
 #[derive(Debug)]

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::deployment::hosts::{Census, ClusterHost, ETC, Host, MEMBER, REQUEST, shell_word};
+use crate::deployment::init::env_file;
 use crate::failure::{Failure, Outcome};
-use crate::utl::hosts::{Census, ETC, Host, MEMBER, REQUEST, shell_word};
-use crate::utl::init::env_file;
 
 const RECORD_FILE: &str = ".restore";
 /// The line above the request. Without both, the settings are those that `install` has recorded.
@@ -27,14 +27,14 @@ pub(super) struct RestoreRecord {
 }
 
 impl RestoreRecord {
-    fn read(host: &Host) -> Outcome<Option<Self>> {
+    fn read(host: &ClusterHost) -> Outcome<Option<Self>> {
         let (path, text) = (format!("{ETC}/{RECORD_FILE}"), host.read(&format!("{ETC}/{RECORD_FILE}"))?);
         let record = (!text.is_empty()).then(|| serde_json::from_str(&text)).transpose();
         record.map_err(|error| host.failure(&format!("{path}: {error}")))
     }
 
     /// A run may have been interrupted between two hosts, so the host that is furthest decides.
-    pub(super) fn newest(hosts: &[Host]) -> Outcome<Option<Self>> {
+    pub(super) fn newest(hosts: &[ClusterHost]) -> Outcome<Option<Self>> {
         let records = hosts.iter().map(Self::read).collect::<Outcome<Vec<_>>>()?;
         Ok(records
             .into_iter()
@@ -52,7 +52,7 @@ impl RestoreRecord {
     }
 
     /// Writes the record. A finished restore also loses its request.
-    pub(super) fn store(&self, host: &Host) -> Outcome {
+    pub(super) fn store(&self, host: &ClusterHost) -> Outcome {
         let mut script = String::new();
         if self.finished.is_some() {
             script += &Host::replacement(MEMBER.file, &without_own_request(&MEMBER.settings_text(host)?));
@@ -62,13 +62,13 @@ impl RestoreRecord {
     }
 
     /// Adds the request and restarts the member in one step, so that no request waits for a later reboot.
-    pub(super) fn arm(&self, host: &Host) -> Outcome {
+    pub(super) fn arm(&self, host: &ClusterHost) -> Outcome {
         let settings = without_own_request(&MEMBER.settings_text(host)?);
         let settings = format!("{settings}{COMMENT}{REQUEST}={}\n", self.request);
         host.run(&(Host::replacement(MEMBER.file, &settings) + &MEMBER.restarting())).map(drop)
     }
 
-    pub(super) fn hosts_that_moved_data<'a>(&self, hosts: &'a [Host]) -> Outcome<Vec<&'a str>> {
+    pub(super) fn hosts_that_moved_data<'a>(&self, hosts: &'a [ClusterHost]) -> Outcome<Vec<&'a str>> {
         let mut names = Vec::new();
         for host in hosts {
             let directory = shell_word(&MEMBER.settings(host)?.remove("ETCD_DATA_DIR").unwrap_or_default());
@@ -80,7 +80,7 @@ impl RestoreRecord {
 }
 
 /// Removes each request from a host, and the record of a pending restore.
-pub(super) fn withdraw(host: &Host, restarts: bool) -> Outcome {
+pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Outcome {
     let (stored, mut script) = (MEMBER.settings_text(host)?, String::new());
     let settings = env_file::set(&without_own_request(&stored), REQUEST, "", None);
     if settings != stored {
@@ -96,7 +96,7 @@ pub(super) fn withdraw(host: &Host, restarts: bool) -> Outcome {
 }
 
 /// A deploy would restart members with the request, or take the request for an edit.
-pub(crate) fn expect_none_pending(hosts: &[Host], directory: &str) -> Outcome {
+pub(crate) fn expect_none_pending(hosts: &[ClusterHost], directory: &str) -> Outcome {
     let records = hosts.iter().map(RestoreRecord::read).collect::<Outcome<Vec<_>>>()?;
     let unfinished = records.iter().flatten().find(|record| record.finished.is_none());
     unfinished.map_or(Ok(()), |record| Err(pending(record, directory)))

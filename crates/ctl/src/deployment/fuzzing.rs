@@ -1,0 +1,13 @@
+//! The fuzz target for what the deployment commands read from users and hosts.
+
+use super::{hosts, restore, switch};
+
+/// Reads the bytes as the input of `init`, and as what a host says of its units and of a restore or a switch.
+pub fn init(bytes: &[u8]) {
+    super::init::fuzzing::decode_arguments_and_files(bytes);
+    restore::decode_record(bytes);
+    switch::decode_record_and_report(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    hosts::Process::parse(&text);
+    switch::check::with_binary(&text, "/etcd".as_ref(), "/etcd-rs".as_ref());
+}

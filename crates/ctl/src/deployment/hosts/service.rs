@@ -19,17 +19,6 @@ pub(crate) const MEMBER: Service = Service { unit: "etcd-rs", file: "etcd-rs.env
 pub(crate) const BACKUP: Service =
     Service { unit: "etcd-rs-backup", file: "etcd-rs-backup.env", noun: "the backup" };
 
-/// Prints `Name=value` lines, an empty line, and the environment of the process.
-const SHOW: &str = r#"
-shown=$(systemctl show --property=SubState --property=MainPID --property=Job --property=ExecStart $unit)
-echo "$shown"
-pid=$(echo "$shown" | sed -n 's/^MainPID=//p')
-binary=$(echo "$shown" | sed -n 's|^ExecStart=.* path=\([^ ]*/etcd-rs[^ /]*\) .*|\1|p')
-if [ -n "$binary" ] && [ -e /proc/$pid/exe ] && ! [ /proc/$pid/exe -ef "$binary" ]; then echo OldBinary=yes; fi
-if [ "$(cat $state/outdated-$unit 2>/dev/null)" = "$pid" ]; then echo Outdated=yes; fi
-echo
-cat /proc/$pid/environ 2>/dev/null || true"#;
-
 /// The state of a service.
 #[derive(Debug, Default)]
 pub(crate) struct Process {
@@ -87,7 +76,7 @@ impl Process {
 
 impl Service {
     pub(crate) fn process(self, host: &Host) -> Outcome<Process> {
-        Ok(Process::parse(&host.run(&format!("unit={}{SHOW}", self.unit))?))
+        Ok(Process::parse(&host.run(&format!("unit={}\n{}", self.unit, include_str!("process.sh")))?))
     }
 
     pub(crate) fn settings_text(self, host: &Host) -> Outcome<String> {

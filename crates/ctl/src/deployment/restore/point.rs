@@ -182,17 +182,9 @@ fn variable<'a>(settings: &'a BTreeMap<String, String>, name: &str) -> &'a str {
     settings.get(name).map_or("", String::as_str)
 }
 
-/// The lines of a script that create `$scratch` on the disk of the member's data, where the restore will need the same space.
+/// The lines of a script that set `$data` and create `$scratch`.
 fn scratch_directory(settings: &BTreeMap<String, String>) -> String {
-    format!(
-        "data={}
-        parent=$data
-        until [ -d \"$parent\" ]; do parent=$(dirname \"$parent\"); done
-        scratch=$(mktemp -d \"$parent/restore-trial.XXXXXX\")
-        trap 'rm -r \"$scratch\"' EXIT
-        chown etcd-rs \"$scratch\"\n",
-        shell_word(variable(settings, "ETCD_DATA_DIR"))
-    )
+    format!("data={}\n{}", shell_word(variable(settings, "ETCD_DATA_DIR")), include_str!("scratch.sh"))
 }
 
 /// Why the point is older than what the operator has asked for, if the members have later writes. `time` is `None` for the

@@ -219,7 +219,8 @@ fn only_a_new_backup_directory_or_one_with_a_backup_is_marked() {
 fn the_script_of_an_earlier_release_is_replaced_unless_it_was_edited() {
     let workstation = Workstation::with_cluster("");
     let (released, current) = (include_str!("init/install-0.1.4"), workstation.read("a/install"));
-    let scripts = [released.to_owned(), released.replace('\n', "\r\n"), format!("{released}true\n")];
+    let with_crlf = include_str!("init/install-0.1.5").replace('\n', "\r\n");
+    let scripts = [released.to_owned(), with_crlf, format!("{released}true\n")];
     for (member, script) in ["a", "b", "c"].iter().zip(&scripts) {
         fs::write(workstation.path(&format!("{member}/install")), script).unwrap();
     }

@@ -40,8 +40,11 @@ use crate::failure::{Failure, Outcome};
 use crate::output::err_line;
 
 /// Each release that changes [`INSTALL`] changes this line in it, and adds the earlier script's SHA-256 hash below.
-const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.1.5.";
-const RELEASED_INSTALLS: [&str; 1] = ["86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4"];
+const INSTALL_VERSION: &str = "# This is the script of etcd-rs 0.1.6.";
+const RELEASED_INSTALLS: [&str; 2] = [
+    "86a79e403a4e7a2d4cc3ca23786fdd6bb58e147e6a83db3e2b63078fb35135a4",
+    "7dfcbe38d9a944c402277a121b71f25e1937091560c396f76d26c33fd453d167",
+];
 
 /// A CA, and the name of its files without the extension.
 type NamedAuthority = (&'static str, CertificateAuthority);

@@ -17,6 +17,7 @@ etcd:
   local:
     imageTag: $(command etcd --version | sed -n 's/^etcd Version: //p')
 END
+# shellcheck disable=SC2086 # A phase has two words.
 for phase in 'certs all' 'etcd local'; do "$1" init phase $phase --config kubeadm.yaml; done
 : >/etc/kubernetes/manifests/kube-apiserver.yaml
 
@@ -27,9 +28,11 @@ kubelet() {
         [ -z "${process[pod]:-}" ] || halt pod
     elif [ -z "${process[pod]:-}" ]; then
         if grep -q 'image: .*/etcd:.*-etcd-rs\.' $manifest; then program=etcd-rs; fi
+        # shellcheck disable=SC2046 # Each flag is a word.
         serve pod $program $(sed -n 's/^ *- --/--/p' $manifest)
     fi
 }
+# shellcheck disable=SC2154 # docs.sh sets `line`.
 runs() { [ "${line[pod]%% *}" = "$1" ]; }
 mv() { command mv "$@" && kubelet; }
 scp() { cp "$1" "${2#cp1:}" "$3"; }

@@ -12,6 +12,7 @@ member_flags() { # NUMBER
 }
 start_store() { # NUMBER FLAG...
     local name=cp$1 host=https://10.0.0.$1
+    # shellcheck disable=SC2046 # Each flag is a word.
     etcd-rs $(member_flags "$1") --listen-peer-urls="$host:2380" --{listen,advertise}-client-urls="$host:2379" \
         --{peer-,}cert-file="k8s/$name/server.crt" --{peer-,}key-file="k8s/$name/server.key" \
         --trusted-ca-file "k8s/$name/ca.crt" --client-cert-auth --auth-root-password-file k8s/root/root-password "${@:2}"
@@ -41,7 +42,7 @@ start_apiserver() { # CLIENT FLAG...
         --service-account-issuer=https://issuer.invalid --service-cluster-ip-range=10.96.0.0/24 \
         --endpoint-reconciler-type=none --disable-admission-plugins=ServiceAccount "${@:2}" >logs/apiserver 2>&1 &
     apiserver=$!
-    wait_until call /readyz --output /dev/null 2>/dev/null && wait_until call /api/v1/namespaces/default >/dev/null ||
+    { wait_until call /readyz --output /dev/null 2>/dev/null && wait_until call /api/v1/namespaces/default >/dev/null; } ||
         { tail logs/apiserver; return 1; }
 }
 stop_apiserver() { kill -KILL "$apiserver" && { wait "$apiserver" 2>/dev/null || true; }; }
@@ -106,6 +107,7 @@ has_finding() {
 check_deletes_at_quota() {
     local object
     for object in pod/running 'pod/running --force' pod/pending namespace/team configmap/held; do
+        # shellcheck disable=SC2086 # An object may have a flag.
         no_space kubectl delete $object --wait=false || return
     done
     kubectl delete secret/plain job/plain
@@ -164,7 +166,7 @@ start_backup() {
 is_restorable() { # TEXT
     BEFORE=$(date -u +%FT%T.%NZ)
     rm -f probe.db
-    etcd-rs-ctl backup export $BACKUP --key-file backup.key --to-time "$BEFORE" probe.db >/dev/null && grep -q "$1" probe.db
+    etcd-rs-ctl backup export "$BACKUP" --key-file backup.key --to-time "$BEFORE" probe.db >/dev/null && grep -q "$1" probe.db
 }
 make_mistake() {
     kubectl create configmap precious && wait_until is_restorable /blue/configmaps/default/precious &&

@@ -33,6 +33,7 @@ refuses() { # TEXT COMMAND...
 
 # Kills a command of etcd-rs-utl when the hosts get their Nth order that matches a pattern.
 interrupt() { # N PATTERN ARGUMENT...
+    # shellcheck disable=SC2016 # The generated script expands these.
     printf '#!/bin/sh\n[ "$(grep -c "%s" %s/orders)" != %s ] || kill -KILL "$(cat %s/run.pid)" || true\n' \
         "$2" "$PWD" "$1" "$PWD" >on-order
     chmod +x on-order

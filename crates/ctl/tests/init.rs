@@ -168,25 +168,12 @@ fn the_credentials_for_the_bucket_stay_text() {
     workstation.edit("root/env", &line, released);
     fs::remove_file(workstation.path("root/bucket.awk")).unwrap();
     workstation.init("prod");
-    for (text, secret) in [
-        ("AWS_KEY=plain\r\n", "plain"),
-        ("export AWS_KEY=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
-        (" AWS_KEY = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
-        ("AWS_KEY='a\\\nb'\"'\"\n", "a\\\nb'"),
-        ("AWS_KEY=a\\ b\\\nc\n#AWS_KEY=no\n;AWS_KEY=no\n", "a bc"),
-        ("exit 1\nPATH=\nAWS_$(exit)=\nAWS_KEY='open", "open\n"),
-    ] {
-        fs::write(workstation.path("root/bucket.env"), text).unwrap();
-        for shell in ["sh", "bash"] {
-            let mut command = Command::new(shell);
-            command.args(["-ec", ". ./root/env; printenv AWS_KEY"]).current_dir(workstation.path(""));
-            let output = command.output().unwrap();
-            assert_eq!(
-                String::from_utf8_lossy(&output.stdout),
-                format!("{secret}\n"),
-                "{text:?}: {output:?}"
-            );
-        }
+    fs::write(workstation.path("root/bucket.env"), "exit 1\nAWS_KEY=pa$word&`id`\n").unwrap();
+    for shell in ["sh", "bash"] {
+        let mut command = Command::new(shell);
+        command.args(["-ec", ". ./root/env; printenv AWS_KEY"]).current_dir(workstation.path(""));
+        let output = command.output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "pa$word&`id`\n", "{output:?}");
     }
 }
 

@@ -169,18 +169,32 @@ mod tests {
         (text, conflicts.join(" "))
     }
 
+    /// The value that `bucket.awk` exports to a shell.
+    fn exported(shell: &str, text: &str) -> String {
+        let script = r#"eval "$(printf %s "$2" | LC_ALL=C awk "$1")"; printenv AWS_A"#;
+        let mut command = std::process::Command::new(shell);
+        command.args(["-ec", script, shell, include_str!("scripts/bucket.awk"), text]).env_remove("AWS_A");
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    }
+
     #[test]
-    fn values_are_those_that_systemd_reads() {
+    fn this_parser_and_bucket_awk_read_the_values_that_systemd_reads() {
         for (text, value) in [
-            ("A=plain\r\n", "plain"),
-            ("A=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
-            (" A = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
-            ("A='a\\\nB=b'\"'\"\n", "a\\\nB=b'"),
-            ("A=a\\ b\\\nc\n#A=no\n;A=no\nexport A=no", "a bc"),
-            ("A=first\nexit 1\nB=\nC$(exit)=1\nA='open", "open"),
+            ("AWS_A=plain\r\n", "plain"),
+            ("AWS_A=pa$word&true;`id` # 'a' ", "pa$word&true;`id` # 'a'"),
+            (" AWS_A = \"$(id) \\\" \\n\"\r\n", "$(id) \" \\n"),
+            ("AWS_A='a\\\nAWS_B=b'\"'\"\n", "a\\\nAWS_B=b'"),
+            ("AWS_A=a\\ b\\\nc\n#AWS_A=no\n;AWS_A=no\n", "a bc"),
+            ("AWS_A=first\nexit 1\nPATH=\nAWS_$(exit)=1\nAWS_A='open\n", "open\n"),
         ] {
-            assert_eq!(values(text), [("A".to_owned(), value.to_owned())].into(), "{text:?}");
+            assert_eq!(values(text), [("AWS_A".to_owned(), value.to_owned())].into(), "{text:?}");
+            for shell in ["sh", "bash"] {
+                assert_eq!(exported(shell, text), format!("{value}\n"), "{shell}: {text:?}");
+            }
         }
+        // systemd ignores such a line. `install` removes the word from the credentials, as `bucket.awk` does.
+        assert_eq!(values("export AWS_A=1"), BTreeMap::new());
+        assert_eq!(exported("sh", "export AWS_A=1"), "1\n");
     }
 
     #[test]

@@ -25,6 +25,13 @@ echo ETCD_LOG_LEVEL=warn >>$etc/etcd-rs.env
 refuses prod/node1 'set up for another member'
 sed -i 's/^ETCD_LOG_LEVEL/#&/' $etc/etcd-rs.env
 
+# Regression: a second store took the port of a switched member. The drop-ins that a rollback leaves are no obstacle.
+drop_ins=hosts/one/etc/systemd/system/etcd.service.d
+mkdir -p $drop_ins
+touch $drop_ins/zz-etcd-{rs,flags}.conf
+refuses prod/node1 'has switched from etcd'
+rm $drop_ins/zz-etcd-rs.conf
+
 # Regression: the package's own member gave way although it held keys. An empty one does, and its files stay.
 refuses prod/node1 'holds 1 key,'
 ssh -t one 'systemctl stop etcd-rs'
@@ -53,6 +60,9 @@ etcd-rs-utl init staging node1=127.0.0.2
 refuses staging/node1 'ETCD_INITIAL_CLUSTER_TOKEN differs'
 etcd-rs-utl init prod node2=127.0.0.3
 refuses prod/node2 'ETCD_NAME differs'
+
+# A member that the site already runs beside a switched one still gets its changes.
+touch $drop_ins/zz-etcd-rs.conf
 
 # A longer list of members needs no restart. Another setting waits for one.
 [ "$(deploy prod/node1)" = 'node1 is serving.' ]

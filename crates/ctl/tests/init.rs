@@ -299,6 +299,37 @@ fn an_added_member_gets_the_secrets_and_the_others_keep_their_edits() {
     assert!(!workstation.path("0/etcd-rs-backup.env").exists(), "the backup stays on its host");
 }
 
+/// Regression: a checkout that ignored these files gave the hosts a new key, or the default settings.
+#[test]
+fn a_missing_source_is_no_change() {
+    let workstation = Workstation::with_cluster("--backup s3://bucket/prod");
+    for name in ["cluster.env", "backup.env", "root/bucket.env"] {
+        let text = workstation.read(name);
+        fs::remove_file(workstation.path(name)).unwrap();
+        workstation.expect_refusal("prod", &format!("{name}: the file is missing"));
+        workstation.write(name, &text);
+    }
+    for file in ["root-password", "backup.key"] {
+        let (source, secret) = (format!("root/{file}"), workstation.read(&format!("root/{file}")));
+        // A member's edit is no copy.
+        workstation.write(&format!("a/{file}"), "edited");
+        fs::remove_file(workstation.path(&source)).unwrap();
+        workstation.init("prod");
+        assert_eq!(workstation.read(&source), secret);
+        for holder in ["root", "b", "c"] {
+            fs::remove_file(workstation.path(&format!("{holder}/{file}"))).unwrap();
+        }
+        workstation.expect_refusal("prod", &format!("{source}: the file is missing"));
+        workstation.write(&source, &secret);
+        workstation.init("prod");
+    }
+    workstation.write("root/bucket.env", "");
+    workstation.init("prod");
+    assert_eq!(workstation.read("b/bucket.env"), "");
+    fs::remove_file(workstation.path("root/bucket.env")).unwrap();
+    workstation.init("prod --backup /nonexistent/backups");
+}
+
 /// Regression: a new member lacked the revocation list of the others.
 #[test]
 fn an_added_member_gets_the_edits_that_all_members_have() {

@@ -71,8 +71,7 @@ fn run(invocation: &Invocation) -> Outcome {
     };
     let (choice, cancels) = (Choice::parse(parsed)?, parsed.on("cancel"));
     let limit = hosts::wait_limit(parsed, if cancels { CANCEL_WAIT } else { WAIT })?;
-    // A restore ships no files, so it need not write any.
-    let directory = ClusterDirectory::open(&files::path(path), true)?;
+    let directory = ClusterDirectory::open_for_restore(&files::path(path))?;
     let path = quoted(&directory.path);
     let hosts = hosts::connect(&directory, |name| {
         (!cancels).then(|| {

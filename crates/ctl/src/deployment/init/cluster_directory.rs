@@ -28,14 +28,26 @@ pub(crate) struct MemberDirectory {
 impl ClusterDirectory {
     /// Derives the members' files as `init DIRECTORY` does. A dry run keeps them in memory.
     pub(crate) fn open(path: &Path, is_dry_run: bool) -> Outcome<Self> {
+        Self::derive(&InitRequest { directory: path.to_owned(), ..InitRequest::default() }, is_dry_run)
+    }
+
+    /// A restore ships no files, so it writes none, and a missing source does not stop it.
+    pub(crate) fn open_for_restore(path: &Path) -> Outcome<Self> {
+        Self::derive(
+            &InitRequest { directory: path.to_owned(), is_for_restore: true, ..InitRequest::default() },
+            true,
+        )
+    }
+
+    fn derive(request: &InitRequest, is_dry_run: bool) -> Outcome<Self> {
+        let path = &request.directory;
         if !path.join(PLAN_FILE).exists() {
             let path = path.display();
             return Err(Failure::bad_args(format!(
                 "{path} has no {PLAN_FILE}, so it is no directory of `init`"
             )));
         }
-        let request = InitRequest { directory: path.to_owned(), ..InitRequest::default() };
-        let update = if is_dry_run { DirectoryUpdate::prepare(&request)? } else { super::apply(&request)? };
+        let update = if is_dry_run { DirectoryUpdate::prepare(request)? } else { super::apply(request)? };
         update.print_warnings();
         let read = |holder: &str, files: Vec<String>| {
             let read_file = |file: String| {
@@ -53,7 +65,7 @@ impl ClusterDirectory {
             members.push(MemberDirectory { name: name.clone(), address: address.to_string(), files });
         }
         let root_files = read(ROOT, ["ca.crt", "client.crt", "client.key"].map(str::to_owned).into())?;
-        Ok(Self { path: path.to_owned(), members, root_files })
+        Ok(Self { path: path.clone(), members, root_files })
     }
 }
 

@@ -4,8 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::checksum;
 use super::env_file::Checksums;
 use super::file_changes::{FileChanges, PRIVATE};
+use super::plan::ClusterPlan;
+use super::request::ROOT;
+use super::shared_files::CREDENTIALS;
+use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS, SettingsFile};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const DERIVATION_FILE: &str = "derived.json";
@@ -31,6 +36,50 @@ impl Derivation {
         let json = serde_json::to_string_pretty(self).map_err(Failure::error)?;
         changes.replace(DERIVATION_FILE, json + "\n", PRIVATE);
         Ok(())
+    }
+
+    /// Fails if a source that the last run has used is missing, as in a checkout that ignores it. A new source would replace
+    /// the hosts' settings by the defaults, or their secret by another one.
+    pub(super) fn expect_sources(&self, changes: &FileChanges, plan: &ClusterPlan) -> Outcome {
+        let missing = |name: &str, remedy: &str| {
+            let text =
+                format!("the file is missing, although {DERIVATION_FILE} lists it. Nothing was changed");
+            Err(changes
+                .invalid(name, text)
+                .with_hint(format!("Get it from another copy of the directory. {remedy}")))
+        };
+        for SettingsFile { source, derived, .. } in [MEMBER_SETTINGS, BACKUP_SETTINGS] {
+            if self.variables.contains_key(source) && !changes.exists(source) {
+                return missing(
+                    source,
+                    &format!("Or write it again; /etc/etcd-rs/{derived} on a host has its variables."),
+                );
+            }
+        }
+        let credentials = plan.bucket_settings().map(|_| CREDENTIALS);
+        for file in ["root-password", "backup.key"].into_iter().chain(credentials) {
+            let source = format!("{ROOT}/{file}");
+            if !self.files.contains_key(file) || changes.exists(&source) {
+                continue;
+            } else if file == CREDENTIALS {
+                return missing(&source, "To use the hosts' cloud identity instead, create an empty file.");
+            } else if self.unedited_copy(changes, plan, file)?.is_none() {
+                return missing(&source, &format!("Or copy /etc/etcd-rs/{file} from a host."));
+            }
+        }
+        Ok(())
+    }
+
+    /// A member's copy of a file, as the last run gave it. Before the first run, any copy counts.
+    pub(super) fn unedited_copy(
+        &self,
+        changes: &FileChanges,
+        plan: &ClusterPlan,
+        file: &str,
+    ) -> Outcome<Option<Vec<u8>>> {
+        let copies = plan.members.keys().map(|name| changes.read(&format!("{name}/{file}")));
+        let mut copies = copies.collect::<Outcome<Vec<_>>>()?.into_iter().flatten();
+        Ok(copies.find(|copy| self.files.get(file).is_none_or(|given| *given == checksum(copy))))
     }
 
     pub(super) fn add_override(&mut self, member: &str, name: &str, checksum: &str) {

@@ -36,6 +36,8 @@ pub(super) struct InitRequest {
     pub(super) kubernetes: Option<bool>,
     pub(super) renew: bool,
     pub(super) standby: Option<StandbySource>,
+    /// Whether the result serves only to find the hosts, and to log in to the members.
+    pub(super) is_for_restore: bool,
 }
 
 impl InitRequest {
@@ -56,6 +58,7 @@ impl InitRequest {
             kubernetes: parsed.is_set("kubernetes").then(|| parsed.on("kubernetes")),
             renew: parsed.on("renew"),
             standby: StandbySource::parse(parsed)?,
+            is_for_restore: false,
         };
         for member in members {
             request.add_member(&String::from_utf8_lossy(member))?;

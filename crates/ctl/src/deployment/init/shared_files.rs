@@ -61,8 +61,7 @@ impl DirectoryUpdate {
     /// Gives all members a secret of root. `new` is used only if no directory has one.
     pub(super) fn share_secret(&mut self, file: &str, new: String) -> Outcome {
         let (source, members) = (format!("{ROOT}/{file}"), Vec::from_iter(self.plan.members.keys().cloned()));
-        let mut copies = members.iter().map(|name| format!("{name}/{file}"));
-        let existing = copies.find_map(|copy| self.changes.read(&copy).transpose()).transpose()?;
+        let existing = self.before.unedited_copy(&self.changes, &self.plan, file)?;
         self.changes.create(&source, existing.unwrap_or_else(|| new.into_bytes()), PRIVATE);
         // `backup new-key` adds a key to root's file. Before the first run, nothing else shows that a copy is older.
         let current = self.changes.read_text(&source)?.unwrap_or_default();

@@ -102,6 +102,9 @@ impl DirectoryUpdate {
             || plan.backup_directory().is_some_and(|it| share::is_marked(it) || share::has_backup(it));
         let (clients, renews) = (holders.clients.clone(), request.renew);
         let (before, after) = (Derivation::read(&changes)?, Derivation::default());
+        if !request.is_for_restore {
+            before.expect_sources(&changes, &plan)?;
+        }
         let mut update =
             Self { changes, warnings: BTreeSet::new(), old, plan, clients, before, after, renews };
         update.warn_about_members(request, is_takeover);

@@ -14,8 +14,12 @@ put green
 wait_until is_saved "$(put red)"
 restarted
 
+# A missing source stops a deploy, but no restore.
 before=$(hosts_state)
+mv prod/cluster.env .
+refuses 'cluster.env: the file is missing' etcd-rs-utl deploy prod --dry-run
 restore --to-revision "$blue" --dry-run | grep 'discards 2 revisions'
+mv cluster.env prod/
 [ "$(hosts_state)" = "$before" ]
 refuses 'no terminal; add --yes' restore --to-revision "$blue"
 refuses 'has no revision 99' restore --to-revision 99 --yes

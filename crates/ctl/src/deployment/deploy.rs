@@ -87,7 +87,7 @@ fn run(invocation: &Invocation) -> Outcome {
     restore::expect_none_pending(&hosts, &path)?;
     let census = Census::take(&hosts)?;
     let (mut plans, mut newer) = (Vec::new(), Vec::new());
-    for (index, host) in hosts.iter().enumerate() {
+    for (index, host) in hosts.iter().enumerate().filter(|(_, host)| host.is_reached()) {
         let is_selected = selected.iter().any(|name| name == host.name());
         match HostPlan::survey(host, index, package.as_ref().filter(|_| is_selected)) {
             Ok(plan) => {
@@ -120,7 +120,7 @@ fn run(invocation: &Invocation) -> Outcome {
         return Ok(());
     }
     rollout.run(&plans)?;
-    let is_reached = |name: &str| hosts.iter().any(|host| host.name() == name);
+    let is_reached = |name: &str| hosts.iter().any(|host| host.name() == name && host.is_reached());
     if let Some(member) =
         directory.members.iter().find(|it| it.files.contains_key(BACKUP.file) && !is_reached(&it.name))
     {

@@ -32,7 +32,7 @@ pub(super) const DRY_RUN: Flag =
 /// The variable that makes a starting member replace its data.
 pub(super) const REQUEST: &str = "ETCD_RESTORE_REQUEST";
 
-/// Connects to the hosts and locks them, in the order of their names. `excuse` returns the error for a host that cannot be
+/// Connects to the hosts and locks them, in the order of their names. `excuse` returns the hint for a host that cannot be
 /// reached, or `None` if the run can do without it.
 pub(super) fn connect(
     directory: &ClusterDirectory,
@@ -42,10 +42,12 @@ pub(super) fn connect(
     for member in &directory.members {
         match Host::connect(&member.name, &member.address, &mut password) {
             Ok(host) => {
-                host.lock()?;
-                // The queries to the members need it.
-                host.upload_directory("root", &directory.root_files)?;
-                hosts.push(ClusterHost { host, member: member.clone() });
+                let host = ClusterHost::new(host, member.clone(), excuse(&member.name).is_some());
+                // The queries to the members need root's files.
+                host.attempt(|host| {
+                    host.lock().and_then(|()| host.upload_directory("root", &directory.root_files))
+                })?;
+                hosts.extend(host.is_reached().then_some(host));
             }
             Err(failure) => match excuse(&member.name) {
                 Some(hint) => return Err(failure.with_hint(hint)),

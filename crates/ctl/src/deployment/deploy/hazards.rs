@@ -59,7 +59,7 @@ pub(super) fn check_trust(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Outc
         let is_copied = plans
             .iter()
             .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|it| it == file));
-        let installed = host.read(&format!("{ETC}/{file}"))?;
+        let installed = host.attempt(|host| host.read(&format!("{ETC}/{file}")))?.unwrap_or_default();
         Outcome::Ok([installed.clone(), if is_copied { host.member.text(file) } else { installed }])
     };
     let certificates = hosts.iter().map(|host| versions(host, "peer.crt")).collect::<Outcome<Vec<_>>>()?;

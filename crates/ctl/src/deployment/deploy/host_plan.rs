@@ -166,7 +166,7 @@ impl ServicePlan {
 
 /// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.
 fn install(host: &ClusterHost, before: &str, mode: &str) -> Outcome<String> {
-    let response = host.try_run(&format!("{before}sh member/install {mode}"))?;
+    let response = host.try_run_long(&format!("{before}sh member/install {mode}"))?;
     if !response.is_success {
         return Err(host.failure(response.stderr.trim_start_matches("install: ")));
     }

@@ -37,6 +37,13 @@ pub(super) struct PackageChange {
     format: &'static PackageFormat,
 }
 
+impl PackageFormat {
+    fn run(&self, host: &Host, action: &str) -> Outcome<String> {
+        let response = host.try_run_long(&format!("action={action}\n{}", self.script))?;
+        if response.is_success { Ok(response.stdout) } else { Err(host.failure(&response.stderr)) }
+    }
+}
+
 impl Package {
     pub(super) fn read(path: &str) -> Outcome<Self> {
         let bytes = fs::read(path).map_err(failed(path.as_ref()))?;
@@ -49,7 +56,7 @@ impl Package {
     /// Uploads the package. `None` if the host has installed it already.
     pub(super) fn offer(&self, host: &Host) -> Outcome<Option<PackageChange>> {
         host.upload("package", &self.bytes)?;
-        let versions = host.run(&format!("action=compare\n{}", self.format.script))?;
+        let versions = self.format.run(host, "compare")?;
         Ok(versions.trim().split_once(' ').map(|(from, to)| PackageChange {
             from: (from != "none").then(|| from.to_owned()),
             to: to.to_owned(),
@@ -61,6 +68,6 @@ impl Package {
 impl PackageChange {
     /// An upgrade restarts the services, and succeeds even if they fail.
     pub(super) fn install(&self, host: &Host) -> Outcome {
-        host.run(&format!("action=install\n{}", self.format.script)).map(drop)
+        self.format.run(host, "install").map(drop)
     }
 }

@@ -130,7 +130,8 @@ impl Rollout<'_> {
             }
             plan.backup.iter().try_for_each(|backup| backup.renew_process(plan.host))?;
         }
-        let mut backups = self.hosts.iter().filter(|host| host.member.files.contains_key(BACKUP.file));
+        let mut backups =
+            self.hosts.iter().filter(|host| host.is_reached() && host.member.files.contains_key(BACKUP.file));
         backups.try_for_each(|host| self.waits.backup(host, &status))
     }
 }

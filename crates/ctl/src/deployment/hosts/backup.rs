@@ -50,7 +50,7 @@ pub(crate) fn saved_ends(
     settings: &BTreeMap<String, String>,
     location: &str,
 ) -> Outcome<Result<Vec<SavedPoint>, String>> {
-    let response = host.try_run(&as_service(settings, &format!("list {}", shell_word(location))))?;
+    let response = host.try_run_long(&as_service(settings, &format!("list {}", shell_word(location))))?;
     let Ok(json) = serde_json::from_str::<Value>(&response.stdout) else {
         return Ok(Err(format!(
             "cannot list the backup: {}",

@@ -65,6 +65,10 @@ impl MemberState {
         Ok(Self { process, status, is_ready })
     }
 
+    fn unknown() -> Self {
+        Self { process: Process::default(), status: Err("its host has failed".to_owned()), is_ready: false }
+    }
+
     /// Its status if it serves linearizable reads and has its final role, or why not.
     pub(crate) fn serving(&self) -> Result<&MemberStatus, String> {
         let status = self.status.as_ref()?;
@@ -90,28 +94,16 @@ impl Census {
     }
 
     fn take_once(hosts: &[ClusterHost]) -> Outcome<Self> {
-        let members = hosts.iter().map(MemberState::of).collect::<Outcome<Vec<_>>>()?;
-        let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
+        let state =
+            |host: &ClusterHost| Ok(host.attempt(MemberState::of)?.unwrap_or_else(MemberState::unknown));
+        let members = hosts.iter().map(state).collect::<Outcome<Vec<_>>>()?;
         for (host, witness) in hosts.iter().zip(&members).filter(|(_, member)| member.serving().is_ok()) {
-            let Ok(list) = query(host, client_url(&witness.process), "member list")? else { continue };
-            for voter in list["members"].as_array().into_iter().flatten().filter(|it| it["isLearner"] != true)
-            {
-                let (id, name) =
-                    (voter["ID"].as_u64().unwrap_or(0), voter["name"].as_str().unwrap_or_default());
-                let is_serving =
-                    match (hosts.iter().any(|host| host.name() == name), voter["clientURLs"][0].as_str()) {
-                        // This run has no connection to its host.
-                        (false, Some(url)) => {
-                            status(host, url)?.is_ok_and(|it| it.id == id && it.read_error.is_none())
-                        }
-                        _ => members.iter().any(|member| member.serving().is_ok_and(|it| it.id == id)),
-                    };
-                voters.push(name.to_owned());
-                serving_voters.extend(is_serving.then_some(id));
+            let listed = host.attempt(|host| voters(host, witness, hosts, &members))?;
+            if let Some((voters, serving_voters)) = listed.flatten() {
+                return Ok(Self { members, voters, serving_voters });
             }
-            break;
         }
-        Ok(Self { members, voters, serving_voters })
+        Ok(Self { members, voters: Vec::new(), serving_voters: BTreeSet::new() })
     }
 
     /// The status of a member that has a quorum.
@@ -133,6 +125,28 @@ impl Census {
         let own = self.members[index].status.as_ref().map_or(0, |status| status.id);
         2 * (self.serving_voters.iter().filter(|id| **id != own).count() + returning) > self.voters.len()
     }
+}
+
+/// The names of the voters that the member on `host` lists, and the ids of those that serve.
+fn voters(
+    host: &ClusterHost,
+    witness: &MemberState,
+    hosts: &[ClusterHost],
+    members: &[MemberState],
+) -> Outcome<Option<(Vec<String>, BTreeSet<u64>)>> {
+    let Ok(list) = query(host, client_url(&witness.process), "member list")? else { return Ok(None) };
+    let (mut voters, mut serving_voters) = (Vec::new(), BTreeSet::new());
+    for voter in list["members"].as_array().into_iter().flatten().filter(|it| it["isLearner"] != true) {
+        let (id, name) = (voter["ID"].as_u64().unwrap_or(0), voter["name"].as_str().unwrap_or_default());
+        let is_reached = hosts.iter().any(|host| host.name() == name && host.is_reached());
+        let is_serving = match (is_reached, voter["clientURLs"][0].as_str()) {
+            (false, Some(url)) => status(host, url)?.is_ok_and(|it| it.id == id && it.read_error.is_none()),
+            _ => members.iter().any(|member| member.serving().is_ok_and(|it| it.id == id)),
+        };
+        voters.push(name.to_owned());
+        serving_voters.extend(is_serving.then_some(id));
+    }
+    Ok(Some((voters, serving_voters)))
 }
 
 fn client_url(process: &Process) -> &str {

@@ -1,10 +1,16 @@
 //! One `ssh` process with a root shell at its other end.
 //!
 //! The login shell only has to start `sh`, so it may be fish or csh. All else goes through stdin, including sudo's password.
+//!
+//! The timeouts of ssh do not apply to a shared connection (`ControlMaster`), nor to a login or a command that hangs. So stdin
+//! and stdout are sockets, which have timeouts of their own.
 
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, IsTerminal as _, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
@@ -20,6 +26,8 @@ const PASSWORD: &str = "etcd-rs-utl: password";
 const READY: &str = "etcd-rs-utl: ready";
 /// Much shorter than the silence after which [`SERVE`] ends.
 const HEARTBEAT: Duration = Duration::from_secs(5);
+/// A host that is silent for this long hangs.
+pub(super) const SILENCE: Duration = Duration::from_secs(60);
 const SSH_OPTIONS: [&str; 4] =
     ["-T", "-oConnectTimeout=15", "-oServerAliveInterval=5", "-oServerAliveCountMax=6"];
 /// An error shows at most this many of the last lines that ssh and sudo have printed.
@@ -29,8 +37,10 @@ const LINES_SHOWN: usize = 4;
 pub(super) struct Connection {
     ssh: Mutex<Child>,
     /// The heartbeat shares it. Dropping it ends the shell.
-    input: Arc<Mutex<ChildStdin>>,
-    output: Mutex<BufReader<ChildStdout>>,
+    input: Arc<Mutex<UnixStream>>,
+    /// The same socket, for the calls that must not wait for the heartbeat.
+    input_control: UnixStream,
+    output: Mutex<BufReader<UnixStream>>,
     /// What ssh and sudo have printed.
     messages: Arc<Mutex<Vec<String>>>,
 }
@@ -45,21 +55,10 @@ pub(crate) struct Response<Output = String> {
 impl Connection {
     /// `password` has the last one that sudo accepted. [`LOCAL`] needs no ssh.
     pub(super) fn open(address: &str, password: &mut Option<String>) -> Result<Self, String> {
-        let mut ssh = Command::new(if address == LOCAL { "sh" } else { "ssh" });
-        match address {
-            // Ctrl-C must not end a request halfway.
-            LOCAL => ssh.process_group(0),
-            _ => ssh.args(SSH_OPTIONS).args([address, "sh"]),
-        };
-        let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut ssh = started.map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
-        let (Some(input), Some(output), Some(errors)) =
-            (ssh.stdin.take(), ssh.stdout.take(), ssh.stderr.take())
-        else {
-            unreachable!("all three are pipes");
-        };
-        let (input, output) = (Arc::new(Mutex::new(input)), Mutex::new(BufReader::new(output)));
-        let connection = Self { ssh: Mutex::new(ssh), input, output, messages: Arc::default() };
+        let mut connection =
+            Self::start(address).map_err(|error| format!("cannot run ssh: {}", go::os_error(&error)))?;
+        let ssh = connection.ssh.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let Some(errors) = ssh.stderr.take() else { unreachable!("it is a pipe") };
         let messages = Arc::clone(&connection.messages);
         spawn(move || {
             for line in BufReader::new(errors).split(b'\n').map_while(Result::ok) {
@@ -74,6 +73,25 @@ impl Connection {
         let input = Arc::downgrade(&connection.input);
         spawn(move || beat(&input))?;
         Ok(connection)
+    }
+
+    fn start(address: &str) -> io::Result<Self> {
+        let mut ssh = Command::new(if address == LOCAL { "sh" } else { "ssh" });
+        match address {
+            // Ctrl-C must not end a request halfway.
+            LOCAL => ssh.process_group(0),
+            _ => ssh.args(SSH_OPTIONS).args([address, "sh"]),
+        };
+        let ((input, stdin), (output, stdout)) = (UnixStream::pair()?, UnixStream::pair()?);
+        output.set_read_timeout(Some(SILENCE))?;
+        ssh.stdin(OwnedFd::from(stdin)).stdout(OwnedFd::from(stdout)).stderr(Stdio::piped());
+        Ok(Self {
+            input_control: input.try_clone()?,
+            input: Arc::new(Mutex::new(input)),
+            output: Mutex::new(BufReader::new(output)),
+            messages: Arc::default(),
+            ssh: Mutex::new(ssh.spawn()?),
+        })
     }
 
     fn become_root(&self, address: &str, password: &mut Option<String>) -> Result<(), String> {
@@ -103,21 +121,29 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs a script in the connection's private directory, with `set -eu`.
-    pub(super) fn request(&self, script: &str, stdin: &[u8]) -> Result<Response<Vec<u8>>, String> {
+    /// Runs a script in the connection's private directory, with `set -eu`. A silence of `limit` ends the connection.
+    pub(super) fn request(
+        &self,
+        script: &str,
+        stdin: &[u8],
+        limit: Option<Duration>,
+    ) -> Result<Response<Vec<u8>>, String> {
         let (mut output, mut header) = (lock(&self.output), String::new());
-        self.send(
-            &[format!("{:10}{:10}{script}\n", script.len() + 1, stdin.len()).as_bytes(), stdin].concat(),
-        )?;
-        output.read_line(&mut header).map_err(|_| self.lost())?;
+        let failed = |error| self.failed(&error, limit);
+        self.input_control
+            .set_write_timeout(limit)
+            .and(output.get_ref().set_read_timeout(limit))
+            .map_err(failed)?;
+        let request =
+            [format!("{:10}{:10}{script}\n", script.len() + 1, stdin.len()).as_bytes(), stdin].concat();
+        let written = lock(&self.input).write_all(&request);
+        written.and_then(|()| output.read_line(&mut header)).map_err(failed)?;
         let numbers: Vec<u64> = header.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [status, stdout, stderr] = numbers[..] else { return Err(self.lost()) };
         let mut read = |size: u64| {
             let mut bytes = Vec::new();
-            match output.by_ref().take(size).read_to_end(&mut bytes) {
-                Ok(count) if count as u64 == size => Ok(bytes),
-                _ => Err(self.lost()),
-            }
+            let count = output.by_ref().take(size).read_to_end(&mut bytes).map_err(failed)?;
+            if count as u64 == size { Ok(bytes) } else { Err(self.lost()) }
         };
         let (stdout, stderr) = (read(stdout)?, read(stderr)?);
         Ok(Response {
@@ -133,7 +159,8 @@ impl Connection {
     }
 
     fn read_until(&self, marks: &[&'static str]) -> Result<&'static str, String> {
-        for line in lock(&self.output).by_ref().split(b'\n').map_while(Result::ok) {
+        for line in lock(&self.output).by_ref().split(b'\n') {
+            let line = line.map_err(|error| self.failed(&error, Some(SILENCE)))?;
             let line = String::from_utf8_lossy(&line);
             match marks.iter().find(|mark| line.trim() == **mark) {
                 Some(mark) => return Ok(mark),
@@ -143,8 +170,19 @@ impl Connection {
         Err(self.lost())
     }
 
+    /// Like [`lost`](Self::lost), after an error that may be a timeout.
+    fn failed(&self, error: &io::Error, limit: Option<Duration>) -> String {
+        if let (ErrorKind::WouldBlock | ErrorKind::TimedOut, Some(limit)) = (error.kind(), limit) {
+            lock(&self.messages)
+                .push(format!("the host has not responded for {}", go::Duration::from(limit)));
+        }
+        self.lost()
+    }
+
     /// Ends ssh, and says why the connection has failed.
     fn lost(&self) -> String {
+        // A shared connection outlives ssh. A late response must not pass for that of the next request.
+        drop(self.input_control.shutdown(Shutdown::Both));
         // ssh may still be printing the reason.
         for _ in 0..50 {
             if Arc::strong_count(&self.messages) > 1 {
@@ -163,10 +201,11 @@ impl Connection {
 }
 
 /// Sends empty requests until the connection is dropped.
-fn beat(input: &Weak<Mutex<ChildStdin>>) {
-    let send =
-        |input: Arc<Mutex<ChildStdin>>| lock(&input).write_all(format!("{0:10}{0:10}", 0).as_bytes()).is_ok();
-    while input.upgrade().is_some_and(send) {
+fn beat(input: &Weak<Mutex<UnixStream>>) {
+    while let Some(input) = input.upgrade() {
+        // A long request reads no heartbeats, so a write may time out.
+        drop(lock(&input).write_all(format!("{0:10}{0:10}", 0).as_bytes()));
+        drop(input);
         thread::sleep(HEARTBEAT);
     }
 }
@@ -182,4 +221,20 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// A text as one word of a shell.
 pub(crate) fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_without_a_response_ends_the_connection() {
+        // This shell runs no requests. It reads them, and keeps its stdout open.
+        let connection = Connection::start(LOCAL).unwrap();
+        connection.send(b"echo started; exec cat 3>&1 >/dev/null\n").unwrap();
+        connection.read_until(&["started"]).unwrap();
+        let error = connection.request("true", &[], Some(Duration::from_millis(10))).unwrap_err();
+        assert_eq!(error, "the host has not responded for 10ms");
+        assert_eq!(connection.request("true", &[], None).unwrap_err(), error);
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, Response, shell_word};
+use super::connection::{Connection, Response, SILENCE, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::go;
 use crate::output::err_line;
@@ -12,6 +12,8 @@ use crate::progress::{self, Progress};
 pub(crate) const ETC: &str = "/etc/etcd-rs";
 /// An interrupted run keeps the lock until its last command has ended, or until its connection has been silent for 30 s.
 const LOCK_WAIT: Duration = Duration::from_secs(120);
+/// The installation of a package waits up to five minutes for its lock, and then for the services.
+const LONG_SCRIPT: Duration = Duration::from_secs(600);
 /// A part of an upload must arrive within those 30 s.
 const PART_BYTES: usize = 1 << 20;
 /// A download has no deadline, so its parts are larger. Each one lies in `/run` meanwhile.
@@ -23,6 +25,10 @@ pub(crate) struct Host {
     name: String,
     address: String,
     connection: Connection,
+    /// How long a script may take. A switch has no limit, because it converts data of any size.
+    limit: Option<Duration>,
+    /// The same for [`try_run_long`](Self::try_run_long).
+    long_limit: Option<Duration>,
 }
 
 impl Host {
@@ -30,7 +36,18 @@ impl Host {
         let place = if name == address { name.to_owned() } else { format!("{name} at {address}") };
         let connection = Connection::open(address, password)
             .map_err(|error| Failure::error(format!("cannot log in to {place}: {error}")))?;
-        Ok(Self { name: name.to_owned(), address: address.to_owned(), connection })
+        Ok(Self {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            connection,
+            limit: None,
+            long_limit: None,
+        })
+    }
+
+    /// Ends the connection if a script hangs. A run waits for no long script on a host that it does not need.
+    pub(super) fn limit_scripts(&mut self, is_needed: bool) {
+        (self.limit, self.long_limit) = (Some(SILENCE), Some(if is_needed { LONG_SCRIPT } else { SILENCE }));
     }
 
     /// Checks the host's tools, and takes its lock.
@@ -76,20 +93,29 @@ impl Host {
         self.failure(text).with_hint(format!("The end of `journalctl -u {unit}` on {}:\n{log}", self.address))
     }
 
-    fn request(&self, script: &str, stdin: &[u8]) -> Outcome<Response<Vec<u8>>> {
+    fn request(&self, script: &str, stdin: &[u8], limit: Option<Duration>) -> Outcome<Response<Vec<u8>>> {
         let lost = |error: String| self.failure(&error).with_hint("Repeat the command to finish its job.");
-        self.connection.request(script, stdin).map_err(lost)
+        self.connection.request(script, stdin, limit).map_err(lost)
     }
 
     /// Returns the stdout of a script that must succeed.
     fn exchange(&self, script: &str, stdin: &[u8]) -> Outcome<Vec<u8>> {
-        let Response { is_success, stdout, stderr } = self.request(script, stdin)?;
+        let Response { is_success, stdout, stderr } = self.request(script, stdin, self.limit)?;
         if is_success { Ok(stdout) } else { Err(self.failure(&stderr)) }
     }
 
     /// Runs a script, and fails only if the connection does. `$state` is a directory that lasts until the next boot.
     pub(crate) fn try_run(&self, script: &str) -> Outcome<Response> {
-        let Response { is_success, stdout, stderr } = self.request(script, &[])?;
+        self.try_run_within(script, self.limit)
+    }
+
+    /// Like [`try_run`](Self::try_run), for a script that waits for a service, a package manager or a backup.
+    pub(crate) fn try_run_long(&self, script: &str) -> Outcome<Response> {
+        self.try_run_within(script, self.long_limit)
+    }
+
+    fn try_run_within(&self, script: &str, limit: Option<Duration>) -> Outcome<Response> {
+        let Response { is_success, stdout, stderr } = self.request(script, &[], limit)?;
         Ok(Response { is_success, stdout: String::from_utf8_lossy(&stdout).into_owned(), stderr })
     }
 

@@ -144,10 +144,11 @@ impl Waits<'_> {
             Failure::error(format!("the cluster does not work: {}", crate::go::printable(reason.as_bytes())))
                 .with_hint("`etcd-rs-ctl check cluster` says what to do.")
         })?;
-        for (host, _) in hosts.iter().zip(&census.members).filter(|(_, member)| member.serving().is_err()) {
+        let hosts = hosts.iter().zip(&census.members).filter(|(host, _)| host.is_reached());
+        for (host, _) in hosts.clone().filter(|(_, member)| member.serving().is_err()) {
             err_line(format!("Warning: {} does not serve", host.name()));
         }
-        for name in census.voters.iter().filter(|name| hosts.iter().all(|host| host.name() != *name)) {
+        for name in census.voters.iter().filter(|name| hosts.clone().all(|(host, _)| host.name() != *name)) {
             err_line(format!("Warning: the voter {} was not checked", crate::go::printable(name.as_bytes())));
         }
         Ok(status)

@@ -97,8 +97,8 @@ pub(super) fn withdraw(host: &ClusterHost, restarts: bool) -> Outcome {
 
 /// A deploy would restart members with the request, or take the request for an edit.
 pub(crate) fn expect_none_pending(hosts: &[ClusterHost], directory: &str) -> Outcome {
-    let records = hosts.iter().map(RestoreRecord::read).collect::<Outcome<Vec<_>>>()?;
-    let unfinished = records.iter().flatten().find(|record| record.finished.is_none());
+    let records = hosts.iter().map(|host| host.attempt(RestoreRecord::read)).collect::<Outcome<Vec<_>>>()?;
+    let unfinished = records.iter().flatten().flatten().find(|record| record.finished.is_none());
     unfinished.map_or(Ok(()), |record| Err(pending(record, directory)))
 }
 

@@ -9,17 +9,20 @@ mod package;
 mod restart_reasons;
 mod rollout;
 
+use std::collections::BTreeMap;
+
 use self::host_plan::HostPlan;
 use self::package::Package;
+use self::restart_reasons::Variables;
 use self::rollout::Rollout;
-use super::hosts::{self, BACKUP, Census, DRY_RUN, REQUEST, Waits, confirm, report};
+use super::hosts::{self, BACKUP, Census, DRY_RUN, MEMBER, REQUEST, Waits, confirm, report};
 use super::init::{ClusterDirectory, quoted};
 use super::restore;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
-use crate::files;
 use crate::flags::Flag;
 use crate::output::err_line;
+use crate::{files, go};
 
 const WAIT: &str = "2m";
 
@@ -102,6 +105,7 @@ fn run(invocation: &Invocation) -> Outcome {
     for plan in &plans {
         report(plan.text());
     }
+    warn_about_former_hosts(&directory, &plans);
     plans.iter().try_for_each(|plan| hazards::check(plan, &census, &path))?;
     if census.has_quorum() {
         hazards::check_trust(&hosts, &plans)?;
@@ -131,6 +135,37 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     report("The cluster is serving.");
     Ok(())
+}
+
+/// Names the hosts that the deployed list of members has, and the directory no longer has. No run reaches them again.
+fn warn_about_former_hosts(directory: &ClusterDirectory, plans: &[HostPlan<'_>]) {
+    let hosts = |variables: &Variables| -> BTreeMap<String, String> {
+        let members = variables.get("ETCD_INITIAL_CLUSTER").into_iter().flat_map(|list| list.split(','));
+        let host = |member: &str| {
+            let (name, url) = member.split_once('=')?;
+            let (address, _port) = url.split_once("://")?.1.rsplit_once(':')?;
+            Some((address.trim_matches(['[', ']']).to_owned(), name.to_owned()))
+        };
+        members.filter_map(host).collect()
+    };
+    let mut former = BTreeMap::new();
+    for plan in plans.iter().filter(|plan| !plan.is_first) {
+        let wanted = hosts(&plan.member.target.variables);
+        former.extend(
+            hosts(&plan.member.installed).into_iter().filter(|(address, _)| !wanted.contains_key(address)),
+        );
+    }
+    for (address, name) in former {
+        let text = format!(
+            "Warning: {name} at {address} has left {}. Its host keeps its data, its keys and root's password, and a backup \
+             there goes on reading all keys. Once that host has no member of the cluster, run there:\n  \
+             systemctl disable --now {} {}",
+            quoted(&directory.path),
+            MEMBER.unit,
+            BACKUP.unit
+        );
+        err_line(go::printable_lines(text.as_bytes()));
+    }
 }
 
 /// The members that the command line names, or all.

@@ -15,7 +15,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 pub(super) use self::backup::{SavedPoint, as_service, saved_ends};
-pub(super) use self::census::Census;
+pub(super) use self::census::{Census, is_member_empty};
 pub(super) use self::cluster_host::ClusterHost;
 pub(super) use self::connection::{LOCAL, shell_word};
 pub(super) use self::host::{ETC, Host};
@@ -29,6 +29,7 @@ use crate::output::{err_line, out_line};
 
 pub(super) const DRY_RUN: Flag =
     Flag::bool("dry-run", "check the hosts and show the plan, but change nothing");
+pub(super) const DATA_DIR: &str = "ETCD_DATA_DIR";
 /// The variable that makes a starting member replace its data.
 pub(super) const REQUEST: &str = "ETCD_RESTORE_REQUEST";
 

@@ -1,12 +1,11 @@
 //! Settings with which a member starts and serves, but which lose data or break the cluster later. A deploy refuses them.
 
 use super::host_plan::HostPlan;
-use crate::deployment::hosts::{Census, ClusterHost, ETC, MEMBER, REQUEST, shell_word};
+use crate::deployment::hosts::{Census, ClusterHost, DATA_DIR, ETC, MEMBER, REQUEST, shell_word};
 use crate::deployment::init::has_issuer;
 use crate::failure::Outcome;
 use crate::go;
 
-const DATA_DIR: &str = "ETCD_DATA_DIR";
 const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
 
 pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Outcome {

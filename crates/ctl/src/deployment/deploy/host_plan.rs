@@ -2,7 +2,9 @@
 
 use super::package::{Package, PackageChange};
 use super::restart_reasons::{ServiceTarget, Variables, differing};
-use crate::deployment::hosts::{BACKUP, ClusterHost, ETC, MEMBER, REQUEST, Service, report};
+use crate::deployment::hosts::{
+    BACKUP, ClusterHost, DATA_DIR, ETC, MEMBER, REQUEST, Service, is_member_empty, report,
+};
 use crate::deployment::init::versions::{self, VERSIONS_FILE};
 use crate::deployment::init::{INSTALL, MemberDirectory, env_file};
 use crate::failure::Outcome;
@@ -15,7 +17,11 @@ pub(super) struct HostPlan<'a> {
     /// Whether the host has never run this member.
     pub(super) is_first: bool,
     pub(super) files: Vec<String>,
-    package: Option<PackageChange>,
+    /// The files that someone has edited on the host. They stay.
+    pub(super) edited_files: Vec<String>,
+    /// The lines of the plan about what stays as it is.
+    remarks: Vec<String>,
+    pub(super) package: Option<PackageChange>,
     /// Whether the host has files that this copy of the directory does not know.
     pub(super) is_stale: bool,
     pub(super) member: ServicePlan,
@@ -54,15 +60,15 @@ impl<'a> HostPlan<'a> {
         host.upload_directory("member", &files)?;
         let checked = install(host, "", "--check")?;
         let is_first = checked.lines().any(|line| line == "first");
-        let files: Vec<String> =
-            checked.lines().filter_map(|line| line.strip_prefix("file ")).map(str::to_owned).collect();
+        let (files, edited_files) = (listed(&checked, "file"), listed(&checked, "edited"));
         let history = host.read(&format!("{ETC}/{VERSIONS_FILE}"))?;
         let is_stale =
             !is_first && !files.is_empty() && !versions::includes(&host.member.text(VERSIONS_FILE), &history);
         let plan = |service| ServicePlan::survey(host, service, &files, package.is_some(), is_first);
         let (member, backup) =
             (plan(MEMBER)?, host.member.files.contains_key(BACKUP.file).then(|| plan(BACKUP)));
-        Ok(Self { host, index, is_first, backup: backup.transpose()?, files, package, is_stale, member })
+        let (backup, remarks) = (backup.transpose()?, remarks(host, &checked, &member)?);
+        Ok(Self { host, index, is_first, files, edited_files, remarks, package, is_stale, member, backup })
     }
 
     pub(super) fn text(&self) -> String {
@@ -83,6 +89,7 @@ impl<'a> HostPlan<'a> {
                 lines.push(format!("restart {noun} for {}", plan.reasons.join(", ")));
             }
         }
+        lines.extend(self.remarks.iter().cloned());
         let heading = format!("{} ({})", self.host.name(), self.host.member.address);
         if lines.is_empty() {
             format!("{heading}: no change")
@@ -162,6 +169,52 @@ impl ServicePlan {
         report(format!("{}: {verb} {}", host.name(), service.noun));
         host.run(&service.restarting()).map(drop)
     }
+}
+
+/// The items of one kind in the output of `install --check`.
+fn listed(checked: &str, kind: &str) -> Vec<String> {
+    checked.lines().filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' ')).map(str::to_owned).collect()
+}
+
+/// Where the host will still differ from the directory, and what its member lacks or leaves behind.
+fn remarks(host: &ClusterHost, checked: &str, member: &ServicePlan) -> Outcome<Vec<String>> {
+    let mut lines = Vec::new();
+    for file in listed(checked, "edited") {
+        let mut line = format!("keep the host's edit of {ETC}/{file}");
+        if [MEMBER.file, BACKUP.file].contains(&&*file) {
+            let [found, wanted] =
+                [format!("{ETC}/{file}"), format!("member/.new/{file}")].map(|path| host.read(&path));
+            let (found, wanted) = (env_file::values(&found?), env_file::values(&wanted?));
+            line.extend(
+                differing(&found, &wanted)
+                    .enumerate()
+                    .map(|(index, name)| format!("{} {name}", if index == 0 { ":" } else { "," })),
+            );
+        }
+        lines.push(line);
+    }
+    for unit in listed(checked, "disabled") {
+        lines.push(format!("keep the unit {unit} disabled, so it does not start at a boot"));
+    }
+    for file in listed(checked, "left") {
+        lines.push(format!("leave {ETC}/{file}, which the directory no longer has"));
+    }
+    if !host.member.files.contains_key(BACKUP.file) && BACKUP.process(host)?.is_started() {
+        lines.push(format!(
+            "leave a backup running that the directory lacks; `systemctl disable --now {}` ends it",
+            BACKUP.unit
+        ));
+    }
+    if checked.lines().all(|line| line != "first") {
+        let old =
+            member.installed.get(DATA_DIR).filter(|old| Some(*old) != member.target.variables.get(DATA_DIR));
+        match (is_member_empty(host)?, old) {
+            (true, _) => lines.push("the member has no data".to_owned()),
+            (false, Some(old)) => lines.push(format!("leave the member's data in {old}")),
+            (false, None) => {}
+        }
+    }
+    Ok(lines)
 }
 
 /// Runs `install` after other lines, and returns its stdout. A `noexec` directory cannot run it directly.

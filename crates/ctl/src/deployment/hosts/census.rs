@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::DATA_DIR;
 use super::cluster_host::ClusterHost;
 use super::connection::shell_word;
 use super::service::{MEMBER, Process};
@@ -125,6 +126,20 @@ impl Census {
         let own = self.members[index].status.as_ref().map_or(0, |status| status.id);
         2 * (self.serving_voters.iter().filter(|id| **id != own).count() + returning) > self.voters.len()
     }
+}
+
+/// Whether the member certainly has no data, neither ours nor files of etcd that its start would convert.
+pub(crate) fn is_member_empty(host: &ClusterHost) -> Outcome<bool> {
+    let directory = match MEMBER.process(host)?.environment.remove(DATA_DIR) {
+        None if !MEMBER.other_settings(host)?.contains(DATA_DIR) => MEMBER.settings(host)?.remove(DATA_DIR),
+        running => running,
+    };
+    let Some(directory) = directory.filter(|directory| directory.starts_with('/')) else { return Ok(false) };
+    let script = format!(
+        "for part in state wal snap/db; do [ ! -e {}/member/$part ] || exit; done",
+        shell_word(&directory)
+    );
+    Ok(host.try_run(&script)?.is_success)
 }
 
 /// The names of the voters that the member on `host` lists, and the ids of those that serve.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use diagnosis::{BackupFacts, SavedEnd};
 
 use super::backup::saved_ends;
-use super::census::{Census, MemberState, MemberStatus};
+use super::census::{Census, MemberState, MemberStatus, is_member_empty};
 use super::cluster_host::ClusterHost;
 use super::report;
 use super::service::{BACKUP, MEMBER, Service};
@@ -62,12 +62,22 @@ impl Waits<'_> {
 
     /// Waits until a member serves. It watches `others`, too, because the member may need them.
     pub(crate) fn serving(self, host: &ClusterHost, others: &[&ClusterHost]) -> Outcome<MemberStatus> {
+        self.try_serving(host, others)?
+            .map_err(|reason| self.timed_out(MEMBER, host, "does not serve", &reason))
+    }
+
+    /// The inner error is the reason for a timeout.
+    fn try_serving(
+        self,
+        host: &ClusterHost,
+        others: &[&ClusterHost],
+    ) -> Outcome<Result<MemberStatus, String>> {
         let hosts: Vec<&ClusterHost> =
             others.iter().copied().filter(|it| it.name() != host.name()).chain([host]).collect();
         // A repeated command gives a failed attempt to restore another chance.
         let last_line = |host: &&ClusterHost| MEMBER.last_line(host, &MEMBER.process(host)?);
         let earlier = hosts.iter().map(last_line).collect::<Outcome<Vec<_>>>()?;
-        let served = self.poll(host.name(), || {
+        self.poll(host.name(), || {
             let state = MemberState::of(host)?;
             if state.serving().is_err() {
                 hosts
@@ -76,8 +86,38 @@ impl Waits<'_> {
                     .try_for_each(|(host, earlier)| self.expect_progress(host, earlier))?;
             }
             Ok(state.serving().cloned())
-        })?;
-        served.map_err(|reason| self.timed_out(MEMBER, host, "does not serve", &reason))
+        })
+    }
+
+    /// The error for a member that does not serve in time. Without a quorum, that member may be the only healthy one.
+    fn not_serving(self, hosts: &[ClusterHost], host: &ClusterHost, reason: &str) -> Outcome<Failure> {
+        let census = Census::take(hosts)?;
+        if census.has_quorum() || census.looks_ready() {
+            return Ok(self.timed_out(MEMBER, host, "does not serve", reason));
+        }
+        let (mut states, mut empty, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+        for (host, member) in hosts.iter().zip(&census.members) {
+            let mut state = member.serving().err().unwrap_or_default();
+            match host.attempt(is_member_empty)? {
+                Some(true) => {
+                    "it has no data".clone_into(&mut state);
+                    empty.push(host);
+                }
+                Some(false) => kept.push(host.name()),
+                None => {}
+            }
+            states.push(format!("\n  {}: {state}", host.name()));
+        }
+        let (limit, states) = (crate::go::Duration::from(self.limit), states.concat());
+        let mut text = format!("the cluster has no quorum after {limit}, which --wait can extend:{states}");
+        if !empty.is_empty() && !kept.is_empty() {
+            text += &format!(
+                "\nKeep the data of {}. If the other data is lost, see \"Recover from quorum loss\" in recovery.md.",
+                kept.join(", ")
+            );
+        }
+        // The log of an empty member says what it waits for.
+        Ok(Failure { message: Some(text), ..MEMBER.failure(empty.first().unwrap_or(&host), "") })
     }
 
     fn expect_progress(self, host: &ClusterHost, earlier: &str) -> Outcome {
@@ -121,7 +161,11 @@ impl Waits<'_> {
 
     /// Waits until the `required` members serve as one cluster without an alarm. Returns the status of one of them.
     pub(crate) fn cluster(self, hosts: &[ClusterHost], required: &[&ClusterHost]) -> Outcome<MemberStatus> {
-        required.iter().try_for_each(|host| self.serving(host, required).map(drop))?;
+        for host in required {
+            if let Err(reason) = self.try_serving(host, required)? {
+                return Err(self.not_serving(hosts, host, &reason)?);
+            }
+        }
         let checked = Self { limit: self.limit.min(ALARM_WAIT), ..self }.poll("the cluster", || {
             let census = Census::take(hosts)?;
             let Some(status) = census.serving().cloned() else {

@@ -287,6 +287,7 @@ pub(super) fn consequences(
             count => format!("The restore discards {count} revisions, and all writes from now on."),
         },
     };
+    text += "\nUsers, roles and passwords also return to that point. Delete again each user that you have deleted since.";
     for name in census.voters.iter().filter(|name| hosts.iter().all(|host| host.name() != *name)) {
         text += &format!("\nThe directory lacks the voter {name}. Make sure that it stays stopped.");
     }

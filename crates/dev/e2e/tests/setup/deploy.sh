@@ -128,11 +128,12 @@ sed -i /RESTORE_REQUEST/d prod/cluster.env
 etcd-rs-ctl member remove "$(etcd-rs-ctl member list | grep ', c,' | cut -d, -f1)"
 mv prod/c removed
 restarted
-deploy
+[[ $(deploy 2>&1) == *'c at 127.0.0.13 has left prod'*'a backup there'*'The cluster is serving.' ]]
 [ -z "$(restarted)" ]
 echo ETCD_MAX_TXN_OPPS=400 >>prod/cluster.env
 refuses 'writes will pause*--yes' deploy
-[[ $(deploy --yes 2>&1) == *'b ignores ETCD_MAX_TXN_OPPS'*'The cluster is serving.' ]]
+output=$(deploy --yes 2>&1)
+[[ $output == *'b ignores ETCD_MAX_TXN_OPPS'*'The cluster is serving.' && $output != *'has left'* ]]
 
 # A backup that cannot run or cannot be checked is an error.
 echo 'BACKUP_FLAGS=--unknown' >>prod/backup.env

@@ -42,6 +42,11 @@ fn deploy_restarts_one_outdated_member_at_a_time_and_keeps_the_quorum() {
 }
 
 #[test]
+fn deploy_names_edits_leftovers_and_empty_members() {
+    run_script("deploy_plan.sh");
+}
+
+#[test]
 fn deploy_leaves_out_a_host_that_hangs_or_is_sick() {
     run_script("deploy_sick_host.sh");
 }

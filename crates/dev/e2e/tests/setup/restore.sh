@@ -18,7 +18,7 @@ restarted
 before=$(hosts_state)
 mv prod/cluster.env .
 refuses 'cluster.env: the file is missing' etcd-rs-utl deploy prod --dry-run
-restore --to-revision "$blue" --dry-run | grep 'discards 2 revisions'
+restore --to-revision "$blue" --dry-run | grep -A1 'discards 2 revisions' | grep 'Users, roles and passwords'
 mv cluster.env prod/
 [ "$(hosts_state)" = "$before" ]
 refuses 'no terminal; add --yes' restore --to-revision "$blue"

@@ -8,6 +8,7 @@ mod host_plan;
 mod package;
 mod restart_reasons;
 mod rollout;
+mod trust;
 
 use std::collections::BTreeMap;
 
@@ -107,8 +108,11 @@ fn run(invocation: &Invocation) -> Outcome {
     }
     warn_about_former_hosts(&directory, &plans);
     plans.iter().try_for_each(|plan| hazards::check(plan, &census, &path))?;
+    trust::check_directory(&directory, &plans)?;
+    census.warn_about_refusals(&hosts);
+    // Without a quorum in sight, the certificates or their CA may have expired. All of them may then change at once.
     if census.has_quorum() {
-        hazards::check_trust(&hosts, &plans)?;
+        trust::check_rollout(&hosts, &plans)?;
     }
     let mut rollout = Rollout { hosts: &hosts, parsed, waits, may_pause: false };
     if !newer.is_empty() {

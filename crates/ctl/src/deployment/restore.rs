@@ -85,6 +85,7 @@ fn run(invocation: &Invocation) -> Outcome {
     })?;
     let restore = Restore { hosts: &hosts, parsed, waits: Waits { limit, directory: &path } };
     let (census, last) = (Census::take(&hosts)?, RestoreRecord::newest(&hosts)?);
+    census.warn_about_refusals(&hosts);
     if cancels {
         return restore.cancel(last, &census);
     }

@@ -1,8 +1,7 @@
 //! Settings with which a member starts and serves, but which lose data or break the cluster later. A deploy refuses them.
 
 use super::host_plan::HostPlan;
-use crate::deployment::hosts::{Census, ClusterHost, DATA_DIR, ETC, MEMBER, REQUEST, shell_word};
-use crate::deployment::init::has_issuer;
+use crate::deployment::hosts::{Census, DATA_DIR, ETC, MEMBER, REQUEST, shell_word};
 use crate::failure::Outcome;
 use crate::go;
 
@@ -48,35 +47,4 @@ fn is_used(request: &str, census: &Census) -> bool {
         };
         member.status.as_ref().is_ok_and(|status| is_done(status.cluster))
     })
-}
-
-/// Fails if a member that trusts another one now would not during or after the rollout. Their open connections would hide
-/// that until the next restart.
-pub(super) fn check_trust(hosts: &[ClusterHost], plans: &[HostPlan<'_>]) -> Outcome {
-    // The installed file, and the one that replaces it.
-    let versions = |host: &ClusterHost, file: &str| {
-        let is_copied = plans
-            .iter()
-            .any(|plan| plan.host.name() == host.name() && plan.files.iter().any(|it| it == file));
-        let installed = host.attempt(|host| host.read(&format!("{ETC}/{file}")))?.unwrap_or_default();
-        Outcome::Ok([installed.clone(), if is_copied { host.member.text(file) } else { installed }])
-    };
-    let certificates = hosts.iter().map(|host| versions(host, "peer.crt")).collect::<Outcome<Vec<_>>>()?;
-    for host in hosts {
-        let bundles = versions(host, "peer-ca.crt")?;
-        for (other, certificates) in
-            hosts.iter().zip(&certificates).filter(|(other, _)| other.name() != host.name())
-        {
-            let is_always_trusted =
-                bundles.iter().all(|bundle| certificates.iter().all(|it| has_issuer(bundle, it)));
-            if has_issuer(&bundles[0], &certificates[0]) && !is_always_trusted {
-                return Err(host.failure(&format!(
-                    "its peer-ca.crt would lack the CA of the certificate of {}. To change a CA, deploy each step of \
-                     \"Rotate a CA\" in security.md",
-                    other.name()
-                )));
-            }
-        }
-    }
-    Ok(())
 }

@@ -48,6 +48,9 @@ impl Rollout<'_> {
             return Ok(Ok(()));
         }
         let text = match (member.serving(), census.voters.len()) {
+            (Err(_), _) if !census.has_quorum() && census.looks_ready() && census.has_refusals() => {
+                "The members refuse the queries, so their quorum is unknown. Writes may pause.".to_owned()
+            }
             (Err(reason), _) if !census.has_quorum() && census.looks_ready() => {
                 format!("The members run, but show no quorum: {reason}. If they have one, writes may pause.")
             }
@@ -56,6 +59,11 @@ impl Rollout<'_> {
             _ if census.can_spare(plan.index, returning) => return Ok(Ok(())),
             (_, 1) => "The cluster has one voter, so writes will pause while it restarts.".to_owned(),
             (_, 2) => "The cluster has two voters, so writes will pause while each one restarts.".to_owned(),
+            _ if census.has_refusals() => {
+                return Ok(Err(format!(
+                    "a restart of {name} may end the quorum, because other voters refuse the queries"
+                )));
+            }
             _ => {
                 return Ok(Err(format!(
                     "a restart of {name} would end the quorum, because other voters are down"

@@ -12,8 +12,12 @@ use super::connection::shell_word;
 use super::service::{MEMBER, Process};
 use crate::deployment::init::env_file;
 use crate::failure::Outcome;
+use crate::output::err_line;
 
 const TOKEN: &str = "ETCD_INITIAL_CLUSTER_TOKEN";
+/// A failed query with one of these texts has reached a member, but its TLS files or its users do not fit root's.
+const REFUSALS: [&str; 4] = ["tls: ", "permission denied", "user name", "authentication"];
+const REFUSED: &str = "it runs, but refuses the queries of root";
 /// Members that seem to lack a quorum may be in an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
@@ -70,6 +74,10 @@ impl MemberState {
         Self { process: Process::default(), status: Err("its host has failed".to_owned()), is_ready: false }
     }
 
+    fn refusal(&self) -> Option<String> {
+        self.serving().err().filter(|reason| reason.starts_with(REFUSED))
+    }
+
     /// Its status if it serves linearizable reads and has its final role, or why not.
     pub(crate) fn serving(&self) -> Result<&MemberStatus, String> {
         let status = self.status.as_ref()?;
@@ -114,6 +122,19 @@ impl Census {
 
     pub(crate) fn has_quorum(&self) -> bool {
         self.serving().is_some()
+    }
+
+    /// Whether a member may serve others, although it refuses this run.
+    pub(crate) fn has_refusals(&self) -> bool {
+        self.members.iter().any(|member| member.refusal().is_some())
+    }
+
+    pub(crate) fn warn_about_refusals(&self, hosts: &[ClusterHost]) {
+        for (host, member) in hosts.iter().zip(&self.members) {
+            if let Some(reason) = member.refusal() {
+                err_line(format!("Warning: {}: {}", host.name(), crate::go::printable(reason.as_bytes())));
+            }
+        }
     }
 
     /// Whether a majority of the members looks ready to systemd. Without a quorum, the queries themselves may be at fault.
@@ -198,5 +219,8 @@ fn query(host: &ClusterHost, url: &str, command: &str) -> Outcome<Result<Value, 
     ))?;
     let json = serde_json::from_str(&response.stdout).ok().filter(|_| response.is_success);
     let lines = response.stderr.lines().filter(|line| !line.starts_with('{'));
-    Ok(json.ok_or_else(|| format!("`{command}` at {url} fails: {}", lines.collect::<Vec<_>>().join(" "))))
+    Ok(json.ok_or_else(|| {
+        let error = format!("`{command}` at {url} fails: {}", lines.collect::<Vec<_>>().join(" "));
+        if REFUSALS.iter().any(|text| error.contains(text)) { format!("{REFUSED}: {error}") } else { error }
+    }))
 }

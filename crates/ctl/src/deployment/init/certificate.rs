@@ -49,9 +49,13 @@ impl StoredCertificate {
     }
 }
 
-/// Whether a bundle has the CA that a certificate of the chain names, by its name and its key's identifier.
+/// Whether a bundle has the CA that a certificate of the chain names, by its name and its key's identifier. A bundle
+/// may also have the certificate itself.
 pub(crate) fn has_issuer(bundle: &str, chain: &str) -> bool {
     let [authorities, chain] = [bundle, chain].map(|file| sections(file.as_bytes(), "CERTIFICATE"));
+    if chain.first().is_some_and(|own| authorities.contains(own)) {
+        return true;
+    }
     let is_issuer = |authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>| {
         let named =
             certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {

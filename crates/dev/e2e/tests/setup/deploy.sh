@@ -93,10 +93,6 @@ cp prod/cluster.env unedited
 echo ETCD_FORCE_NEW_CLUSTER=true >>prod/cluster.env
 refuses 'would split the cluster' deploy
 cp unedited prod/cluster.env
-etcd-rs-utl init other a=localhost
-cp other/authorities/peer-ca.crt prod/cluster-files/
-refuses 'peer-ca.crt would lack the CA' deploy
-cat prod/authorities/peer-ca.crt >>prod/cluster-files/peer-ca.crt
 echo ETCD_DATA_DIR=/var/lib/etcd-rs/moved >>prod/b/etcd-rs.env
 deploy --dry-run
 mv hosts/127.0.0.13 away

@@ -47,6 +47,11 @@ fn deploy_names_edits_leftovers_and_empty_members() {
 }
 
 #[test]
+fn deploy_refuses_cas_that_reject_the_certificates_but_no_repair() {
+    run_script("deploy_trust.sh");
+}
+
+#[test]
 fn deploy_leaves_out_a_host_that_hangs_or_is_sick() {
     run_script("deploy_sick_host.sh");
 }

@@ -19,6 +19,15 @@ hosts_state() { find hosts/*/etc/etcd-rs hosts/*/units/*.pid -type f -exec sha25
 # The hosts whose members were restarted since the last call, in that order.
 restarted() { sed -n 's/ restart etcd-rs$//p' orders | xargs; : >orders; }
 
+# Prints a certificate with the key and the names of a member's own.
+reissue() { # FILE CA USAGE DAYS
+    openssl x509 -in "$1" -x509toreq -key "${1%.crt}.key" |
+        openssl x509 -req -CA "prod/authorities/$2.crt" -CAkey "prod/authorities/$2.key" -days "$4" -extfile <(
+            openssl x509 -in "$1" -noout -ext subjectAltName | sed -n 's/IP Address/IP/g; s/^  */subjectAltName=/p'
+            echo "extendedKeyUsage=$3"
+        )
+}
+
 fails() { # TEXT COMMAND...
     local output
     if output=$("${@:2}" 2>&1); then return 1; fi

@@ -11,6 +11,7 @@ mod rollout;
 mod trust;
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 
 use self::host_plan::HostPlan;
 use self::package::Package;
@@ -51,7 +52,7 @@ pub(crate) static COMMAND: Command = Command {
         ),
         Flag::string("package", "", "also install this Debian or RPM package, or change to its version"),
         Flag::string("wait", WAIT, "how long a member or the backup may take to return"),
-        Flag::bool("yes", "restart members without asking, even if writes will pause"),
+        Flag::bool("yes", "do not ask before a downgrade, or before a restart that pauses the writes"),
     ],
     action: Action::Run(|invocation| Box::pin(async move { run(&invocation) })),
 };
@@ -121,6 +122,10 @@ fn run(invocation: &Invocation) -> Outcome {
             newer.join(", ")
         );
         confirm(parsed, "overwrite", &text, "Undo them?")?;
+    }
+    // Scripts roll back without a terminal, and without a flag.
+    if plans.iter().any(HostPlan::is_downgrade) && std::io::stdin().is_terminal() {
+        confirm(parsed, "yes", "The package is older than the installed one.", "Downgrade?")?;
     }
     rollout.check(&plans, &census)?;
     if is_dry_run {

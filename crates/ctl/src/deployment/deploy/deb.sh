@@ -15,7 +15,8 @@ compare)
     if [ "$installed" = "installed $new" ]; then
         dpkg-deb --fsys-tarfile package | tar -xO --wildcards '*usr/bin/etcd-rs' | cmp -s - /usr/bin/etcd-rs && exit
     fi
-    case $installed in 'installed '*) echo "${installed#* } $new" ;; *) echo "none $new" ;; esac
+    case $installed in 'installed '*) installed=${installed#* } ;; *) echo "none $new" && exit ;; esac
+    if dpkg --compare-versions "$new" lt "$installed"; then echo "$installed $new older"; else echo "$installed $new"; fi
     ;;
 install)
     # Unattended upgrades may hold dpkg's lock.

@@ -74,6 +74,7 @@ impl<'a> HostPlan<'a> {
     pub(super) fn text(&self) -> String {
         let mut lines =
             Vec::from_iter(self.package.as_ref().map(|PackageChange { from, to, .. }| match from {
+                Some(from) if self.is_downgrade() => format!("downgrade the package from {from} to {to}"),
                 Some(from) => format!("replace the package {from} by {to}"),
                 None => format!("install the package {to}"),
             }));
@@ -96,6 +97,10 @@ impl<'a> HostPlan<'a> {
         } else {
             format!("{heading}:\n  {}", lines.join("\n  "))
         }
+    }
+
+    pub(super) fn is_downgrade(&self) -> bool {
+        self.package.as_ref().is_some_and(|package| package.is_downgrade)
     }
 
     pub(super) fn has_changes(&self) -> bool {

@@ -12,7 +12,7 @@ struct PackageFormat {
     magic: &'static [u8],
     /// Does what the variable `action` says:
     /// - `compare` fails if the package does not fit the host. Unless the package is installed, it prints the installed
-    ///   version or `none`, and the new version.
+    ///   version or `none`, the new version, and for a downgrade a third word.
     /// - `install` keeps the edited settings without a prompt.
     script: &'static str,
 }
@@ -34,6 +34,7 @@ pub(super) struct PackageChange {
     /// `None` for a first installation.
     pub(super) from: Option<String>,
     pub(super) to: String,
+    pub(super) is_downgrade: bool,
     format: &'static PackageFormat,
 }
 
@@ -57,9 +58,12 @@ impl Package {
     pub(super) fn offer(&self, host: &Host) -> Outcome<Option<PackageChange>> {
         host.upload("package", &self.bytes)?;
         let versions = self.format.run(host, "compare")?;
-        Ok(versions.trim().split_once(' ').map(|(from, to)| PackageChange {
+        let mut words = versions.split_whitespace();
+        let (Some(from), Some(to)) = (words.next(), words.next()) else { return Ok(None) };
+        Ok(Some(PackageChange {
             from: (from != "none").then(|| from.to_owned()),
             to: to.to_owned(),
+            is_downgrade: words.next().is_some(),
             format: self.format,
         }))
     }

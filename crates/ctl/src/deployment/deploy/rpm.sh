@@ -11,7 +11,8 @@ compare)
     said=$(upgrade --oldpackage --test) || die "$said"
     new=$(describe --package package)
     installed=$(describe etcd-rs) || installed=none
-    [ "$installed" = "$new" ] || echo "${installed% *} ${new% *}"
+    [ "$installed" != "$new" ] || exit 0
+    if upgrade --test >/dev/null; then echo "${installed% *} ${new% *}"; else echo "${installed% *} ${new% *} older"; fi
     ;;
 install) said=$(upgrade --oldpackage) || die "$said" ;;
 esac

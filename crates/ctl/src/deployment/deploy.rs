@@ -5,7 +5,9 @@
 
 mod hazards;
 mod host_plan;
+mod judge;
 mod package;
+pub(super) mod problem;
 mod restart_reasons;
 mod rollout;
 mod trust;
@@ -14,6 +16,7 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use self::host_plan::HostPlan;
+use self::judge::Judge;
 use self::package::Package;
 use self::restart_reasons::Variables;
 use self::rollout::Rollout;
@@ -36,7 +39,8 @@ pub(crate) static COMMAND: Command = Command {
            service if its settings or its binary have changed. New certificates and lists of members need no restart.\n\
            \n\
            It finishes one host before the next: members that are down come first, and the leader last. It stops at the\n\
-           first member that does not return. The exit status is 0 if the cluster serves and its backup follows it. After\n\
+           first member that does not return, and if `check cluster` then finds a new failed handshake, unusable TLS file,\n\
+           alarm or divergence. The exit status is 0 if the cluster serves without these, and its backup follows it. After\n\
            an interruption, repeat the command.\n\
            \n\
            Users, ports and jump hosts come from ~/.ssh/config. Without a terminal, sudo's password is the first line of\n\
@@ -115,7 +119,8 @@ fn run(invocation: &Invocation) -> Outcome {
     if census.has_quorum() {
         trust::check_rollout(&hosts, &plans)?;
     }
-    let mut rollout = Rollout { hosts: &hosts, parsed, waits, may_pause: false };
+    let judge = Judge::new(&hosts, &plans, &census)?;
+    let mut rollout = Rollout { hosts: &hosts, parsed, waits, judge, may_pause: false };
     if !newer.is_empty() {
         let text = format!(
             "Someone has deployed changes to {} that {path} lacks. This deploy would undo them, so first update {path}.",

@@ -160,6 +160,10 @@ impl ServicePlan {
         Ok(Self { target, installed, is_started, is_outdated_by_copy, reasons })
     }
 
+    pub(super) fn changed_variables(&self) -> impl Iterator<Item = &String> {
+        differing(&self.installed, &self.target.variables)
+    }
+
     pub(super) fn restarts(&self) -> bool {
         !self.is_started || !self.reasons.is_empty()
     }

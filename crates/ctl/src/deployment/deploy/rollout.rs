@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::host_plan::HostPlan;
+use super::judge::Judge;
 use crate::deployment::hosts::{BACKUP, Census, ClusterHost, MEMBER, Waits, confirm, report};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
@@ -21,6 +22,7 @@ pub(super) struct Rollout<'a> {
     pub(super) hosts: &'a [ClusterHost],
     pub(super) parsed: &'a Parsed,
     pub(super) waits: Waits<'a>,
+    pub(super) judge: Judge<'a>,
     /// Whether the user has accepted a pause of the writes.
     pub(super) may_pause: bool,
 }
@@ -32,6 +34,10 @@ impl Rollout<'_> {
             let others = plans.iter().filter(|other| other.index != plan.index);
             let returning = others.filter(|other| census.members[other.index].serving().is_err()).count();
             self.permit(plan, census, returning)?.map_err(|reason| refusal(&reason))?;
+            // A real run first repairs what it can.
+            if self.parsed.on("dry-run") {
+                self.judge.expect_no_spread(plan, &Vec::from_iter(plans), census)?;
+            }
         }
         Ok(())
     }
@@ -92,6 +98,7 @@ impl Rollout<'_> {
                         status.is_some(),
                         !plan.has_changes(),
                         member.process.is_ready(),
+                        !self.judge.is_culprit(plan),
                         status.map(|it| it.is_leader),
                     )
                 });
@@ -99,20 +106,22 @@ impl Rollout<'_> {
                 Ok(permitted.map(|()| census))
             })?;
             let census = permitted.map_err(|reason| refusal(&reason))?;
-            if !pending.is_empty() {
+            if let Some(plan) = pending.first() {
+                self.judge.expect_no_spread(plan, &pending, &census)?;
                 self.step(pending.remove(0), &census)?;
             }
         }
         self.finish(plans)
     }
 
-    fn step(&self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
+    fn step(&mut self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
         if plan.has_changes() {
             plan.apply()?;
         }
         if census.has_quorum() {
             self.waits.serving(plan.host, &[])?;
             report(format!("{}: the member is serving", plan.host.name()));
+            self.judge.check_after(plan, census)?;
         } else if plan.has_changes() {
             self.waits
                 .started(plan.host, if census.looks_ready() { UNSEEN_QUORUM_WATCH } else { START_WATCH })?;
@@ -121,7 +130,7 @@ impl Rollout<'_> {
     }
 
     /// Waits for the cluster, and then starts its backup, which needs that cluster.
-    fn finish(&self, plans: &[HostPlan<'_>]) -> Outcome {
+    fn finish(&mut self, plans: &[HostPlan<'_>]) -> Outcome {
         let census = Census::take(self.hosts)?;
         let idle = self.hosts.iter().zip(&census.members).filter(|(_, member)| !member.process.is_started());
         let idle: Vec<&str> = idle.map(|(host, _)| host.name()).collect();
@@ -140,7 +149,8 @@ impl Rollout<'_> {
         }
         let mut backups =
             self.hosts.iter().filter(|host| host.is_reached() && host.member.files.contains_key(BACKUP.file));
-        backups.try_for_each(|host| self.waits.backup(host, &status))
+        backups.try_for_each(|host| self.waits.backup(host, &status))?;
+        self.judge.finish()
     }
 }
 

@@ -124,6 +124,28 @@ impl Census {
         self.serving().is_some()
     }
 
+    /// The report of `check cluster`, from the first voter that gives one. `None` without a quorum, or after a warning.
+    pub(crate) fn check_cluster(&self, hosts: &[ClusterHost]) -> Outcome<Option<Value>> {
+        let (members, mut error) = (hosts.iter().zip(&self.members), None);
+        for (host, member) in members.filter(|(_, member)| member.serving().is_ok_and(|it| !it.is_learner)) {
+            // The member itself waits up to five seconds for its peers.
+            match host.attempt(|host| {
+                query(host, client_url(&member.process), "check cluster --command-timeout=15s")
+            })? {
+                Some(Ok(report)) => return Ok(Some(report)),
+                Some(Err(reason)) => error = Some(reason),
+                None => {}
+            }
+        }
+        if let Some(error) = error {
+            err_line(format!(
+                "Warning: the cluster was not checked: {}",
+                crate::go::printable(error.as_bytes())
+            ));
+        }
+        Ok(None)
+    }
+
     /// Whether a member may serve others, although it refuses this run.
     pub(crate) fn has_refusals(&self) -> bool {
         self.members.iter().any(|member| member.refusal().is_some())
@@ -217,7 +239,10 @@ fn query(host: &ClusterHost, url: &str, command: &str) -> Outcome<Result<Value, 
          --key=root/client.key --dial-timeout=5s --command-timeout=5s --write-out=json {command}",
         shell_word(url)
     ))?;
-    let json = serde_json::from_str(&response.stdout).ok().filter(|_| response.is_success);
+    // `check cluster` fails if it has findings.
+    let json = serde_json::from_str::<Value>(&response.stdout)
+        .ok()
+        .filter(|json| response.is_success || json["findings"].is_array());
     let lines = response.stderr.lines().filter(|line| !line.starts_with('{'));
     Ok(json.ok_or_else(|| {
         let error = format!("`{command}` at {url} fails: {}", lines.collect::<Vec<_>>().join(" "));

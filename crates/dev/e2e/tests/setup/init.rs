@@ -52,6 +52,11 @@ fn deploy_refuses_cas_that_reject_the_certificates_but_no_repair() {
 }
 
 #[test]
+fn deploy_stops_at_a_new_problem_and_repairs_an_earlier_one() {
+    run_script("deploy_judge.sh");
+}
+
+#[test]
 fn deploy_leaves_out_a_host_that_hangs_or_is_sick() {
     run_script("deploy_sick_host.sh");
 }

@@ -57,7 +57,9 @@ pub fn main(built_as: Program) -> ExitCode {
             if let Some(hint) = &failure.hint {
                 err_line(hint);
                 // etcdutl prints the error both before and after the usage.
-                if let (Some(message), Program::Utl) = (&failure.message, program) {
+                if let (Some(message), Program::Utl) = (&failure.message, program)
+                    && (hint.starts_with("Usage:") || hint.ends_with("for usage."))
+                {
                     error_line(message);
                 }
             }

@@ -152,7 +152,9 @@ fn secrets_that_all_users_can_read_become_private_again() {
     for (name, before, _) in modes {
         fs::set_permissions(workstation.path(name), fs::Permissions::from_mode(before)).unwrap();
     }
-    assert_eq!(workstation.init("prod").1.matches("is private now").count(), 3);
+    let warning =
+        "Warning: all users could read 3 secret files, such as prod/a/bucket.env; each is private now\n";
+    assert_eq!(workstation.init("prod").1, warning);
     for (name, _, after) in modes {
         assert_eq!(workstation.path(name).metadata().unwrap().mode() & 0o777, after, "{name}");
     }

@@ -108,9 +108,7 @@ fn run(invocation: &Invocation) -> Outcome {
             Err(_) => {}
         }
     }
-    for plan in &plans {
-        report(plan.text());
-    }
+    host_plan::report_all(&plans);
     warn_about_former_hosts(&directory, &plans);
     plans.iter().try_for_each(|plan| hazards::check(plan, &census, &path))?;
     trust::check_directory(&directory, &plans)?;

@@ -8,6 +8,7 @@ mod census;
 mod cluster_host;
 mod connection;
 mod host;
+pub(super) mod log_line;
 mod service;
 mod waits;
 

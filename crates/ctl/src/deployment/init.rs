@@ -113,9 +113,8 @@ fn apply(request: &InitRequest) -> Outcome<DirectoryUpdate> {
     }
     update.changes.write()?;
     let holders = update.plan.members.keys().chain(update.clients.keys()).map(String::as_str);
-    for name in holders.chain([AUTHORITIES, CLUSTER_FILES, ""]) {
-        update.warnings.extend(secrets::protect(&directory.join(name)));
-    }
+    let directories = holders.chain([AUTHORITIES, CLUSTER_FILES, ""]).map(|name| directory.join(name));
+    update.warnings.extend(secrets::protect(directories));
     // A cluster may have no credentials, and a file system no links.
     update.plan.members.keys().for_each(|name| drop(link_credentials(directory, name)));
     Ok(update)

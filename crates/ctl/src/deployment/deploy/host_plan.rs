@@ -44,6 +44,24 @@ pub(super) fn has_request(member: &MemberDirectory) -> bool {
     env_file::values(&member.text(MEMBER.file)).contains_key(REQUEST)
 }
 
+/// Prints the plans. Hosts with the same changes share their lines.
+pub(super) fn report_all(plans: &[HostPlan<'_>]) {
+    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+    for plan in plans {
+        let (heading, lines) = (format!("{} ({})", plan.host.name(), plan.host.member.address), plan.lines());
+        match groups.iter_mut().find(|(_, known)| !lines.is_empty() && *known == lines) {
+            Some((headings, _)) => *headings += &format!(", {heading}"),
+            None => groups.push((heading, lines)),
+        }
+    }
+    for (heading, lines) in groups {
+        match lines.is_empty() {
+            true => report(format!("{heading}: no change")),
+            false => report(format!("{heading}:\n  {}", lines.join("\n  "))),
+        }
+    }
+}
+
 impl<'a> HostPlan<'a> {
     /// Uploads the member's files to a private directory, and changes nothing else.
     pub(super) fn survey(host: &'a ClusterHost, index: usize, package: Option<&Package>) -> Outcome<Self> {
@@ -71,7 +89,7 @@ impl<'a> HostPlan<'a> {
         Ok(Self { host, index, is_first, files, edited_files, remarks, package, is_stale, member, backup })
     }
 
-    pub(super) fn text(&self) -> String {
+    fn lines(&self) -> Vec<String> {
         let mut lines =
             Vec::from_iter(self.package.as_ref().map(|PackageChange { from, to, .. }| match from {
                 Some(from) if self.is_downgrade() => format!("downgrade the package from {from} to {to}"),
@@ -91,12 +109,7 @@ impl<'a> HostPlan<'a> {
             }
         }
         lines.extend(self.remarks.iter().cloned());
-        let heading = format!("{} ({})", self.host.name(), self.host.member.address);
-        if lines.is_empty() {
-            format!("{heading}: no change")
-        } else {
-            format!("{heading}:\n  {}", lines.join("\n  "))
-        }
+        lines
     }
 
     pub(super) fn is_downgrade(&self) -> bool {

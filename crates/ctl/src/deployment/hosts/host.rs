@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, Response, SILENCE, shell_word};
+use super::log_line;
 use crate::failure::{Failure, Outcome};
 use crate::go;
 use crate::output::err_line;
@@ -84,7 +85,7 @@ impl Host {
         let script =
             format!("journalctl --sync || true\njournalctl --unit={unit} --lines=60 --output=cat --no-pager");
         let log = self.try_run(&script).map(|log| log.stdout).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
+        let lines: Vec<String> = log.lines().map(log_line::readable).collect();
         // A command's usage may follow its error.
         let error =
             lines.windows(2).rposition(|pair| pair[0].starts_with("Error: ") && pair[1].starts_with("Usage"));

@@ -19,6 +19,7 @@ grep "keep the host's edit of /etc/etcd-rs/etcd-rs.env: ETCD_INITIAL_CLUSTER$" o
 grep "keep the host's edit of /etc/etcd-rs/peer.key$" output
 grep 'keep the unit etcd-rs disabled' output
 grep 'leave /etc/etcd-rs/note' output
+grep -x 'a (127.0.0.11), b (127.0.0.12):' output
 [[ $(cat $c/etc/etcd-rs/{etcd-rs.env,peer.key}) == "$before" && ! -e $c/units/etcd-rs.enabled ]]
 
 # A file that is moved aside comes back from the directory.
@@ -36,3 +37,4 @@ for address in 127.0.0.12 127.0.0.13; do on $address 'systemctl stop etcd-rs'; d
 rm -r hosts/127.0.0.1[23]/lib/etcd-rs/cluster $c/etc/etcd-rs/etcd-rs.env
 if deploy --wait 5s >output 2>&1; then exit 1; fi
 [[ $(<output) == *'the member has no data'*'Error: the cluster has no quorum'*'b: it has no data'*'Keep the data of a.'* ]]
+[[ $(grep -c ^Error output) == 1 && $(<output) == *'journalctl -u etcd-rs'* && $(<output) != *'{"level"'* ]]

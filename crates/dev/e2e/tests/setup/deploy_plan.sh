@@ -1,6 +1,7 @@
 # Tests what `etcd-rs-utl deploy` says about hosts that differ from the directory.
 . "$ROOT/crates/dev/e2e/tests/setup/three_members.sh"
 
+set -o pipefail
 deploy() { etcd-rs-utl deploy prod "$@"; }
 echo text >prod/cluster-files/note
 deploy >output
@@ -26,6 +27,21 @@ grep -x 'a (127.0.0.11), b (127.0.0.12):' output
 mv $c/etc/etcd-rs/peer.key .
 deploy
 cmp prod/c/peer.key $c/etc/etcd-rs/peer.key
+
+# Regression: an older package undid an upgrade unnoticed. Only a terminal gets a question, and only for a downgrade.
+mkdir -p package/DEBIAN hosts/127.0.0.12/lib/dpkg/{info,updates}
+chmod 755 package/DEBIAN
+for version in 9 10; do
+    printf 'Package: etcd-rs\nVersion: %s\nArchitecture: %s\nMaintainer: none\nDescription: none\n' \
+        $version "$(dpkg --print-architecture)" >package/DEBIAN/control
+    dpkg-deb --build package $version.deb
+done
+sed '1a Status: install ok installed' package/DEBIAN/control >hosts/127.0.0.12/lib/dpkg/status
+decline() { script --quiet --return --command "etcd-rs-utl deploy prod b --package $1" /dev/null <<<no; }
+fails 'Downgrade?*not confirmed' decline 9.deb
+deploy b --package 9.deb </dev/null | grep 'downgrade the package from 10 to 9'
+decline 10.deb | grep 'replace the package 9 by 10'
+grep -x 'Version: 10' hosts/127.0.0.12/lib/dpkg/status
 
 # The backup does not stop on the host that it leaves.
 cp -r prod moved

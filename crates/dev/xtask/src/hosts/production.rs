@@ -121,10 +121,6 @@ impl Site {
             }
         }
         self.workstation.utl(WITH_PACKAGE)?;
-        contains(
-            &self.workstation.utl("deploy prod --package /srv/old/etcd-rs.deb --dry-run")?,
-            "downgrade the package",
-        )?;
         self.expect_limit(100).and_then(|()| self.expect_no_finding())
     }
 

@@ -42,6 +42,11 @@ fn deploy_restarts_one_outdated_member_at_a_time_and_keeps_the_quorum() {
 }
 
 #[test]
+fn deploy_refuses_stale_copies_and_harmful_settings_before_any_change() {
+    run_script("deploy_refusals.sh");
+}
+
+#[test]
 fn deploy_names_edits_leftovers_and_empty_members() {
     run_script("deploy_plan.sh");
 }

@@ -18,6 +18,10 @@ wait_until() { for _ in {1..600}; do "$@" && return; sleep 0.2; done; return 1; 
 hosts_state() { find hosts/*/etc/etcd-rs hosts/*/units/*.pid -type f -exec sha256sum {} + | sort; }
 # The hosts whose members were restarted since the last call, in that order.
 restarted() { sed -n 's/ restart etcd-rs$//p' orders | xargs; : >orders; }
+all_run_with() { # VARIABLE=VALUE
+    local pid
+    for pid in hosts/*/units/etcd-rs.pid; do grep -qxzF "$1" "/proc/$(<"$pid")/environ"; done
+}
 
 # Prints a certificate with the key and the names of a member's own.
 reissue() { # FILE CA USAGE DAYS

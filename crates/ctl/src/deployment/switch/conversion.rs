@@ -1,7 +1,7 @@
 //! Chooses the stopped member with the furthest log, and gives each host the target's data from it, in `$scratch/new`.
 
 use super::check::LogEnd;
-use super::member_host::{MemberHost, aside, on_each};
+use super::member_host::{MemberHost, on_each};
 use super::record::{Store, SwitchRecord, initial_cluster};
 use crate::deployment::hosts::{report, shell_word};
 use crate::failure::{Failure, Outcome};
@@ -13,11 +13,11 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
     if record.target == Store::Etcd && ends.iter().all(|end| end.as_ref().is_ok_and(|end| end.index == 0)) {
         report("etcd-rs has never run, so etcd continues with its own data");
         // Hard links need no space, and a full disk may be why etcd-rs did not start.
-        let copy = format!(
-            r#"mkdir "$scratch/new"; cp -al {} "$scratch/new/member""#,
-            aside(Store::Etcd, &record.etcd_stamp)
-        );
-        return on_each(members, |member| member.run(&copy)).map(drop);
+        let copy = |member: &MemberHost<'_>| {
+            let old = member.aside(Store::Etcd, &record.etcd_stamp);
+            member.run_with(&[("old", &old)], r#"mkdir "$scratch/new"; cp -al "$old" "$scratch/new/member""#)
+        };
+        return on_each(members, copy).map(drop);
     }
     for (member, error) in
         members.iter().zip(&ends).filter_map(|(member, end)| Some((member, end.as_ref().err()?)))
@@ -43,7 +43,7 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
 /// Also creates `$scratch`. The inner error says why the log cannot be read.
 fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogEnd, String>> {
     let script = r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check --whole-log "$data" --write-out=json"#;
-    let response = member.host.try_run(&member.script(script))?;
+    let response = member.host.try_run(&member.script(&[], script))?;
     Ok(serde_json::from_str(&response.stdout).map_err(|_| response.stderr))
 }
 

@@ -9,30 +9,6 @@ use crate::deployment::hosts::{ETC, Host, Waits, report, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 
-/// Defines `write FILE TEXT` for the drop-ins, whose names come after those of the site.
-const PRELUDE: &str = r#"
-binary=/etc/systemd/system/$unit.d/zz-etcd-rs.conf block=/etc/systemd/system/$unit.d/zz-etcd-rs-block.conf
-edited=/etc/systemd/system/$unit.d/zz-etcd-flags.conf scratch=$data/switch.tmp
-show() { systemctl show --value --property="$1" "$unit"; }
-write() { (umask 022 && mkdir -p "${1%/*}" && printf '%s\n' "$2" >"$1.part" && sync "$1.part" && mv "$1.part" "$1" && sync "${1%/*}"); }
-"#;
-
-/// systemd would pass `stop` on to the units that require this one, but not the end of the process.
-const STOP: &str = r#"
-for round in $(seq 1200); do
-    pid=$(show MainPID)
-    case $pid:$(show ActiveState) in
-        0:inactive | 0:failed) exit ;;
-        0:activating) systemctl stop "$unit" ;;
-        0:*) ;;
-        *) if [ "$round" -gt 600 ]; then kill -KILL "$pid"; elif [ "$pid" != "${told:-}" ]; then kill "$pid"; fi || true ;;
-    esac
-    told=$pid
-    sleep 0.05
-done
-echo "$unit does not stop" >&2
-exit 1"#;
-
 #[derive(Debug)]
 pub(super) struct MemberHost<'a> {
     pub(super) host: &'a Host,
@@ -78,14 +54,26 @@ pub(super) fn check(
 }
 
 impl MemberHost<'_> {
-    /// The script can use `$unit`, `$data`, and what [`PRELUDE`] defines.
-    pub(super) fn script(&self, script: &str) -> String {
-        let (unit, data) = (shell_word(&self.unit.name), shell_word(&self.facts.data_dir.to_string_lossy()));
-        format!("unit={unit} data={data}{PRELUDE}{script}")
+    /// The script can use these variables, `$unit`, `$data`, and what `prelude.sh` defines.
+    pub(super) fn script(&self, variables: &[(&str, &str)], script: &str) -> String {
+        let data = self.facts.data_dir.to_string_lossy();
+        let own = [("unit", &*self.unit.name), ("data", &*data)];
+        let assign = |(name, value): &(&str, &str)| format!("{name}={}\n", shell_word(value));
+        let assignments: String = own.iter().chain(variables).map(assign).collect();
+        [&assignments, include_str!("member_host/prelude.sh"), script].concat()
     }
 
     pub(super) fn run(&self, script: &str) -> Outcome<String> {
-        self.host.run(&self.script(script))
+        self.run_with(&[], script)
+    }
+
+    pub(super) fn run_with(&self, variables: &[(&str, &str)], script: &str) -> Outcome<String> {
+        self.host.run(&self.script(variables, script))
+    }
+
+    /// Where a switch keeps the data of the store that it replaces.
+    pub(super) fn aside(&self, store: Store, stamp: &str) -> String {
+        format!("{}/member.{store}-{stamp}", self.facts.data_dir.display())
     }
 
     pub(super) fn store(&self, record: &SwitchRecord) -> Outcome {
@@ -95,52 +83,24 @@ impl MemberHost<'_> {
             .map(drop)
     }
 
-    /// Keeps the unit from starting again, also at a boot. Its process goes on.
     pub(super) fn block(&self) -> Outcome {
-        self.run(
-            r##"write "$block" "# A switch between etcd and etcd-rs is in progress. Finish it with etcd-rs-utl.
-[Unit]
-ConditionPathExists=!$(echo "$block" | sed s/%/%%/g)
-[Service]
-Restart=no"
-            systemctl daemon-reload"##,
-        )
-        .map(drop)
+        self.run(include_str!("member_host/block.sh")).map(drop)
     }
 
     pub(super) fn stop(&self) -> Outcome {
-        self.run(STOP).map(drop)
+        self.run(include_str!("member_host/stop.sh")).map(drop)
     }
 
-    /// Moves the old data aside, and the data in `$scratch/new` into its place.
     pub(super) fn swap(&self, record: &SwitchRecord) -> Outcome {
-        let aside = aside(record.target.other(), &record.stamp);
-        self.run(&format!(
-            r#"chown -R --reference="$data/member" "$scratch/new/member"
-            find "$scratch/new" -exec sync {{}} +
-            mv -T "$data/member" {aside}
-            mv -T "$scratch/new/member" "$data/member"
-            sync "$data"
-            rm -r "$scratch""#
-        ))
-        .map(drop)
+        let aside = self.aside(record.target.other(), &record.stamp);
+        self.run_with(&[("aside", &aside)], include_str!("member_host/swap.sh")).map(drop)
     }
 
-    /// Undoes what a switch has done to the data before its release. The converted copy has never served. The old store's data
-    /// stays if the operator has copied it back, because it may have taken writes since.
     pub(super) fn unswap(&self, record: &SwitchRecord) -> Outcome {
-        let aside = aside(record.target.other(), &record.stamp);
+        let aside = self.aside(record.target.other(), &record.stamp);
         let old_file = if record.target == Store::EtcdRs { "snap/db" } else { "state" };
-        self.run(&format!(
-            r#"if [ -e {aside} ] && [ ! -e "$data/member/{old_file}" ]; then
-                mkdir -p "$scratch"
-                [ ! -e "$data/member" ] || mv -T --backup=numbered "$data/member" "$scratch/unused"
-                mv -T {aside} "$data/member"
-                sync "$data"
-            fi
-            rm -rf "$scratch""#
-        ))
-        .map(drop)
+        self.run_with(&[("aside", &aside), ("old_file", old_file)], include_str!("member_host/unswap.sh"))
+            .map(drop)
     }
 
     /// Selects the binary, and starts the unit unless it runs. The operator's edits of the drop-in go to either store.
@@ -170,18 +130,9 @@ Restart=no"
                 write("edited", &with_other_binary(&ours, etcd_rs, etcd)) + "\nrm \"$binary\""
             }
         };
-        // Once etcd writes to hard links of its old data, that directory is no copy any more.
-        let old = aside(Store::Etcd, &record.etcd_stamp);
-        self.run(&format!(
-            r#"{selection}
-            [ ! {old}/snap/db -ef "$data/member/snap/db" ] || rm -r {old}
-            rm -f "$block"
-            [ ! -d "${{block%/*}}" ] || sync "${{block%/*}}"
-            systemctl daemon-reload
-            systemctl reset-failed "$unit" 2>/dev/null || true
-            systemctl start --no-block "$unit""#
-        ))
-        .map(drop)
+        let old = self.aside(Store::Etcd, &record.etcd_stamp);
+        self.run_with(&[("old", &old)], &[&selection, include_str!("member_host/start.sh")].join("\n"))
+            .map(drop)
     }
 
     /// The member needs a majority, so the wait also ends if one of `all` has ended.
@@ -247,9 +198,4 @@ fn with_other_binary(drop_in: &str, old: &str, new: &str) -> String {
         if line.starts_with("ExecStart=") { line.replacen(old, new, 1) } else { line.to_owned() }
     };
     lines.map(replaced).collect::<Vec<_>>().join("\n")
-}
-
-/// Where a switch keeps the data of the store that it replaces, as a word of a script.
-pub(super) fn aside(store: Store, stamp: &str) -> String {
-    format!("\"$data\"/{}", shell_word(&format!("member.{store}-{stamp}")))
 }

@@ -245,12 +245,13 @@ impl Server {
     }
 }
 
-/// Reads the TLS files as a start does, and serves nothing.
+/// Reads the TLS files and the keys for tokens as a start does, and serves nothing.
 ///
 /// # Errors
-/// A file is missing or invalid, or a URL requires TLS without a certificate.
-pub fn check_tls(config: &Config) -> Result<()> {
-    Security::prepare(config).map(drop)
+/// A file is missing or invalid, a URL requires TLS without a certificate, or the signing method is unsupported.
+pub fn check_keys(config: &Config) -> Result<()> {
+    Security::prepare(config)?;
+    crate::state::authenticator::tokens(config).map(drop)
 }
 
 /// A copy of a failure, as far as its kind allows one.

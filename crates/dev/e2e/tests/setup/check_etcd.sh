@@ -72,6 +72,17 @@ wait_until is_ready 6
 "$REAL/etcdctl" --endpoints=127.0.0.16:2379 put a b && exit 1
 wait_until finds m6 'the alarm NOSPACE'
 
+# Regression: the check accepted a key for tokens with which etcd-rs does not start.
+for number in 8 9; do
+    curve=$((number == 8 ? 521 : 256))
+    openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-$curve -out jwt$number.key
+    start $number --auth-token=jwt,priv-key=jwt$number.key,sign-method=ES${curve/521/512}
+done
+for number in 8 9; do wait_until is_ready $number; done
+finds m8 'auth-token.*ES512'
+check m9
+kill -KILL "${process[8]}" "${process[9]}"
+
 # etcd's log takes half of this disk. The data directory may be a mount point.
 mkdir m7
 mount -t tmpfs -o size=250m,mode=700 tmpfs m7

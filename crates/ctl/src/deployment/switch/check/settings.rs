@@ -1,4 +1,4 @@
-//! Passes etcd's flags and files to the server's parser and TLS loader, with etcd's user and view of the file system.
+//! Passes etcd's flags and files to the server's parser and key loaders, with etcd's user and view of the file system.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
@@ -88,10 +88,10 @@ pub(super) fn examine(process: &MemberProcess, launch: &Launch, config: &Config,
     }
     let result = match report.member.unit.is_some() {
         true => check_in_sandbox(process, launch),
-        false => server::check_tls(config).map_err(|error| error.to_string()),
+        false => server::check_keys(config).map_err(|error| error.to_string()),
     };
     if let Err(error) = result {
-        let action = "Let etcd's user read that file within its unit's sandbox, or replace the certificate.";
+        let action = "Let etcd's user read that file within its unit's sandbox, or replace the certificate or the key.";
         report.add(Problem, "files", error, action);
     }
 }
@@ -132,5 +132,5 @@ pub(super) fn check_start() -> Outcome {
     std::io::stdin().read_to_end(&mut input)?;
     let Launch { args, environment } = serde_json::from_slice(&input).map_err(Failure::invalid_input)?;
     let (settings, _) = server::flags::settings_from(&args, &environment).map_err(Failure::error)?;
-    server::check_tls(&settings.config).map_err(Failure::error)
+    server::check_keys(&settings.config).map_err(Failure::error)
 }

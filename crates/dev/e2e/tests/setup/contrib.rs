@@ -79,6 +79,34 @@ fn the_systemd_unit_notifies_when_the_member_is_ready() {
     });
 }
 
+/// Regression: after a switch in place, the package's unit took the member's port, and served an empty store.
+#[test]
+fn the_systemd_unit_starts_on_a_switched_host_only_with_the_settings_of_the_site() {
+    let units = TempDir::with_prefix("etcd-e2e-").unwrap();
+    let unit = fs::read_to_string(contrib_file("etcd-rs.service")).unwrap().replace("\\\n", " ");
+    let script = unit.lines().find_map(|line| line.strip_prefix("ExecCondition=/bin/sh -c '")).unwrap();
+    let script = script.trim_end_matches('\'').replace("$$", "$");
+    let script = script.replace("/etc/systemd/system", units.path().to_str().unwrap());
+    let defaults = fs::read_to_string(contrib_file("etcd-rs.env")).unwrap();
+    let refusal = |setting: &str| {
+        let variables = defaults.lines().chain([setting]).filter_map(|line| line.split_once('='));
+        let output = Command::new("sh").args(["-c", &script]).envs(variables).output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let add_drop_in = |unit: &str, name: &str| {
+        fs::create_dir(units.path().join(unit)).unwrap();
+        fs::write(units.path().join(unit).join(name), "[Service]\nExecStart=\nExecStart=/a\n").unwrap();
+    };
+    assert_eq!(refusal(""), None);
+    add_drop_in("store.service.d", "zz-etcd-rs.conf");
+    assert!(refusal("ETCD_LOG_LEVEL=warn").unwrap().contains("runs in store.service, so use that unit"));
+    for name in ["NAME", "DATA_DIR", "CONFIG_FILE", "LISTEN_CLIENT_URLS", "LISTEN_PEER_URLS"] {
+        assert_eq!(refusal(&format!("ETCD_{name}=other")), None, "{name}");
+    }
+    add_drop_in("etcd-rs.service.d", "override.conf");
+    assert_eq!(refusal(""), None);
+}
+
 /// The members of a cluster serve every metric that the Prometheus rules and the Grafana dashboard name.
 #[test]
 fn members_serve_the_monitored_metrics() {

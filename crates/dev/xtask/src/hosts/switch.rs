@@ -173,6 +173,11 @@ impl Site {
 
     fn switch_and_boot(&mut self) -> Result<(), String> {
         self.switch()?;
+        if !self.runs_etcd {
+            // Regression: the package's unit waited for the member's port, to serve an empty store.
+            self.hosts[0].run("systemctl restart etcd-rs")?;
+            expect_state(&self.hosts[0], "etcd-rs", "dead")?;
+        }
         self.boot()?;
         self.expect_service()
     }

@@ -30,7 +30,15 @@ etcd --version | grep 'etcd-rs Version'
 etcdutl version
 stop
 
-dpkg --remove etcd-rs-as-etcd etcd-rs
+# Regression: the removal did not say that a switched member needs the binary.
+prerm=/var/lib/dpkg/info/etcd-rs.prerm
+test -z "$($prerm remove 2>&1)"
+orders
+install -D /dev/null /etc/systemd/system/store.service.d/zz-etcd-rs.conf
+test -z "$($prerm upgrade 2>&1)"
+dpkg --remove etcd-rs-as-etcd etcd-rs 2>warning
+grep '^Warning: store.service runs the binary' warning
+rm -r /etc/systemd/system/store.service.d
 test "$(orders)" = 'stop etcd-rs-backup.service etcd-rs.service'
 test -d /var/lib/etcd-rs/node1
 

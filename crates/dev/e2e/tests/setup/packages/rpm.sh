@@ -22,7 +22,9 @@ start
 test "$(etcd-rs-ctl get --print-value-only color)" = green
 stop
 
-rpm --erase etcd-rs
+install -D /dev/null /etc/systemd/system/store.service.d/zz-etcd-rs.conf
+rpm --erase etcd-rs 2>warning
+grep '^Warning: store.service runs the binary' warning
 test "$(orders)" = 'disable --now etcd-rs-backup.service etcd-rs.service'
 test -z "$(traces | grep '^/usr/.*etcd-rs')"
 test -d /var/lib/etcd-rs/node1/member

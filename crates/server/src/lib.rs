@@ -71,7 +71,7 @@ mod state;
 mod watch_hub;
 
 #[doc(hidden)]
-pub use ::migrate::{MemberRecord, etcd_log_end};
+pub use ::migrate::{MemberRecord, Provenance, StoppedEtcd};
 #[doc(hidden)]
 pub use cluster::ids::request_number;
 pub use config::flags::Launch;

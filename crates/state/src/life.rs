@@ -181,6 +181,13 @@ impl Life {
         view
     }
 
+    /// What the state has stored: its start, the mark of the last forced cluster, and the incarnations by member.
+    #[doc(hidden)]
+    pub fn stored(&self) -> (u64, u64, BTreeMap<u64, u64>) {
+        let record = &self.read().record;
+        (record.start.unwrap_or(0), record.forced_mark, record.incarnations.clone())
+    }
+
     /// The record for a call to another member.
     pub fn introduction(&self, members: &Members) -> Bytes {
         let mut view = self.view(members);

@@ -30,6 +30,8 @@ use crate::{MemberRecord, data_dir};
 pub(crate) struct EtcdDir {
     /// The database with the state.
     pub(crate) database: Reader<File>,
+    /// The file of that database.
+    pub(crate) database_path: PathBuf,
     /// The last entry that is applied in the database.
     pub(crate) applied: u64,
     /// The last entry to migrate.
@@ -76,7 +78,7 @@ impl EtcdDir {
     pub(crate) fn open(dir: &Path, log_dir: Option<&Path>) -> Result<Self> {
         data_dir::check_unmixed(dir)?;
         let snap = dir.join("member/snap");
-        let path = snap.join("db");
+        let mut path = snap.join("db");
         if !path.try_exists().map_err(Error::io(format!("read {}", path.display())))? {
             return Err(Error::DataDir(format!(
                 "{} is not the data directory of an etcd member: {} does not exist",
@@ -102,6 +104,7 @@ impl EtcdDir {
             }
             database = Reader::open(&sent)?;
             applied = consistent_index(&database)?;
+            path = sent;
         }
         if survey.state.commit > survey.last.max(applied) {
             return Err(Error::DataDir(format!(
@@ -137,6 +140,7 @@ impl EtcdDir {
         let left_out = survey.last.saturating_sub(last);
         Ok(Self {
             database,
+            database_path: path,
             applied,
             last,
             left_out,

@@ -47,6 +47,7 @@ mod in_place;
 mod log_types;
 mod member_record;
 mod owner;
+mod provenance;
 mod restore;
 mod selection;
 pub mod standby;
@@ -67,13 +68,15 @@ pub use self::export::write_with_hash as write_snapshot_with_hash;
 pub use self::export::{STORAGE_VERSION, write as write_snapshot};
 pub use self::founder::Founder;
 #[doc(hidden)]
-pub use self::from_etcd::etcd_log_end;
+pub use self::from_etcd::StoppedEtcd;
 pub use self::from_etcd::{Migrated, Migration};
 pub use self::import::import_snapshot;
 #[doc(hidden)]
 pub use self::in_place::convert_restored;
 pub use self::log_types::{log_position, state_entry};
 pub use self::member_record::MemberRecord;
+#[doc(hidden)]
+pub use self::provenance::Provenance;
 pub use self::restore::{RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};
 pub use self::verify::verify_snapshot;

@@ -21,7 +21,7 @@ use state::{StateMachine, Unobserved};
 
 use crate::error::{Error, Result};
 use crate::log_types::{log_position, state_entry};
-use crate::{DataDir, Identity, export, open_for_replay};
+use crate::{DataDir, Identity, MemberRecord, Provenance, export, open_for_replay};
 
 /// The end of errors about the log.
 const REMEDY: &str = ". `etcd-rs-utl snapshot save` takes another location of the log with --wal-dir. With \
@@ -48,6 +48,8 @@ pub struct StoppedMember {
     has_diverged: bool,
     loss: Option<String>,
     log_end: (u64, u64),
+    flushed: (u64, i64),
+    provenance: Provenance,
 }
 
 impl StoppedMember {
@@ -109,6 +111,7 @@ impl StoppedMember {
         // The ids only protect against the log of another member, so the data is still read without them.
         let identity = copy.identity().ok().flatten();
         let mut state = CopiedState::open(&copy.state, identity).map_err(failed)?;
+        let flushed = (state.machine.meta().index(), state.machine.state().reader.revision());
         let loss = if found.is_some() {
             let damage = replay(&to, identity, &mut state, options.allow_loss).await.map_err(failed)?;
             damage.map(|damage| describe(&damage))
@@ -124,6 +127,7 @@ impl StoppedMember {
             let cause = loss.map(|loss| format!(": {loss}")).unwrap_or_default();
             return Err(Error::DataDir(format!("{} contains no usable data{cause}", member.display())));
         };
+        let provenance = state.provenance(&copy);
         let (backend, reader) = (state.backend, state.machine.state().reader.clone());
         Ok(Some(Self {
             backend,
@@ -131,6 +135,8 @@ impl StoppedMember {
             has_diverged: DataDir::has_diverged(member),
             loss,
             log_end: (last.term, last.index),
+            flushed,
+            provenance,
         }))
     }
 
@@ -145,6 +151,20 @@ impl StoppedMember {
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
         self.log_end
+    }
+
+    /// The index and the revision of the state as it was on the disk. Later entries may not be committed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flushed(&self) -> (u64, i64) {
+        self.flushed
+    }
+
+    /// The member and its cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn provenance(&self) -> &Provenance {
+        &self.provenance
     }
 
     /// The keys and their history.
@@ -181,6 +201,18 @@ impl CopiedState {
         let backend = Arc::new(DiskBackend::open(dir, backend::Options::default())?);
         let machine = open_for_replay(Arc::clone(&backend) as Arc<dyn Backend>, identity)?;
         Ok(Self { backend, machine })
+    }
+
+    fn provenance(&self, dir: &DataDir) -> Provenance {
+        let state = self.machine.state();
+        let mut members: Vec<MemberRecord> = state.members.list().into_iter().map(Into::into).collect();
+        // A restored state gets its members from its first leader.
+        if members.is_empty() {
+            members = dir.origin().unwrap_or_default().members;
+        }
+        let (start, forced_mark, incarnations) = state.life.stored();
+        let (member_id, cluster_id) = (state.member_id.get(), state.cluster_id.get());
+        Provenance { member_id, cluster_id, members, start, forced_mark, incarnations }
     }
 }
 

@@ -19,6 +19,7 @@
 //! old data is complete, so either command first undoes the swaps. Afterwards the new data counts.
 
 pub(crate) mod check;
+mod comparison;
 mod conversion;
 mod member_host;
 mod record;
@@ -34,6 +35,8 @@ use super::init::quoted;
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Parsed};
+use crate::go;
+use crate::output::err_line;
 
 const WAIT: &str = "2m";
 pub(crate) const CERT: Flag = Flag::string(
@@ -124,6 +127,12 @@ fn run(invocation: &Invocation, target: Store) -> Outcome {
             "these hosts have not switched from etcd; for other clusters, see migration.md",
         )),
     }
+}
+
+/// Prints a warning about a host, or about the cluster if the name is empty. The text may come from a host.
+fn warn(host: &str, text: &str) {
+    let separator = if host.is_empty() { "" } else { ": " };
+    err_line(go::printable_lines(format!("Warning: {host}{separator}{}", text.trim()).as_bytes()));
 }
 
 impl Switch<'_> {
@@ -283,4 +292,5 @@ impl Switch<'_> {
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn decode_record_and_report(bytes: &[u8]) {
     drop((serde_json::from_slice::<SwitchRecord>(bytes), serde_json::from_slice::<Report>(bytes)));
+    drop(serde_json::from_slice::<check::LogFacts>(bytes));
 }

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use ::migrate::LogOptions;
+use ::migrate::{LogOptions, Provenance};
 
 use crate::error::Result;
 
@@ -39,6 +39,20 @@ impl StoppedMember {
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
         self.0.log_end()
+    }
+
+    /// The index and the revision of the state as it was on the disk. Later entries may not be committed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flushed(&self) -> (u64, i64) {
+        self.0.flushed()
+    }
+
+    /// The member and its cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn provenance(&self) -> &Provenance {
+        self.0.provenance()
     }
 
     /// The keys and their history.

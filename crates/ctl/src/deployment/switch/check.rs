@@ -6,6 +6,7 @@
 mod cluster;
 mod contents;
 mod http;
+mod log;
 mod process;
 mod resources;
 mod settings;
@@ -14,8 +15,9 @@ mod unit;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use server::{LogOptions, MemberRecord, StoppedMember};
+use server::MemberRecord;
 
+pub(super) use self::log::{DataFacts, HistoryHash, LogFacts};
 use self::process::MemberProcess;
 pub(super) use self::unit::UnitFacts;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -24,7 +26,6 @@ use crate::command::{Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 use crate::printer::Format;
-use crate::utl::stopped::MemberCopy;
 use crate::{files, go};
 
 /// The differences of compatibility.md that can stop a member or a client, and that this host does not show.
@@ -73,13 +74,6 @@ pub(super) struct Report {
     pub(super) member: MemberFacts,
 }
 
-/// The term and the index of the last entry of a stopped member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct LogEnd {
-    pub(super) term: u64,
-    pub(super) index: u64,
-}
-
 impl Finding {
     pub(super) fn lines(&self) -> String {
         let Self { severity, check, text, action } = self;
@@ -116,7 +110,7 @@ pub(crate) async fn run(invocation: Invocation) -> Outcome {
     // This locks the directory, which would disturb a member that is starting. So it needs a flag of its own.
     if parsed.on("whole-log") {
         let directory = directory.ok_or_else(|| Failure::bad_args("--whole-log needs a data directory"))?;
-        let end = log_end(&directory, &parsed).await?;
+        let end = Box::pin(log::read(&directory, parsed.get("wal-dir").map(Path::new))).await?;
         let text = format!("The log ends with entry {} of term {}.", end.index, end.term);
         return if is_json { json(serde_json::to_string(&end)) } else { say(text) };
     }
@@ -170,22 +164,4 @@ fn summary(report: &Report) -> String {
         let way = if report.has(Severity::Manual) { ", by the manual steps" } else { "" };
         format!("etcd-rs can replace {name}{way}. The conversion pauses writes for about {seconds} s.")
     }
-}
-
-async fn log_end(directory: &Path, parsed: &Parsed) -> Outcome<LogEnd> {
-    let (term, index) = match StoppedMember::find(directory) {
-        Some(member) => {
-            let copy =
-                MemberCopy::read(&member, &LogOptions::default(), Some(std::time::Duration::from_secs(10)))
-                    .await?;
-            if copy.member.has_diverged() {
-                return Err(Failure::error("the member has diverged"));
-            }
-            copy.member.log_end()
-        }
-        None => {
-            server::etcd_log_end(directory, parsed.get("wal-dir").map(Path::new)).map_err(Failure::error)?
-        }
-    };
-    Ok(LogEnd { term, index })
 }

@@ -1,11 +1,14 @@
-//! Chooses the stopped member with the furthest log, and gives each host the target's data from it, in `$scratch/new`.
+//! Chooses the stopped member whose data counts, and gives each host the target's data from it, in `$scratch/new`.
 
-use super::check::LogEnd;
+use std::collections::BTreeMap;
+
+use super::check::LogFacts;
+use super::comparison::{self, Candidate};
 use super::member_host::{MemberHost, on_each};
 use super::record::{Store, SwitchRecord, initial_cluster};
+use super::warn;
 use crate::deployment::hosts::{report, shell_word};
 use crate::failure::{Failure, Outcome};
-use crate::output::err_line;
 use crate::progress::ElapsedTime;
 
 pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outcome {
@@ -19,16 +22,7 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
         };
         return on_each(members, copy).map(drop);
     }
-    for (member, error) in
-        members.iter().zip(&ends).filter_map(|(member, end)| Some((member, end.as_ref().err()?)))
-    {
-        err_line(format!("Warning: {}", member.host.failure(error).message.unwrap_or_default()));
-    }
-    let readable: Vec<_> =
-        members.iter().zip(ends).filter_map(|(member, end)| Some((member, end.ok()?))).collect();
-    let furthest = readable.iter().max_by_key(|(_, end)| *end).filter(|_| 2 * readable.len() > members.len());
-    let (source, end) = furthest
-        .ok_or_else(|| Failure::error("no majority of the logs can be read, so writes may be lost"))?;
+    let (source, end, _) = choose(members, ends, record.target)?;
     report(format!("Converting the data of {}, whose log ends with entry {}", source.host.name(), end.index));
     let _shown = ElapsedTime::show("converting");
     match record.target {
@@ -40,8 +34,48 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
     }
 }
 
+/// Returns the source, its log, and the revision that its data must reach.
+fn choose<'a>(
+    members: &'a [MemberHost<'a>],
+    logs: Vec<Result<LogFacts, String>>,
+    target: Store,
+) -> Outcome<(&'a MemberHost<'a>, LogFacts, i64)> {
+    let (mut readable, mut candidates) = (Vec::new(), Vec::new());
+    for (member, log) in members.iter().zip(logs) {
+        match log {
+            Ok(log) => {
+                readable.push(member);
+                candidates.push(Candidate { name: member.host.name(), log, hashes: BTreeMap::new() });
+            }
+            Err(error) => warn(member.host.name(), &error),
+        }
+    }
+    let wanted = candidates.iter().map(|candidate| candidate.wanted_revisions(&candidates));
+    let wanted: Vec<_> = readable.iter().zip(wanted).collect();
+    let hashes = on_each(&wanted, |(member, revisions)| {
+        let mut hashes = BTreeMap::new();
+        for revision in revisions {
+            let script =
+                format!(r#"TMPDIR=$scratch etcd-rs-utl hashkv "$data" --rev={revision} --write-out=json"#);
+            let response = member.host.try_run(&member.script(&[], &script))?;
+            hashes.extend(serde_json::from_str(&response.stdout).ok().map(|hash| (*revision, hash)));
+        }
+        Ok(hashes)
+    })?;
+    candidates.iter_mut().zip(hashes).for_each(|(candidate, hashes)| candidate.hashes = hashes);
+    let choice = comparison::choose(&candidates, members.len()).map_err(|error| {
+        let section =
+            if target == Store::Etcd { "Roll back to etcd" } else { "Convert a multi-member cluster" };
+        Failure::error(error).with_hint(format!(
+            "Choose the member whose data counts, and follow \"{section}\" in migration.md."
+        ))
+    })?;
+    choice.warnings.iter().for_each(|warning| warn("", warning));
+    Ok((readable[choice.source], candidates.swap_remove(choice.source).log, choice.revision))
+}
+
 /// Also creates `$scratch`. The inner error says why the log cannot be read.
-fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogEnd, String>> {
+fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogFacts, String>> {
     let script = r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check --whole-log "$data" --write-out=json"#;
     let response = member.host.try_run(&member.script(&[], script))?;
     Ok(serde_json::from_str(&response.stdout).map_err(|_| response.stderr))

@@ -45,6 +45,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use crate::config::url::Url;
 use crate::config::{Config, Settings};
 pub(crate) use features::{Feature, features};
+#[doc(hidden)]
+pub use file::values as file_values;
 pub use notices::StartupNotices;
 use notices::{REQUEST_BYTES_RECOMMENDED, StartupNotice};
 use table::{Flag, Kind};

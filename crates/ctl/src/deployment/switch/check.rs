@@ -12,16 +12,17 @@ mod resources;
 mod settings;
 mod unit;
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use server::MemberRecord;
 
 pub(super) use self::log::{DataFacts, HistoryHash, LogFacts};
 use self::process::MemberProcess;
-pub(super) use self::unit::UnitFacts;
+pub(super) use self::process::SEVERAL_MEMBERS;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use self::unit::with_binary;
+pub(super) use self::unit::{RESTORE_TOOL, UnitFacts};
 use crate::command::{Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
@@ -55,6 +56,9 @@ pub(super) struct Finding {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MemberFacts {
     pub(super) data_dir: PathBuf,
+    /// Its `--wal-dir`.
+    #[serde(default)]
+    pub(super) wal_dir: Option<PathBuf>,
     /// Its own record, and those of all members.
     pub(super) own: MemberRecord,
     pub(super) members: Vec<MemberRecord>,
@@ -71,7 +75,22 @@ pub(super) struct Report {
     pub(super) findings: Vec<Finding>,
     pub(super) is_etcd_rs: bool,
     pub(super) is_healthy: bool,
+    /// The size of the live data.
+    #[serde(default)]
+    pub(super) data_bytes: Option<u64>,
     pub(super) member: MemberFacts,
+}
+
+impl MemberFacts {
+    /// A switch moves the log by renaming it, so the log must be inside the data directory.
+    pub(super) fn has_log_inside(&self) -> bool {
+        self.wal_dir.as_ref().is_none_or(|wal_dir| {
+            wal_dir.strip_prefix(&self.data_dir).is_ok_and(|rest| {
+                !["", "member"].map(Path::new).contains(&rest)
+                    && rest.components().all(|it| it != Component::ParentDir)
+            })
+        })
+    }
 }
 
 impl Finding {
@@ -140,8 +159,12 @@ async fn examine(process: &MemberProcess, parsed: &Parsed) -> Outcome<Report> {
     report.member.certificate.clone_from(&certificate);
     if let Some((accepted, settings)) = settings::parse(process, &mut report) {
         let config = &settings.config;
-        report.member.data_dir = std::path::absolute(&config.data_dir)?;
+        let absolute =
+            |path: &PathBuf| std::path::absolute(path).map(|path| path.components().collect::<PathBuf>());
+        report.member.data_dir = absolute(&config.data_dir)?;
+        report.member.wal_dir = config.wal_dir.as_ref().map(absolute).transpose()?;
         let metrics = Box::pin(cluster::examine(config, certificate, &mut report)).await;
+        report.data_bytes = metrics.as_ref().and_then(resources::data_bytes);
         if !report.is_etcd_rs {
             unit::examine(process, config, &mut report);
             settings::examine(process, &accepted, config, &mut report);

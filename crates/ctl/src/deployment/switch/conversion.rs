@@ -1,6 +1,8 @@
-//! Chooses the stopped member whose data counts, and gives each host the target's data from it, in `$scratch/new`.
+//! Gives each host the target's data from the chosen stopped member, in `$scratch/new`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use server::MemberRecord;
 
 use super::check::LogFacts;
 use super::comparison::{self, Candidate};
@@ -12,8 +14,11 @@ use crate::failure::{Failure, Outcome};
 use crate::progress::ElapsedTime;
 
 pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outcome {
-    let ends = on_each(members, log_end)?;
-    if record.target == Store::Etcd && ends.iter().all(|end| end.as_ref().is_ok_and(|end| end.index == 0)) {
+    let logs = on_each(members, |member| {
+        member.run(include_str!("conversion/scratch.sh"))?;
+        member.log_facts(&member.scratch(""))
+    })?;
+    if has_never_run(members, &logs, record)? {
         report("etcd-rs has never run, so etcd continues with its own data");
         // Hard links need no space, and a full disk may be why etcd-rs did not start.
         let copy = |member: &MemberHost<'_>| {
@@ -22,16 +27,37 @@ pub(super) fn convert(members: &[MemberHost<'_>], record: &SwitchRecord) -> Outc
         };
         return on_each(members, copy).map(drop);
     }
-    let (source, end, _) = choose(members, ends, record.target)?;
-    report(format!("Converting the data of {}, whose log ends with entry {}", source.host.name(), end.index));
+    let (source, log, revision) = choose(members, logs, record.target)?;
+    report(format!("Converting the data of {}, whose log ends with entry {}", source.host.name(), log.index));
     let _shown = ElapsedTime::show("converting");
     match record.target {
-        Store::EtcdRs => on_each(members, |member| for_etcd_rs(source, member)).map(drop),
+        Store::EtcdRs => on_each(members, |member| for_etcd_rs(source, member, revision)).map(drop),
         Store::Etcd => {
-            source.run(r#"TMPDIR=$scratch etcd-rs-utl snapshot save "$data" "$scratch/snapshot.db""#)?;
+            expect_same_voters(source, &log)?;
+            save_snapshot(source)?;
             on_each(members, |member| for_etcd(source, member, &record.stamp)).map(drop)
         }
     }
+}
+
+/// Whether this is the rollback of a switch that has not finished, and each host still has the unused result of that switch.
+fn has_never_run(
+    members: &[MemberHost<'_>],
+    logs: &[Result<LogFacts, String>],
+    record: &SwitchRecord,
+) -> Outcome<bool> {
+    // A conversion keeps etcd's term. A restored log is empty, too, but has the term 0.
+    let is_unused = |log: &LogFacts| log.index == 0 && log.term > 0;
+    if record.target != Store::Etcd
+        || record.etcd_stamp.is_empty()
+        || !logs.iter().all(|log| log.as_ref().is_ok_and(is_unused))
+    {
+        return Ok(false);
+    }
+    let has_old_data = |member: &MemberHost<'_>| {
+        member.test(&[("old", &member.aside(Store::Etcd, &record.etcd_stamp))], r#"[ -e "$old/snap/db" ]"#)
+    };
+    Ok(!on_each(members, has_old_data)?.contains(&false))
 }
 
 /// Returns the source, its log, and the revision that its data must reach.
@@ -74,61 +100,84 @@ fn choose<'a>(
     Ok((readable[choice.source], candidates.swap_remove(choice.source).log, choice.revision))
 }
 
-/// Also creates `$scratch`. The inner error says why the log cannot be read.
-fn log_end(member: &MemberHost<'_>) -> Outcome<Result<LogFacts, String>> {
-    let script = r#"mkdir "$scratch"; TMPDIR=$scratch etcd-rs-utl migrate-from-etcd --check --whole-log "$data" --write-out=json"#;
-    let response = member.host.try_run(&member.script(&[], script))?;
-    Ok(serde_json::from_str(&response.stdout).map_err(|_| response.stderr))
+/// The list of members may have come from a member that lags. A majority of another list proves nothing.
+fn expect_same_voters(source: &MemberHost<'_>, log: &LogFacts) -> Outcome {
+    let Some(data) = &log.data else { return Ok(()) };
+    let voters = || data.provenance.members.iter().filter(|member| !member.is_learner);
+    let urls = |member: &MemberRecord| BTreeSet::from_iter(member.peer_urls.clone());
+    if voters().map(urls).collect::<BTreeSet<_>>() == source.facts.members.iter().map(urls).collect() {
+        return Ok(());
+    }
+    Err(source
+        .host
+        .failure(&format!("its data has other members, so name the hosts of {}", initial_cluster(voters()))))
 }
 
-/// The flags that describe a member and its cluster.
-fn cluster_flags(member: &MemberHost<'_>) -> String {
-    let (own, cluster) = (&member.facts.own, initial_cluster(&member.facts.members));
-    let [name, urls, cluster] = [&own.name, &own.peer_urls.join(","), &cluster].map(|text| shell_word(text));
-    format!("--name={name} --initial-advertise-peer-urls={urls} --initial-cluster={cluster}")
+/// Runs a script with the `$name`, the `$urls` and the `$cluster` of `member`.
+fn run_for(
+    host: &MemberHost<'_>,
+    member: &MemberHost<'_>,
+    variables: &[(&str, &str)],
+    script: &str,
+) -> Outcome<String> {
+    let own = &member.facts.own;
+    let (urls, cluster) = (own.peer_urls.join(","), initial_cluster(&member.facts.members));
+    host.run_with(
+        &[&[("name", &*own.name), ("urls", &*urls), ("cluster", &*cluster)], variables].concat(),
+        script,
+    )
 }
 
-/// A file in a member's `$scratch`, as a word of a shell.
-fn in_scratch(member: &MemberHost<'_>, file: &str) -> String {
-    shell_word(&member.facts.data_dir.join("switch.tmp").join(file).to_string_lossy())
+/// Converts etcd's data for a member, into a directory in the source's `$scratch`. Returns the revision.
+fn migrate(source: &MemberHost<'_>, member: &MemberHost<'_>, directory: &str) -> Outcome<i64> {
+    let json = run_for(source, member, &[("directory", directory)], include_str!("conversion/migrate.sh"))?;
+    let revision =
+        serde_json::from_str::<serde_json::Value>(&json).ok().and_then(|json| json["revision"].as_i64());
+    revision.ok_or_else(|| source.host.failure("the conversion has not printed its revision"))
 }
 
 /// The source converts for each member, because the result is smaller than etcd's files.
-fn for_etcd_rs(source: &MemberHost<'_>, member: &MemberHost<'_>) -> Outcome {
+fn for_etcd_rs(source: &MemberHost<'_>, member: &MemberHost<'_>, committed: i64) -> Outcome {
     let is_source = std::ptr::eq(source, member);
     let name = if is_source { "new".to_owned() } else { format!("{:x}", member.facts.own.id) };
-    // The new directory must not lie inside the old one, which this link takes out of the data directory.
-    source.run(&format!(
-        r#"mkdir "$scratch/old-{name}" && ln -s ../../member "$scratch/old-{name}/member"
-        etcd-rs-utl migrate-from-etcd "$scratch/old-{name}" --whole-log --data-dir="$scratch/{name}" {}"#,
-        cluster_flags(member)
-    ))?;
-    if is_source {
+    let revision = migrate(source, member, &name)?;
+    if revision < committed {
+        // Its database was behind its log, so the comparison could not show this.
+        let text =
+            format!("its data ends with revision {revision}, but another member has reached {committed}");
+        return Err(source
+            .host
+            .failure(&text)
+            .with_hint("Repeat the command once this member has caught up."));
+    } else if is_source {
         return Ok(());
     }
     // A minimal installation of RHEL has no tar.
     let list = |kind| source.run(&format!(r#"cd "$scratch/{name}"; find member -type {kind}"#));
-    let new = |path: &str| in_scratch(member, &format!("new/{path}"));
+    let new = |path: &str| shell_word(&member.scratch(&format!("new/{path}")));
     member.run(&format!("mkdir -p {}", list('d')?.lines().map(new).collect::<Vec<_>>().join(" ")))?;
     list('f')?.lines().try_for_each(|file| {
-        source.host.copy_to(&in_scratch(source, &format!("{name}/{file}")), member.host, &new(file))
+        source.host.copy_to(&shell_word(&source.scratch(&format!("{name}/{file}"))), member.host, &new(file))
     })
 }
 
-/// A new token gives new IDs. With the old ones, clients such as Patroni would take etcd's first term for that of a stale member.
+fn save_snapshot(source: &MemberHost<'_>) -> Outcome {
+    // What etcdutl has restored keeps etcd's format until the member starts.
+    let save = if source.test(&[], r#"[ -d "$data/member/snap" ]"#)? {
+        migrate(source, source, "converted")?;
+        r#"etcd-rs-utl snapshot save "$scratch/converted""#
+    } else {
+        r#"with_log etcd-rs-utl snapshot save "$data""#
+    };
+    source.run(&format!(r#"export TMPDIR="$scratch"; {save} "$scratch/snapshot.db""#)).map(drop)
+}
+
 fn for_etcd(source: &MemberHost<'_>, member: &MemberHost<'_>, stamp: &str) -> Outcome {
     if !std::ptr::eq(source, member) {
-        source.host.copy_to(
-            &in_scratch(source, "snapshot.db"),
-            member.host,
-            &in_scratch(member, "snapshot.db"),
-        )?;
+        let [from, to] = [source, member].map(|host| shell_word(&host.scratch("snapshot.db")));
+        source.host.copy_to(&from, member.host, &to)?;
     }
-    member.run(&format!(
-        r#"ETCDCTL_API=3 {} snapshot restore "$scratch/snapshot.db" --data-dir="$scratch/new" --initial-cluster-token={} {}"#,
-        shell_word(&member.unit.restore_tool.to_string_lossy()),
-        shell_word(stamp),
-        cluster_flags(member)
-    ))
-    .map(drop)
+    let tool = member.unit.restore_tool.to_string_lossy();
+    run_for(member, member, &[("tool", &tool), ("token", stamp)], include_str!("conversion/restore.sh"))
+        .map(drop)
 }

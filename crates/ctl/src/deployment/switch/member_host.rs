@@ -1,13 +1,18 @@
 //! The steps of a switch on one host. Each step can be repeated.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 
-use super::check::{MemberFacts, Report, UnitFacts};
+use super::check::{LogFacts, MemberFacts, Report, UnitFacts};
 use super::record::{RECORD_FILE, Store, SwitchRecord};
 use crate::deployment::hosts::{ETC, Host, Waits, report, shell_word};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
+
+/// Selects the binary of etcd-rs. `prelude.sh` has these names, too.
+pub(super) const DROP_IN: &str = "zz-etcd-rs.conf";
+/// Keeps the operator's edits of that drop-in for etcd.
+pub(super) const FLAGS_DROP_IN: &str = "zz-etcd-flags.conf";
 
 #[derive(Debug)]
 pub(super) struct MemberHost<'a> {
@@ -53,11 +58,20 @@ pub(super) fn check(
         .map_err(|_| response.stderr.trim().trim_start_matches("Error: ").to_owned()))
 }
 
+/// The units of a host that have our drop-in.
+pub(super) fn switched_units(host: &Host) -> Outcome<Vec<String>> {
+    let script = format!(
+        r#"for file in /etc/systemd/system/*.d/{DROP_IN}; do [ ! -e "$file" ] || basename "${{file%/*}}" .d; done"#
+    );
+    Ok(host.run(&script)?.lines().map(str::to_owned).collect())
+}
+
 impl MemberHost<'_> {
-    /// The script can use these variables, `$unit`, `$data`, and what `prelude.sh` defines.
+    /// The script can use these variables, `$unit`, `$data`, `$wal`, and what `prelude.sh` defines.
     pub(super) fn script(&self, variables: &[(&str, &str)], script: &str) -> String {
         let data = self.facts.data_dir.to_string_lossy();
-        let own = [("unit", &*self.unit.name), ("data", &*data)];
+        let wal = self.facts.wal_dir.as_deref().map(Path::to_string_lossy).unwrap_or_default();
+        let own = [("unit", &*self.unit.name), ("data", &*data), ("wal", &*wal)];
         let assign = |(name, value): &(&str, &str)| format!("{name}={}\n", shell_word(value));
         let assignments: String = own.iter().chain(variables).map(assign).collect();
         [&assignments, include_str!("member_host/prelude.sh"), script].concat()
@@ -71,6 +85,16 @@ impl MemberHost<'_> {
         self.host.run(&self.script(variables, script))
     }
 
+    /// Whether a script succeeds.
+    pub(super) fn test(&self, variables: &[(&str, &str)], script: &str) -> Outcome<bool> {
+        Ok(self.host.try_run(&self.script(variables, script))?.is_success)
+    }
+
+    /// A file in `$scratch`.
+    pub(super) fn scratch(&self, file: &str) -> String {
+        format!("{}/switch.tmp/{file}", self.facts.data_dir.display())
+    }
+
     /// Where a switch keeps the data of the store that it replaces.
     pub(super) fn aside(&self, store: Store, stamp: &str) -> String {
         format!("{}/member.{store}-{stamp}", self.facts.data_dir.display())
@@ -81,6 +105,34 @@ impl MemberHost<'_> {
         self.host
             .run(&format!("mkdir -p -m 755 {ETC}\n{}", Host::replacement(RECORD_FILE, &(json + "\n"))))
             .map(drop)
+    }
+
+    /// The directory on which the unit's process runs, if that is not the member's.
+    pub(super) fn other_data_dir(&self) -> Outcome<Option<PathBuf>> {
+        Ok(self.run(include_str!("member_host/other_data.sh"))?.lines().next().map(PathBuf::from))
+    }
+
+    /// Reads the data of the stopped member, through a copy in `temporary`. The inner error says why that has failed.
+    pub(super) fn log_facts(&self, temporary: &str) -> Outcome<Result<LogFacts, String>> {
+        let script = r#"[ -n "$(ls -A "$data/member" 2>/dev/null)" ] || { echo "$data has no data" >&2; exit 1; }
+            export TMPDIR; with_log etcd-rs-utl migrate-from-etcd --check --whole-log "$data" --write-out=json"#;
+        let response = self.host.try_run(&self.script(&[("TMPDIR", temporary)], script))?;
+        Ok(serde_json::from_str(&response.stdout)
+            .map_err(|_| response.stderr.trim_start_matches("Error: ").to_owned()))
+    }
+
+    /// Whether the switch of this record still keeps the member from serving.
+    pub(super) fn is_held(&self, record: &SwitchRecord) -> Outcome<bool> {
+        let aside = self.aside(record.target.other(), &record.stamp);
+        self.test(
+            &[("aside", &aside)],
+            r#"[ -e "$block" ] || { [ -e "$aside" ] && [ "$(show MainPID)" = 0 ]; }"#,
+        )
+    }
+
+    /// Whether the unit runs, or an earlier run has blocked it.
+    pub(super) fn is_meant_to_run(&self) -> Outcome<bool> {
+        self.test(&[], r#"[ -e "$block" ] || ! show ActiveState | grep -qx -e inactive -e failed"#)
     }
 
     pub(super) fn block(&self) -> Outcome {
@@ -103,35 +155,51 @@ impl MemberHost<'_> {
             .map(drop)
     }
 
-    /// Selects the binary, and starts the unit unless it runs. The operator's edits of the drop-in go to either store.
-    pub(super) fn start(&self, record: &SwitchRecord) -> Outcome {
-        let original = format!(
+    /// Our drop-in as a switch writes it. Its text tells later whether the operator has edited it.
+    fn original_drop_in(&self) -> String {
+        format!(
             "# The binary of etcd-rs runs in place of etcd's. This command overrides that of the unit, so change flags here.\n\
              # etcd cannot read the data, so go back with `etcd-rs-utl switch-to-etcd` instead of removing this file.\n\
              [Service]\nExecStart=\nExecStart={}",
             self.unit.command
-        );
+        )
+    }
+
+    /// The text of [`FLAGS_DROP_IN`] for this text of [`DROP_IN`], if the operator has edited that.
+    pub(super) fn flags_for_etcd(&self, ours: &str) -> Option<String> {
+        let [etcd, etcd_rs] = &self.unit.binaries;
+        (!ours.is_empty() && ours != self.original_drop_in()).then(|| with_other_binary(ours, etcd_rs, etcd))
+    }
+
+    /// Selects the binary of a store, and lets the unit start. The operator's edits of the drop-in go to either store.
+    pub(super) fn unblock(&self, store: Store, record: &SwitchRecord) -> Outcome {
         let read = |file| {
             self.run(&format!(r#"[ ! -e "${file}" ] || cat "${file}""#))
                 .map(|text| text.trim_end().to_owned())
         };
         let (ours, edited, [etcd, etcd_rs]) = (read("binary")?, read("edited")?, &self.unit.binaries);
-        let write = |file, text: &str| format!(r#"write "${file}" {}"#, shell_word(text));
-        let selection = match record.target {
-            Store::EtcdRs if !ours.is_empty() => String::new(),
-            Store::EtcdRs if edited.is_empty() => write("binary", &original),
-            Store::EtcdRs => write("binary", &with_other_binary(&edited, etcd, etcd_rs)),
-            Store::Etcd if ours.is_empty() || ours == original => r#"rm -f "$binary""#.to_owned(),
-            Store::Etcd => {
+        let write = r#"write "$binary" "$text""#;
+        let (selection, text) = match (store, self.flags_for_etcd(&ours)) {
+            (Store::EtcdRs, _) if !ours.is_empty() => ("", String::new()),
+            (Store::EtcdRs, _) if edited.is_empty() => (write, self.original_drop_in()),
+            (Store::EtcdRs, _) => (write, with_other_binary(&edited, etcd, etcd_rs)),
+            (Store::Etcd, None) => (r#"rm -f "$binary""#, String::new()),
+            (Store::Etcd, Some(flags)) => {
                 report(format!(
-                    "{}: your flags are now in zz-etcd-flags.conf, beside the unit",
+                    "{}: your flags are now in {FLAGS_DROP_IN}, beside the unit",
                     self.host.name()
                 ));
-                write("edited", &with_other_binary(&ours, etcd_rs, etcd)) + "\nrm \"$binary\""
+                (r#"write "$edited" "$text"; rm "$binary""#, flags)
             }
         };
         let old = self.aside(Store::Etcd, &record.etcd_stamp);
-        self.run_with(&[("old", &old)], &[&selection, include_str!("member_host/start.sh")].join("\n"))
+        let script = [selection, include_str!("member_host/unblock.sh")].join("\n");
+        self.run_with(&[("old", &old), ("text", &text)], &script).map(drop)
+    }
+
+    /// Starts the unit unless it runs.
+    pub(super) fn start(&self) -> Outcome {
+        self.run(r#"systemctl reset-failed "$unit" 2>/dev/null || true; systemctl start --no-block "$unit""#)
             .map(drop)
     }
 
@@ -162,16 +230,6 @@ impl MemberHost<'_> {
         healthy.map_err(|reason| {
             self.host.failure_with_log(&self.unit.name, &format!("{store} does not serve: {reason}"))
         })
-    }
-
-    /// Fails if etcd or its tool was removed after the switch.
-    pub(super) fn expect_etcd(&self) -> Outcome {
-        for binary in [&*self.unit.binaries[0], &self.unit.restore_tool.to_string_lossy()] {
-            if !self.host.try_run(&format!("command -v {}", shell_word(binary)))?.is_success {
-                return Err(self.host.failure(&format!("the way back needs {binary}; install it again")));
-            }
-        }
-        Ok(())
     }
 
     pub(super) fn running_dependents(&self) -> Outcome<Vec<String>> {

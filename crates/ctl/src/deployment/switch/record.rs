@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use server::MemberRecord;
 
+use super::LOST_HOST;
 use super::check::MemberFacts;
 use super::member_host::MemberHost;
 use crate::deployment::hosts::{ETC, Host};
@@ -34,7 +35,8 @@ pub(super) struct SwitchRecord {
     number: u64,
     /// Its start, for the names of directories.
     pub(super) stamp: String,
-    /// The stamp of the last switch that has moved etcd's data aside.
+    /// The stamp of the last switch that has moved etcd's data aside. Empty in a rollback if that switch has finished,
+    /// because that data is outdated then.
     pub(super) etcd_stamp: String,
     pub(super) target: Store,
     pub(super) phase: Phase,
@@ -75,8 +77,7 @@ impl SwitchRecord {
                 .failure("another host runs a member with the same ID; switch one cluster at a time"));
         }
         expect_none_missing(listed.iter().filter(|member| facts.iter().all(|it| it.own.id != member.id)))?;
-        let members =
-            hosts.iter().map(identity).collect::<Outcome<Vec<_>>>()?.into_iter().zip(facts).collect();
+        let members = by_identity(hosts, facts)?;
         let (number, stamp) = (Self::newest(hosts)?.map_or(1, |last| last.number + 1), stamp(&hosts[0])?);
         Ok(Self {
             number,
@@ -88,19 +89,42 @@ impl SwitchRecord {
         })
     }
 
-    /// The switch in the other direction.
-    pub(super) fn reversed(self, hosts: &[Host]) -> Outcome<Self> {
-        let (number, target, stamp) = (self.number + 1, self.target.other(), stamp(&hosts[0])?);
-        let etcd_stamp = if target == Store::EtcdRs { stamp.clone() } else { self.etcd_stamp };
-        Ok(Self { number, stamp, etcd_stamp, target, phase: Phase::Blocked, members: self.members })
+    /// A switch to etcd. It takes over the swaps of an interrupted one.
+    pub(super) fn rollback(
+        hosts: &[Host],
+        facts: Vec<MemberFacts>,
+        last: Option<&Self>,
+        is_unfinished: bool,
+    ) -> Outcome<Self> {
+        let unfinished = last.filter(|last| last.phase != Phase::Done);
+        let interrupted =
+            last.filter(|last| is_unfinished && (last.target, last.phase) == (Store::Etcd, Phase::Blocked));
+        Ok(Self {
+            number: last.map_or(1, |last| last.number + 1),
+            stamp: interrupted.map_or_else(|| stamp(&hosts[0]), |last| Ok(last.stamp.clone()))?,
+            etcd_stamp: unfinished.map(|last| last.etcd_stamp.clone()).unwrap_or_default(),
+            target: Store::Etcd,
+            phase: Phase::Blocked,
+            members: by_identity(hosts, facts)?,
+        })
     }
 
-    /// Replaces the units that a switch starts on a host.
-    pub(super) fn set_dependents(&mut self, host: &Host, dependents: Vec<String>) -> Outcome {
-        if let Some(unit) = self.members.get_mut(&identity(host)?).and_then(|facts| facts.unit.as_mut()) {
-            unit.dependents = dependents;
-        }
-        Ok(())
+    /// The switch to etcd-rs after this rollback.
+    pub(super) fn reversed(self, hosts: &[Host]) -> Outcome<Self> {
+        let (number, stamp) = (self.number + 1, stamp(&hosts[0])?);
+        Ok(Self {
+            number,
+            etcd_stamp: stamp.clone(),
+            stamp,
+            target: Store::EtcdRs,
+            phase: Phase::Blocked,
+            ..self
+        })
+    }
+
+    /// The same record, which also overrules a later phase on another host.
+    pub(super) fn renumbered(self) -> Self {
+        Self { number: self.number + 1, ..self }
     }
 
     /// A run may have been interrupted between two hosts, so the host that is furthest decides.
@@ -114,23 +138,64 @@ impl SwitchRecord {
         Ok(records.into_iter().max_by_key(|record| (record.number, record.phase)))
     }
 
+    pub(super) fn facts(&self, host: &Host) -> Outcome<Option<&MemberFacts>> {
+        Ok(self.members.get(&identity(host)?))
+    }
+
+    /// Those of the hosts that are in the record.
+    pub(super) fn known_hosts<'a>(&self, hosts: &'a [Host]) -> Outcome<Vec<MemberHost<'a>>> {
+        let mut members = Vec::new();
+        for host in hosts {
+            let member = |facts: &MemberFacts| {
+                Some(MemberHost { host, unit: facts.unit.clone()?, facts: facts.clone() })
+            };
+            members.extend(self.facts(host)?.and_then(member));
+        }
+        Ok(members)
+    }
+
+    /// Fails unless these are a majority of the record's hosts. Two majorities share a host, so they cannot finish and undo the
+    /// same switch.
+    pub(super) fn majority<'a>(&self, hosts: &'a [Host]) -> Outcome<Vec<MemberHost<'a>>> {
+        let members = self.known_hosts(hosts)?;
+        if let Some(host) =
+            hosts.iter().find(|host| members.iter().all(|member| member.host.name() != host.name()))
+        {
+            return Err(
+                host.failure("this host is not part of the unfinished switch; repeat the command without it")
+            );
+        } else if 2 * members.len() <= self.members.len() {
+            expect_none_missing(self.missing(&members))?;
+        }
+        Ok(members)
+    }
+
     /// Fails unless these are all hosts of the record.
     pub(super) fn hosts<'a>(&self, hosts: &'a [Host]) -> Outcome<Vec<MemberHost<'a>>> {
-        let (mut missing, mut members) = (self.members.clone(), Vec::new());
-        for host in hosts {
-            let facts = missing.remove(&identity(host)?);
-            let member = facts.and_then(|facts| Some(MemberHost { host, unit: facts.unit.clone()?, facts }));
-            members.push(member.ok_or_else(|| host.failure("this host was not part of the switch"))?);
-        }
-        expect_none_missing(missing.values().map(|facts| &facts.own)).map(|()| members)
+        let members = self.majority(hosts)?;
+        expect_none_missing(self.missing(&members))?;
+        Ok(members)
+    }
+
+    /// The members of the record that are not among these.
+    pub(super) fn missing(&self, members: &[MemberHost<'_>]) -> impl Iterator<Item = &MemberRecord> {
+        let all = self.members.values().map(|facts| &facts.own);
+        all.filter(|own| members.iter().all(|member| member.facts.own.id != own.id))
     }
 }
 
-fn expect_none_missing<'a>(members: impl Iterator<Item = &'a MemberRecord>) -> Outcome {
+pub(super) fn expect_none_missing<'a>(members: impl Iterator<Item = &'a MemberRecord>) -> Outcome {
     match initial_cluster(members) {
         missing if missing.is_empty() => Ok(()),
-        missing => Err(Failure::error(format!("name the hosts of all members; missing: {missing}"))),
+        missing => {
+            Err(Failure::error(format!("name the hosts of all members; missing: {missing}"))
+                .with_hint(LOST_HOST))
+        }
     }
+}
+
+fn by_identity(hosts: &[Host], facts: Vec<MemberFacts>) -> Outcome<BTreeMap<String, MemberFacts>> {
+    hosts.iter().zip(facts).map(|(host, facts)| Ok((identity(host)?, facts))).collect()
 }
 
 /// Cloned hosts may share their machine ID.

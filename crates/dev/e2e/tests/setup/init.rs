@@ -87,6 +87,16 @@ fn deploy_restore_and_the_rollback_continue_from_the_records_of_each_release() {
 }
 
 #[test]
+fn a_rollback_takes_the_present_command_and_data_of_the_unit() {
+    run_script("switch_edits.sh");
+}
+
+#[test]
+fn a_switch_takes_the_data_of_the_majority_and_survives_lost_hosts() {
+    run_script("switch_faults.sh");
+}
+
+#[test]
 fn a_standby_from_init_keeps_its_clients_after_its_promotion_and_a_restart() {
     run_script("init_standby.sh");
 }

@@ -1,39 +1,16 @@
-# Tests the decisions of `switch-from-etcd` and `switch-to-etcd` on a real etcd. `make test-hosts` adds systemd and reboots.
-set -eux
-ip link set lo up
-export HOSTS_DIRECTORY=$PWD/hosts TEST_SHELL=$$ PATH=$ROOT/crates/dev/e2e/tests/setup/switch:$PATH
-trap 'tail -n 5 hosts/*/log >&2' ERR
-
-wait_until() { for _ in {1..600}; do "$@" && return; sleep 0.2; done; return 1; }
-ctl() { "$REAL/etcdctl" --endpoints="127.0.0.1$1:2379" --command-timeout=30s "${@:2}"; } # NUMBER ARGUMENT...
-start() { for number; do ssh "h$number" 'systemctl start etcd.service'; done; for number; do wait_until ctl "$number" get a; done; }
-has_ended() { ! kill -0 "$(<"hosts/h$1/pid")"; }
-halt() { for number; do kill -KILL "$(<"hosts/h$number/pid")"; wait_until has_ended "$number"; done; }
-create() { # NUMBER FLAG...
-    local host=$PWD/hosts/h$1
-    mkdir -p "$host"/{etc/systemd/system,run,active}
-    echo "$1" >"$host/etc/machine-id"
-    echo 0::/system.slice/etcd.service >"$host/cgroup"
-    touch "$host/active/app.service"
-    echo ExecStart="$PWD/bin/etcd" --data-dir="$host/data" --election-timeout=3000 --listen-peer-urls="http://127.0.0.1$1:2380" \
-        --{listen,advertise}-client-urls="http://127.0.0.1$1:2379" "${@:2}" >"$host/etc/systemd/system/etcd.service"
-}
-switch() { etcd-rs-utl "switch-$1-etcd" --yes --wait=5m "${@:2}"; } # DIRECTION HOST...
-fails() { # PATTERN DIRECTION HOST...
-    local output
-    if output=$(switch "${@:2}" 2>&1); then return 1; fi
-    grep "$1" <<<"$output" || { echo "$output" >&2; return 1; }
-}
-runs() { for number in "${@:2}"; do [[ $(readlink "/proc/$(<"hosts/h$number/pid")/exe") == */"$1" ]] || return; done; }
-has() { [ "$(ctl "$1" get "$2" --print-value-only)" = "$3" ]; } # NUMBER KEY VALUE
-mkdir bin
-cp "$REAL"/etcd* bin/
+# Tests the decisions of `switch-from-etcd` and `switch-to-etcd` on a real etcd.
+. "$ROOT/crates/dev/e2e/tests/setup/switch_hosts.sh"
 
 # Regression: two clusters with the default peer URL passed as one, and the data of one replaced that of the other.
 for number in 4 5; do create $number; done
 start 4 5
 fails 'switch one cluster at a time' from h4 h5
+# Regression: on a host with two members, the error advised an argument that the command does not take.
+touch hosts/h4/sees_all
+fails 'Stop the other members on this host' from h4
 halt 5
+switch from --dry-run h4
+rm hosts/h4/sees_all
 
 # A host is the same under another name. A name that is repeated does no harm.
 ln -s h4 hosts/alias
@@ -60,7 +37,7 @@ switch from h4
 runs etcd-rs 4
 has 4 a 1
 
-# Regression: etcd's data was copied back before the release, and the way back replaced it with the older original.
+# Regression: etcd's data was copied back before the release, and the rollback replaced it with the older original.
 halt 4
 sed -i s/'"Done"'/'"Blocked"'/ hosts/h4/etc/etcd-rs/.switch
 roll_back
@@ -71,10 +48,7 @@ start 4
 has 4 a 2
 halt 4
 
-cluster=m1=http://127.0.0.11:2380,m2=http://127.0.0.12:2380,m3=http://127.0.0.13:2380
-for number in 1 2 3; do
-    create $number --name=m$number --initial-cluster=$cluster --initial-advertise-peer-urls=http://127.0.0.1$number:2380
-done
+create_cluster
 start 1 2 3
 # A file of the converted data needs several downloads.
 for key in {1..12}; do head -c 750000 /dev/urandom | base64 -w0 | ctl 1 put "large/$key"; done
@@ -103,17 +77,18 @@ wait_until ctl 2 put a 4
 switch from h1 h2 h3 | grep 'already switched to etcd-rs'
 has_ended 1
 
-# Regression: the way back missed etcd's binary only after the stop.
+# Regression: the rollback missed etcd's binary only after the stop.
 mv bin/etcd .
-fails 'the way back needs .*/bin/etcd;' to h1 h2 h3
+fails 'the rollback needs .*/bin/etcd;' to h1 h2 h3
 mv etcd bin/
 has 2 a 4
 
-# Regression: the way back started a dependent unit that the operator had stopped since the switch.
+# Regression: the rollback started a dependent unit that the operator had stopped since the switch.
 rm hosts/h2/active/app.service
-switch to h1 h2 h3
+switch to h1 h2 h3 2>warnings
+if grep ^Warning warnings; then exit 1; fi
+has 1 a 4
 runs etcd 1 2 3
 for number in 1 2 3; do [[ $(contents $number) == "$large" ]]; done
-has 1 a 4
 [ ! -e hosts/h2/active/app.service ]
 halt 1 2 3

@@ -156,7 +156,7 @@ impl Site {
         site.expect_service().map(|()| site)
     }
 
-    /// Switches to the other store. The dependent units keep their processes, and the way in keeps the IDs.
+    /// Switches to the other store. The dependent units keep their processes, and the switch to etcd-rs keeps the IDs.
     fn switch(&mut self) -> Result<(), String> {
         let apps = || {
             self.hosts.iter().map(|host| property(host, "app", "InvocationID")).collect::<Result<String, _>>()
@@ -230,7 +230,7 @@ impl Site {
         self.runs_etcd = false;
         self.expect_service()?;
 
-        // Regression: the way back dropped the flags that the operator had added to the drop-in.
+        // Regression: the rollback dropped the flags that the operator had added to the drop-in.
         self.hosts[0].run(
             "sed -i s/--name/--max-txn-ops=99\\x20--name/ /etc/systemd/system/etcd.service.d/zz-etcd-rs.conf",
         )?;
@@ -255,7 +255,7 @@ impl Site {
             (
                 "mv /usr/local/bin/etcdutl /root/",
                 "mv /root/etcdutl /usr/local/bin/",
-                "which the way back needs",
+                "which a rollback needs",
             ),
         ] {
             host.run(harm)?;

@@ -16,6 +16,8 @@
 pub(super) mod fuzzing;
 mod yaml;
 
+use std::collections::BTreeMap;
+
 use super::Given;
 use super::table::{self, Flag, Kind};
 use super::value::number;
@@ -132,6 +134,14 @@ pub(super) fn read(path: &str) -> Result<Contents, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("open {path}: {}", go_text(&error)))?;
     let text = String::from_utf8(bytes).map_err(|_| format!("{path}: the file is not UTF-8 text"))?;
     contents(&text).map_err(|why| format!("{path}: {why}"))
+}
+
+/// The plain values at the top of a configuration file, by their keys in lower case. It checks no value. `None` if the text
+/// is not valid YAML.
+#[must_use]
+pub fn values(text: &str) -> Option<BTreeMap<String, String>> {
+    let value = |(key, node): (String, Node)| Some((key.to_lowercase(), word(&node.value)?.to_owned()));
+    Some(parse(text).ok()?.into_iter().filter_map(value).collect())
 }
 
 /// Returns the system's error text without the error number, as in Go.

@@ -226,7 +226,7 @@ fn judge(
                 Advice,
                 "members",
                 text,
-                "It gets the data of the furthest member. Look at its disk and its network.",
+                "It gets the data of the most up-to-date member. Look at its disk and its network.",
             );
         }
         (Ok(None), _) if !is_own => {

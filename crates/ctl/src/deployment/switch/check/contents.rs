@@ -41,9 +41,11 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
             "etcd runs in a container. Convert its volume by hand; see migration.md.",
         );
     }
-    if let Some(part) =
-        ["member", "member/snap", "member/wal"].into_iter().find(|part| is_elsewhere(&config.data_dir, part))
-    {
+    let log = report.member.wal_dir.as_ref().and_then(|it| it.strip_prefix(&report.member.data_dir).ok());
+    let log = log.into_iter().flat_map(Path::ancestors).filter(|part| *part != Path::new(""));
+    let parts: Vec<_> =
+        ["member", "member/snap", "member/wal"].map(Path::new).into_iter().chain(log).collect();
+    if let Some(part) = parts.into_iter().find(|part| is_elsewhere(&config.data_dir, part)) {
         let text = format!(
             "{} is a link or a mount point, so the data would leave its disk",
             config.data_dir.join(part).display()
@@ -68,7 +70,7 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     // With authentication, the v2 API answers with an error.
     report.member.has_v2_keys = v2_root.contains("\"nodes\"") || v2_root.contains("errorCode");
     if report.member.has_v2_keys {
-        let action = "They stay available, and also show under __etcd_v2/ in the v3 API. After the way back, only v3 has them.";
+        let action = "They stay available, and also show under __etcd_v2/ in the v3 API. After a rollback, only v3 has them.";
         report.add(Advice, "v2", "the store has keys of the v2 API", action);
     }
     if contents.has_old_v2_keys {
@@ -107,7 +109,7 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
 }
 
 /// A switch renames `member`, and creates the new one beside it.
-fn is_elsewhere(data_dir: &Path, part: &str) -> bool {
+fn is_elsewhere(data_dir: &Path, part: &Path) -> bool {
     let (Ok(parent), Ok(part)) = (fs::metadata(data_dir), fs::symlink_metadata(data_dir.join(part))) else {
         return false;
     };

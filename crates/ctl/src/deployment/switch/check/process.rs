@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{Failure, Outcome};
 
+pub(crate) const SEVERAL_MEMBERS: &str = "several members run here";
+
 #[derive(Debug)]
 pub(super) struct MemberProcess {
     pub(super) pid: u32,
@@ -30,10 +32,8 @@ impl MemberProcess {
         }
         if found.len() > 1 {
             let directories: Vec<String> = found.iter().map(|it| format!("{:?}", it.data_dir())).collect();
-            let text = format!(
-                "several members run here; name one of their data directories: {}",
-                directories.join(", ")
-            );
+            let text =
+                format!("{SEVERAL_MEMBERS}; name one of their data directories: {}", directories.join(", "));
             return Err(Failure::error(text));
         }
         Ok(found.pop())

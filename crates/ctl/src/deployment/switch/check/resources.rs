@@ -18,11 +18,17 @@ const FIXED_SECONDS: u64 = 10;
 const BYTES_PER_SECOND: u64 = 50_000_000;
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the metrics are sizes")]
+fn size(metrics: &MemberMetrics, name: &str) -> Option<u64> {
+    metrics.value(name).map(|value| value as u64)
+}
+
+pub(super) fn data_bytes(metrics: &MemberMetrics) -> Option<u64> {
+    size(metrics, "etcd_mvcc_db_total_size_in_use_in_bytes")
+}
+
 pub(super) fn examine(settings: &Settings, metrics: Option<&MemberMetrics>, report: &mut Report) {
-    let value = |name| metrics?.value(name).map(|value| value as u64);
-    let (Some(bytes), Some(keys)) =
-        (value("etcd_mvcc_db_total_size_in_use_in_bytes"), value("etcd_debugging_mvcc_keys_total"))
-    else {
+    let keys = metrics.and_then(|metrics| size(metrics, "etcd_debugging_mvcc_keys_total"));
+    let (Some(bytes), Some(keys)) = (report.data_bytes, keys) else {
         return report.add(
             Unchecked,
             "resources",
@@ -33,7 +39,7 @@ pub(super) fn examine(settings: &Settings, metrics: Option<&MemberMetrics>, repo
     let members = report.member.members.len().max(1) as u64;
     report.member.pause_seconds = FIXED_SECONDS + (bytes * members).div_ceil(BYTES_PER_SECOND);
 
-    // Any host may have to convert the data for all members. The way back needs a second copy.
+    // Any host may have to convert the data for all members. A rollback needs a second copy.
     let needed = bytes * 2 * members + settings.config.disk_reserve_bytes + BASE_BYTES;
     if let Ok(disk) = rustix::fs::statvfs(&settings.config.data_dir)
         && disk.f_bavail * disk.f_frsize < needed

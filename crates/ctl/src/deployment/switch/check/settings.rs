@@ -78,13 +78,9 @@ pub(super) fn examine(process: &MemberProcess, launch: &Launch, config: &Config,
         let text = "--force-new-cluster is set, so the next start splits the cluster";
         report.add(Problem, "flags", text, "Remove it, and restart etcd.");
     }
-    if config.wal_dir.is_some() {
-        report.add(
-            Manual,
-            "flags",
-            "etcd has a separate --wal-dir",
-            "Convert the data directory by hand; see migration.md.",
-        );
+    if !report.member.has_log_inside() {
+        let text = "etcd's --wal-dir is outside its data directory";
+        report.add(Manual, "flags", text, "Convert the data directory by hand; see migration.md.");
     }
     let result = match report.member.unit.is_some() {
         true => check_in_sandbox(process, launch),

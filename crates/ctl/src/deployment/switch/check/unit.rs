@@ -12,11 +12,15 @@ use super::Report;
 use super::Severity::{Advice, Manual, Problem};
 use super::process::MemberProcess;
 use crate::deployment::init::env_file;
+use crate::deployment::switch::unit_text::UnitText;
 
 const BY_HAND: &str =
     "For kubeadm, follow kubeadm.md. Otherwise convert the data directory by hand; see migration.md.";
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Prints etcd's own tool for a restore, if the binary `$etcd` has one.
+pub(crate) const RESTORE_TOOL: &str = include_str!("restore_tool.sh");
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct UnitFacts {
     pub(crate) name: String,
     /// The value of `ExecStart` with the binary of etcd-rs.
@@ -27,7 +31,7 @@ pub(crate) struct UnitFacts {
     pub(crate) restore_tool: PathBuf,
     /// The running units that depend on it.
     pub(crate) dependents: Vec<String>,
-    pub(super) memory_bytes_max: Option<u64>,
+    pub(crate) memory_bytes_max: Option<u64>,
 }
 
 /// Each property, with its values in their lines.
@@ -61,7 +65,7 @@ pub(super) fn examine(process: &MemberProcess, config: &Config, report: &mut Rep
         report.add(
             Problem,
             "rollback",
-            "this host lacks etcd's own tool for a restore in etcd's version, which the way back needs",
+            "this host lacks etcd's own tool for a restore in etcd's version, which a rollback needs",
             action,
         );
         PathBuf::new()
@@ -135,11 +139,7 @@ fn show(unit: &str) -> Properties {
 
 /// The unit's last `ExecStart`, with `new` in place of the one word that names `old`; and that word.
 pub(crate) fn with_binary(unit: &str, old: &Path, new: &Path) -> Option<(String, String)> {
-    let lines = unit.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-    let mut commands =
-        joined.lines().filter_map(|line| line.strip_prefix("ExecStart")?.trim_start().strip_prefix('='));
-    let command = commands.next_back()?.trim();
+    let (_, command) = UnitText::parse(unit).values("ExecStart").pop()?;
     let is_separator = |letter: char| letter.is_whitespace() || "\"'".contains(letter);
     let mut start = 0;
     for word in command.split(is_separator) {
@@ -166,27 +166,9 @@ fn changed_variables(process: &MemberProcess, files: &str) -> Vec<String> {
     changed.map(|(name, _)| name).filter(|name| !name.contains("INITIAL_CLUSTER")).collect()
 }
 
-/// The major and minor version that a binary of etcd prints for this argument.
-fn release(binary: &Path, argument: &str) -> Option<String> {
-    let output = Command::new(binary).arg(argument).env_clear().env("ETCDCTL_API", "3").output().ok()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let version = text.lines().next()?.rsplit(' ').next()?;
-    Some(Vec::from_iter(version.split('.').take(2)).join("."))
-}
-
-/// `etcdutl`, or the `etcdctl` of an etcd that has none. Links to etcd-rs do not count, and neither do the tools of another
-/// release: etcd 3.7 finds no quorum on what 3.4 has restored.
 fn restore_tool(etcd: &Path) -> Option<PathBuf> {
-    let wanted = release(etcd, "--version");
-    let places = etcd.parent().into_iter().chain(["/usr/local/bin", "/usr/bin"].map(Path::new));
-    let mut tools = places.flat_map(|place| ["etcdutl", "etcdctl"].map(|name| place.join(name)));
-    tools.find(|tool| {
-        let help =
-            Command::new(tool).args(["snapshot", "restore", "--help"]).env("ETCDCTL_API", "3").output();
-        tool.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/etcd-rs"))
-            && help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--initial-cluster"))
-            && (wanted.is_none() || release(tool, "version") == wanted)
-    })
+    let output = Command::new("sh").args(["-euc", RESTORE_TOOL]).env("etcd", etcd).output().ok()?;
+    String::from_utf8_lossy(&output.stdout).lines().next().map(PathBuf::from)
 }
 
 #[cfg(test)]
@@ -195,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: the check accepted the etcdctl of 3.4 for an etcd 3.7, and the way back then left etcd without a quorum.
+    /// Regression: the check accepted the etcdctl of 3.4 for an etcd 3.7, and the rollback then left etcd without a quorum.
     #[test]
     fn only_a_tool_of_the_same_minor_version_restores() {
         let dir = tempfile::tempdir().unwrap();

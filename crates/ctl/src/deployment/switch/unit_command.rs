@@ -1,0 +1,272 @@
+//! The command and the settings that the next start of a unit gets, from its files. The member may be stopped.
+//!
+//! This does not use the server's parser, because a setting that the server rejects may be the reason for a rollback.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::unit_text::UnitText;
+use crate::deployment::init::env_file;
+use crate::failure::Outcome;
+
+type Variables = BTreeMap<String, String>;
+
+/// What the text of a unit refers to.
+pub(super) struct UnitContext<'a> {
+    pub(super) unit: &'a str,
+    pub(super) host_name: &'a str,
+    /// The binaries of etcd and etcd-rs at the last switch.
+    pub(super) binaries: &'a [String],
+    /// Reads the files that match a pattern. `None` if there is none.
+    pub(super) read: &'a dyn Fn(&str) -> Outcome<Option<String>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct UnitCommand {
+    /// The file that has the `ExecStart`, and its value.
+    pub(super) file: String,
+    pub(super) line: String,
+    /// The binary of etcd or etcd-rs. Empty if the command names neither.
+    pub(super) binary: String,
+    pub(super) args: Vec<String>,
+    /// False if a wrapper, an unknown specifier or a missing file may change the settings.
+    pub(super) is_exact: bool,
+    /// By the names of their flags.
+    settings: Variables,
+    working_directory: PathBuf,
+}
+
+impl UnitCommand {
+    pub(super) fn read(text: &UnitText, context: &UnitContext<'_>) -> Outcome<Self> {
+        let (file, line) = text.values("ExecStart").pop().unwrap_or_default();
+        let mut is_exact = true;
+        let [commands, assignments, files, directories] =
+            ["ExecStart", "Environment", "EnvironmentFile", "WorkingDirectory"].map(|directive| {
+                let values = text.values(directive).into_iter();
+                values.map(|(_, value)| context.with_specifiers(&value, &mut is_exact)).collect::<Vec<_>>()
+            });
+        let assignments = assignments.iter().flat_map(|line| split(line));
+        let mut variables: Variables = assignments
+            .filter_map(|word| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
+            .collect();
+        for pattern in &files {
+            let found = (context.read)(pattern.trim_start_matches('-'))?;
+            is_exact &= found.is_some() || pattern.starts_with('-');
+            variables.extend(env_file::values(&found.unwrap_or_default()));
+        }
+        let command = commands.last().map_or("", |line| line.trim_start_matches(['-', '+', '!', ':']));
+        let mut words = expand(split(command), &variables);
+        let place = if words.first().is_some_and(|word| context.is_binary(word)) {
+            0
+        } else {
+            is_exact = false;
+            words = expand(words.iter().flat_map(|word| split(word)).collect(), &variables);
+            let known = words.iter().position(|word| context.binaries.contains(word));
+            known.or_else(|| words.iter().position(|word| context.is_binary(word))).unwrap_or(words.len())
+        };
+        let mut words = words.into_iter().skip(place);
+        let (binary, args): (_, Vec<_>) = (words.next().unwrap_or_default(), words.collect());
+
+        let working_directory =
+            Path::new("/").join(directories.last().map_or("", |it| it.trim_start_matches('-')));
+        let mut settings = settings(&args, &variables);
+        if let Some(path) = settings.get("config-file").filter(|path| !path.is_empty()) {
+            let found = (context.read)(&working_directory.join(path).to_string_lossy())?;
+            let values = found.and_then(|text| server::flags::file_values(&text));
+            is_exact &= values.is_some();
+            settings = values.unwrap_or_default();
+        }
+        Ok(Self { file: file.to_owned(), line, binary, args, is_exact, settings, working_directory })
+    }
+
+    pub(super) fn is_etcd_rs(&self) -> bool {
+        self.binary.rsplit('/').next() == Some("etcd-rs")
+    }
+
+    pub(super) fn setting(&self, flag: &str) -> Option<&str> {
+        self.settings.get(flag).map(|value| server::flags::bare(value)).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        let default = format!("{}.etcd", self.setting("name").unwrap_or("default"));
+        self.path(self.setting("data-dir").unwrap_or(&default))
+    }
+
+    pub(super) fn wal_dir(&self) -> Option<PathBuf> {
+        self.setting("wal-dir").map(|path| self.path(path))
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.working_directory.join(path).components().collect()
+    }
+}
+
+impl UnitContext<'_> {
+    /// A name such as `etcd-start.sh` belongs to a script, which `--version` might not keep from starting etcd.
+    fn is_binary(&self, word: &str) -> bool {
+        let name = word.rsplit('/').next().unwrap_or_default();
+        let version = name
+            .strip_prefix("etcd")
+            .map(|rest| rest.trim_start_matches(|letter| "-v.0123456789".contains(letter)));
+        self.binaries.iter().any(|it| it == word)
+            || (!word.contains('=') && (name == "etcd-rs" || version == Some("")))
+    }
+
+    fn with_specifiers(&self, value: &str, is_exact: &mut bool) -> String {
+        let stem = self.unit.trim_end_matches(".service");
+        let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
+        let (mut result, mut letters) = (String::new(), value.chars());
+        while let Some(letter) = letters.next() {
+            if letter != '%' {
+                result.push(letter);
+                continue;
+            }
+            result += match letters.next() {
+                Some('%') | None => "%",
+                Some('H') => self.host_name,
+                Some('l') => self.host_name.split('.').next().unwrap_or_default(),
+                Some('n') => self.unit,
+                Some('N') => stem,
+                Some('p') => prefix,
+                Some('i') => instance,
+                Some('E') => "/etc",
+                Some('S') => "/var/lib",
+                Some('t') => "/run",
+                Some(_) => {
+                    *is_exact = false;
+                    "unknown"
+                }
+            };
+        }
+        result
+    }
+}
+
+/// Splits a line into words, and removes their quotes.
+fn split(line: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote, mut letters) = (Vec::new(), None::<String>, None, line.chars());
+    while let Some(letter) = letters.next() {
+        match letter {
+            '\\' => {
+                word.get_or_insert_default()
+                    .extend(letters.next().map(|it| if it == 's' { ' ' } else { it }));
+            }
+            '"' | '\'' if quote.is_none_or(|open| open == letter) => {
+                quote = quote.xor(Some(letter));
+                word.get_or_insert_default();
+            }
+            _ if letter.is_whitespace() && quote.is_none() => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(letter),
+        }
+    }
+    words.into_iter().chain(word).collect()
+}
+
+/// As in systemd, a whole word `$NAME` becomes any number of words, and `${NAME}` stays within its word.
+fn expand(words: Vec<String>, variables: &Variables) -> Vec<String> {
+    let value = |name: &str| variables.get(name).map_or("", String::as_str);
+    let expand_word = |word: String| {
+        if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$', '('])) {
+            return split(value(name));
+        }
+        let (mut result, mut rest) = (String::new(), &*word);
+        while let Some((before, after)) = rest.split_once('$') {
+            let braced = after.strip_prefix('{').and_then(|inner| inner.split_once('}'));
+            result.extend([before, braced.map_or("$", |(name, _)| value(name))]);
+            rest = braced.map_or_else(|| after.strip_prefix('$').unwrap_or(after), |(_, rest)| rest);
+        }
+        vec![result + rest]
+    };
+    words.into_iter().flat_map(expand_word).collect()
+}
+
+fn settings(args: &[String], variables: &Variables) -> Variables {
+    let flag = |variable: &str| Some(variable.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"));
+    let mut settings: Variables =
+        variables.iter().filter_map(|(name, value)| Some((flag(name)?, value.clone()))).collect();
+    for (index, arg) in args.iter().enumerate().filter(|(_, arg)| arg.starts_with('-')) {
+        let next = args.get(index + 1).map_or("", String::as_str);
+        let (name, value) = arg.split_once('=').unwrap_or((arg, next));
+        settings.insert(name.trim_start_matches('-').to_owned(), value.to_owned());
+    }
+    settings
+}
+
+/// Reads a text as a unit, and as each file that the unit names.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) fn decode(text: &str) {
+    let read = |_: &str| Ok(Some(text.to_owned()));
+    let context = UnitContext { unit: "etcd@a.service", host_name: "a", binaries: &[], read: &read };
+    let unit = UnitText::parse(text).with("a.conf", String::new(), String::new());
+    drop(UnitCommand::read(&unit, &context).map(|command| (command.data_dir(), command.wal_dir())));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn command(text: &UnitText) -> UnitCommand {
+        let read = |path: &str| {
+            Ok(match path {
+                "/etc/default/etcd" => {
+                    Some("ETCD_DATA_DIR=/file\nARGS=\"--a --data-dir /args\"\nB='b c'".to_owned())
+                }
+                "/etc/etcd.yml" => Some("{\"name\": yaml, data-dir: '/yaml/'}".to_owned()),
+                _ => None,
+            })
+        };
+        let context =
+            UnitContext { unit: "etcd@main.service", host_name: "db.example", binaries: &[], read: &read };
+        UnitCommand::read(text, &context).unwrap()
+    }
+
+    #[test]
+    fn the_data_directory_is_the_one_that_the_next_start_gets() {
+        let file =
+            "EnvironmentFile=-/etc/default/%p\nEnvironmentFile=-/missing\nEnvironment=ETCD_DATA_DIR=/unit\n";
+        for (unit, expected, is_exact) in [
+            ("ExecStart=/bin/etcd-rs".to_owned(), "/default.etcd", true),
+            (
+                "WorkingDirectory=%S/e\nEnvironment=A=b \"ETCD_NAME=%l\"\nExecStart=-etcd".to_owned(),
+                "/var/lib/e/db.etcd",
+                true,
+            ),
+            (format!("{file}ExecStart=/opt/etcd-v3.5.1"), "/file", true),
+            (format!("{file}EnvironmentFile=\nExecStart=/bin/etcd"), "/unit", true),
+            (format!("{file}ExecStart=/bin/etcd $ARGS $NONE"), "/args", true),
+            (
+                format!("{file}ExecStart=/bin/etcd \\\n# --data-dir=/no \\\n -data-dir=\"/${{B}}/%i $$\""),
+                "/b c/main $",
+                true,
+            ),
+            (format!("{file}ExecStart=/bin/etcd --config-file %E/etcd.yml"), "/yaml", true),
+            (
+                format!("{file}ExecStart=/bin/sh -c \"N=$(nproc) /bin/etcd --data-dir=\\\"/${{B}}\\\"\""),
+                "/b c",
+                false,
+            ),
+            (format!("{file}ExecStart=/opt/etcd-start.sh --data-dir=/no"), "/file", false),
+            (format!("{file}ExecStart=/bin/etcd --name=%m"), "/file", false),
+            ("EnvironmentFile=/run/generated\nExecStart=/bin/etcd".to_owned(), "/default.etcd", false),
+        ] {
+            let command = command(&UnitText::parse(&unit));
+            assert_eq!((command.data_dir().to_str(), command.is_exact), (Some(expected), is_exact), "{unit}");
+        }
+    }
+
+    #[test]
+    fn drop_ins_count_in_the_order_of_their_names() {
+        let start = |name: &str| format!("ExecStart=\nExecStart=/bin/etcd --name={name}\n");
+        let text = format!("# /u/e.service\n{}\n# /u/e.service.d/b.conf\n{}", start("unit"), start("b"));
+        let text = UnitText::parse(&text);
+        let with = |name: &str| text.clone().with(name, name.to_owned(), start(name));
+        for (text, file, name) in [
+            (text.clone().without("b.conf"), "/u/e.service", "unit"),
+            (with("a.conf"), "/u/e.service.d/b.conf", "b"),
+            (with("c.conf"), "c.conf", "c.conf"),
+        ] {
+            let command = command(&text);
+            assert_eq!((&*command.file, command.setting("name")), (file, Some(name)));
+        }
+    }
+}

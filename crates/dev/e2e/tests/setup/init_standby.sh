@@ -31,5 +31,10 @@ app 127.0.0.11 get color | grep red
 # With the generated settings, the removal of the source changes no access either.
 init
 sed -i /^ETCD_STANDBY_/d prod/cluster.env
+rm prod/*/source-client.key
 etcd-rs-utl deploy prod --yes
+# Regression: the steps of migration.md left the key of etcd's root on the hosts.
+ssh -t 127.0.0.11 'rm /etc/etcd-rs/source-client.key'
+etcd-rs-utl deploy prod --yes
+[ -z "$(find prod hosts -name source-client.key)" ]
 app 127.0.0.11 put color blue

@@ -44,20 +44,20 @@ wait_until check m1
 
 # The leader alone gets the last entry, so it cannot know whether that entry is committed.
 for leader in 1 2 3; do
-    "$REAL/etcdctl" --endpoints=127.0.0.1$leader:2379 endpoint status | cut -d, -f9 | grep true && break
+    "$REAL/etcdctl" --endpoints="127.0.0.1$leader:2379" endpoint status | cut -d, -f9 | grep true && break
 done
 follower=$((leader % 3 + 1))
 kill -KILL "${process[$follower]}"
-finds m$leader "m$follower is down"
+finds "m$leader" "m$follower is down"
 kill -KILL "${process[$((follower % 3 + 1))]}"
-"$REAL/etcdctl" --endpoints=127.0.0.1$leader:2379 --command-timeout=2s put last write && exit 1
-wait_until grep -qa 'last..write' m$leader/member/wal/*.wal
+"$REAL/etcdctl" --endpoints="127.0.0.1$leader:2379" --command-timeout=2s put last write && exit 1
+wait_until grep -qa 'last..write' "m$leader"/member/wal/*.wal
 kill -KILL "${process[$leader]}"
 wait
 end() { check --whole-log "$1" | grep -o 'entry [0-9]*' | cut -d' ' -f2; }
-[ "$(end m$leader)" -gt "$(end m$follower)" ]
+[ "$(end "m$leader")" -gt "$(end "m$follower")" ]
 keys() { # DIRECTORY FLAG...
-    etcd-rs-utl migrate-from-etcd m$leader --initial-cluster=$cluster --data-dir="$1" "${@:2}"
+    etcd-rs-utl migrate-from-etcd "m$leader" --initial-cluster=$cluster --data-dir="$1" "${@:2}"
     etcd-rs-utl snapshot status "$1" | cut -d, -f3
 }
 [ "$(keys committed)$(keys whole --whole-log)" = ' 1 2' ]

@@ -89,7 +89,7 @@ test-safeguards: prepare $(if $(SERVER),,build) ## Look for outages and costs th
 release-check: ## Run or resume all checks of a release: FROM=COMMIT or FROM=BINARY of the last one; ONLY="sim chaos" selects steps.
 	@BASELINE="$(BASELINE)" exec scripts/release-check "$(FROM)" $(ONLY)
 
-lint: ## Check formatting, lints, documentation, generated code, house rules, dependencies and workflows.
+lint: ## Check formatting, lints, documentation, generated code, house rules, shell scripts, dependencies and workflows.
 	@scripts/prepare lint
 	$(CARGO) fmt --all --check
 	$(CARGO) build --locked --package etcd-rs-xtask

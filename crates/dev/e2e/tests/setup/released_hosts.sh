@@ -1,4 +1,5 @@
 # Continues on the hosts that scripts/record-hosts has left with each release.
+# shellcheck disable=SC2016,SC2317 # Another shell expands $0, and wait_until calls the conditions.
 set -eux
 # The record of the switch identifies a host by its name.
 [ "$(uname -n)" = release ] || exec unshare --uts bash -c 'hostname release && exec bash "$0"' "$0"

@@ -7,6 +7,7 @@ until curl --silent --fail localhost:2379/v3/kv/put -d '{"key":"Zm9v","value":"Y
 dpkg --install etcd-rs_*.deb | tee advice
 test -z "$(enabled)$(orders)"
 
+# shellcheck disable=SC2091 # The page has the command.
 $(grep migrate-from-etcd advice) >report
 grep 'can replace some-host' report
 stop

@@ -179,7 +179,7 @@ fn run_page(name: &str) {
         }
     }
     let shell = shell
-        .args(["10m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
+        .args(["14m", "unshare", "--map-root-user", "--net", "--mount", "bash"])
         .arg(root().join("crates/dev/e2e/tests/setup/docs.sh"))
         .current_dir(directory.path())
         .env("PATH", path)

@@ -137,7 +137,7 @@ const CALLS: &[(&str, &str)] = &[
     ("grpc.health.v1.Health", "Check List Watch"),
 ];
 
-/// Calls all methods. A learner supports only two of them, and serializable ranges.
+/// Calls all methods. A learner supports only four of them, and serializable ranges.
 async fn rejects_requests_to_a_learner(learner: &Client) {
     let mut served = Vec::new();
     for (service, methods) in CALLS {
@@ -148,7 +148,7 @@ async fn rejects_requests_to_a_learner(learner: &Client) {
             }
         }
     }
-    assert_eq!(served, ["Status", "Snapshot"]);
+    assert_eq!(served, ["Status", "Defragment", "Snapshot", "Authenticate"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

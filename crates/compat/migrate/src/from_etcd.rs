@@ -137,6 +137,7 @@ impl Migration {
 /// How far the log and the database of a stopped etcd go.
 #[doc(hidden)]
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct StoppedEtcd {
     /// The term and the index of the last entry.
     pub log_end: (u64, u64),

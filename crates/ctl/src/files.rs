@@ -24,7 +24,7 @@ pub(crate) fn path(argument: &[u8]) -> PathBuf {
     OsString::from_vec(argument.to_vec()).into()
 }
 
-/// Converts the name of a snapshot or a key file to write. Whoever passes `-` expects a pipe, and not secrets in a file of that name.
+/// Converts the name of a snapshot or a key file to write. Refuses `-`, which users pass for stdout: a file of that name would hold secrets.
 pub(crate) fn output_path(argument: &[u8]) -> Outcome<PathBuf> {
     if argument == b"-" {
         return Err(Failure::bad_args(

@@ -1,4 +1,4 @@
-//! How much of the history concerns a watcher. That decides with whom it reads previous values.
+//! The share of events that match a watcher. It decides which watchers share a read of previous values.
 //!
 //! A scan costs the same for one watcher as for a thousand, so watchers should share it. But those that share a read wait
 //! for each other's values. So a watcher with many events reads alone, which its values justify, and the others share

@@ -1,6 +1,6 @@
 //! Requests the snapshots that openraft does not take by itself. The log is purged after each snapshot.
 //!
-//! openraft counts only entries, and begins anew at each start. A member that restarts more often than it reaches that count
+//! openraft counts only entries, and resets its count at each start. A member that restarts more often than it reaches that count
 //! would never purge its log. So both counts continue from what the log holds at the start.
 
 use tokio::sync::mpsc;

@@ -305,7 +305,7 @@ async fn the_size_of_entries_also_triggers_flushing_and_purging() {
     node.shutdown().await.unwrap();
 }
 
-/// Regression: each start began both counts anew, so a member that restarted often never purged its log.
+/// A member that restarts often still purges its log, because both counts continue across a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn restarts_neither_prevent_nor_hasten_the_purge() {
     const ENTRY_BYTES: u64 = 800;

@@ -78,7 +78,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Fails if the cluster has a new problem after this plan. The census only says whom to ask, so it may be older.
+    /// Fails if the cluster has a new problem after this plan. The census only selects the members to query, so it may be stale.
     pub(super) fn check_after(&mut self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
         let Some(earlier) = &self.earlier else { return Ok(()) };
         let Some(current) = problems(self.hosts, census)? else { return Ok(()) };

@@ -11,9 +11,6 @@ use bytes::Bytes;
 use crate::dial::{Dial, NoHandler, RequestHandler, Tcp};
 use crate::error::{Error, Result};
 
-/// The room of each sender of openraft's notifications. Their type is private, so this size also identifies their channel.
-pub(crate) const NOTIFICATIONS_MAX: usize = 255;
-
 /// The address of a member, as stored in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
@@ -43,8 +40,9 @@ pub struct Config {
     /// Whether a member checks that it could win before it starts an election (pre-vote). This prevents a
     /// member that was disconnected from disturbing a working leader. After a failed election it always checks.
     pub pre_vote: bool,
-    /// Whether a restarted voter may start an election as soon as it finds no leader. Otherwise it first
-    /// waits for one to two election timeouts, which gives a distant leader time to respond.
+    /// Whether the last leader may campaign as soon as it has restarted. Otherwise it first waits for one to two election
+    /// timeouts, which gives a distant successor time to respond. A restarted follower always waits that long, and grants no
+    /// vote for one election timeout. A sole voter never waits.
     pub early_election: bool,
     /// Whether a leader is replaced at once when a majority of the voters finds its port closed. Otherwise its
     /// followers wait for an election timeout.
@@ -166,19 +164,15 @@ impl Config {
             // cluster has one copy too few of them. Stopping the member would not help: it may have voted without
             // them before the leader noticed, and the cluster would stay one copy short.
             allow_log_reversion: Some(true),
-            // A leader without responses stops sending heartbeats for this time, so that another can be
-            // elected. Its last heartbeat may be repeated for one election timeout, and an election takes at
-            // most two. A member that is cut off together with the leader needs one and a half to forget it, and
-            // must then stay without a leader for more than two, so that its clients go elsewhere.
-            quorum_loss_probe_interval: Some(4 * election),
-            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
+            // `network::silence` withholds only heartbeats instead.
+            quorum_loss_probe_interval: None,
+            snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries.max(1)),
             replication_lag_threshold: self.snapshot_entries.saturating_mul(2).max(self.keep_entries + 1),
             max_in_snapshot_log_to_keep: self.keep_entries,
             purge_batch_size: 1024.min(self.snapshot_entries.max(1)),
             // The policy chooses the successor of a removed leader before. This ends the leadership in any case.
             removed_leader_step_down: openraft::StepDownPolicy::After(election / 4),
             max_payload_entries: 4096,
-            notification_channel_size: Some(NOTIFICATIONS_MAX as u64),
             ..Default::default()
         };
         config.validate().map_err(|error| Error::Config(error.to_string()))
@@ -193,6 +187,12 @@ mod tests {
     fn the_default_configuration_is_valid() {
         let config = Config::single(1, 1, "unused").openraft().unwrap();
         assert_eq!((config.election_timeout_min, config.election_timeout_max), (200, 1000));
+    }
+
+    #[test]
+    fn zero_snapshot_entries_are_accepted() {
+        let config = Config { snapshot_entries: 0, ..Config::single(1, 1, "unused") };
+        assert_eq!(config.openraft().unwrap().snapshot_policy, openraft::SnapshotPolicy::LogsSinceLast(1));
     }
 
     #[test]

@@ -427,26 +427,26 @@ impl RaftLogReader<TypeConfig> for LogReader {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let entries = self.shared.read(start, end, self.shared.read_bytes).await;
-        // A stream that is being closed may still request entries that were purged meanwhile. openraft would
-        // send the entries after them in their place, as if they began at `start`. For an empty result it
-        // sends a heartbeat.
+        // openraft postpones a purge while a stream may read. If it did not, it would send the entries after the purged
+        // ones as if they began at `start`. For an empty result it sends a heartbeat.
         if start < self.shared.log().start {
             return Ok(Vec::new());
         }
         entries.map_err(io::Error::other)
     }
 
-    /// Reads in batches, so that a member that catches up holds only a part of the log in memory.
+    /// Returns the entries without their data, which [`apply`](crate::state_machine::StateMachine) reads in pieces.
+    /// openraft collects the whole stream before it applies an entry, and further ranges while the application is busy.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<LogEntry>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (from, to) = bounds(&range);
-        let rest = (Arc::clone(&self.shared), from, Vec::new().into_iter());
+        let rest = (Arc::clone(&self.shared), from, Vec::<LogEntry>::new().into_iter());
         stream::try_unfold(rest, move |(shared, mut from, mut piece)| async move {
             loop {
                 if let Some(entry) = piece.next() {
-                    return Ok(Some((entry, (shared, from, piece))));
+                    return Ok(Some((entry.into_outline(), (shared, from, piece))));
                 }
                 let more = shared.read(from, to, shared.read_bytes).await.map_err(io::Error::other)?;
                 match more.last() {

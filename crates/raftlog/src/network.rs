@@ -20,14 +20,14 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use http::uri::PathAndQuery;
+use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, Snapshot};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
@@ -45,9 +45,10 @@ use crate::network::confirmations::{Confirmations, Message};
 use crate::network::late_heartbeats::LateHeartbeats;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::reachability::{Reachability, Report};
+use crate::network::silence::Silence;
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
-use crate::types::{self, CommittedLeaderId, TypeConfig, Vote};
+use crate::types::{Snapshot, TypeConfig, Vote};
 
 mod answers;
 pub(crate) mod callers;
@@ -64,6 +65,7 @@ pub(crate) mod reachability;
 pub(crate) mod refusals;
 pub(crate) mod repeat;
 mod requests;
+pub(crate) mod silence;
 pub(crate) mod snapshot;
 pub(crate) mod tunnels;
 pub(crate) mod wire;
@@ -90,6 +92,7 @@ pub(crate) struct Network {
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) reach: Arc<Reachability>,
     pub(crate) confirmations: Arc<Confirmations>,
+    pub(crate) silence: Arc<Silence>,
 }
 
 /// The client for one member.
@@ -108,6 +111,8 @@ pub(crate) struct Peer {
     clock: Arc<LeaderClock>,
     reach: Arc<Reachability>,
     confirmations: Arc<Confirmations>,
+    silence: Arc<Silence>,
+    created: Instant,
     late_heartbeats: LateHeartbeats,
 }
 
@@ -131,6 +136,8 @@ impl Network {
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
+            silence: Arc::clone(&self.silence),
+            created: Instant::now(),
             late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
     }
@@ -243,7 +250,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        if self.silence.withholds(self.created).await {
+            return Err(RPCError::Network(NetworkError::from_string("this leader has lost its quorum")));
+        }
         let is_stuck = self.reach.is_stuck.load(Ordering::Relaxed);
         let message = AppendRequest { is_stuck, ..AppendRequest::new(&request) };
         self.links.late_heartbeats.fetch_add(u64::from(self.late_heartbeats.send()), Ordering::Relaxed);
@@ -267,11 +277,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let AppendResponse { cut_off: is_cut_off, priority, rests, reached, .. } = answer;
         self.reach.told(self.target, Report { is_cut_off, write_time, priority, rests, reached });
         self.handler.heard(self.target, std::mem::take(&mut answer.beacon));
-        Ok(match answer.into_raft() {
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        Ok(answer.into_raft())
     }
 
     fn stream_append<'s, S>(
@@ -280,10 +286,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<openraft::raft::StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
-            RPCError<TypeConfig>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -292,35 +295,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return stream_append_sequential(self, input, option);
         }
         async move {
-            let responses = match self.entries(input).await {
-                Ok(responses) => responses,
-                Err(status) => {
-                    // openraft's own pause is part of the requests, and none has been read from the stream
-                    // yet.
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                    return Err(rpc_error(&status));
-                }
-            };
+            let responses = self.entries(input).await.map_err(|status| rpc_error(&status))?;
             let (links, lag, member) = (Arc::clone(&self.links), Arc::clone(&self.lag), self.target);
-            let log = self.log.clone();
             let responses = responses.flat_map(move |response| {
                 let answer = response.map(AppendResponse::into_raft);
                 if let Ok(Ok(Some(matching))) = &answer {
                     lag.reached(member, matching.index);
                 }
                 let is_far = matches!(&answer, Ok(Ok(Some(matching))) if lag.is_too_great(matching.index));
-                // openraft may open a stream that it has replaced by a snapshot. That stream would ask for purged entries
-                // for ever, and keep its successor from starting.
-                let is_obsolete = answer.as_ref().is_ok_and(|answer| {
-                    answer.as_ref().is_ok_and(|matching| {
-                        matching.as_ref().map(types::from_raft) < log.positions().purged
-                    })
-                });
                 let answer =
                     answer.map_err(|status| rpc_error(&links.heard(member, Purpose::Entries, status)));
                 // Pass on the answer first. Otherwise the member would receive the same entries again and
                 // again.
-                let end = (is_far || is_obsolete).then(|| {
+                let end = is_far.then(|| {
                     let slow = "the member receives entries more slowly than they are written";
                     Err(RPCError::Network(NetworkError::from_string(slow)))
                 });
@@ -357,7 +344,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeaderId, u64, Member, SnapshotData>,
+        snapshot: Snapshot<SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

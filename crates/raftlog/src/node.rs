@@ -35,9 +35,9 @@ use crate::raft::Raft;
 use crate::reads::read_index::ReadIndex;
 use crate::service::PeerService;
 use crate::settings::Settings;
+use crate::types;
 use crate::types::membership::Membership;
 use crate::types::proposal::{Proposal, Submission, UnconditionalSubmission};
-use crate::types::{self, runtime};
 use crate::writes::change::{self, Change, ChangeError};
 use crate::writes::forward::Proposer;
 use crate::writes::proposal_queue::ProposalQueue;
@@ -215,7 +215,6 @@ impl Node {
             openraft.state_machine_channel_size = Some(1 << 20);
         }
         let openraft = Arc::new(openraft);
-        runtime::raise_min_timeout(config.confirm_timeout());
         let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(config.id));
         let queue = Arc::new(ApplyQueue::new(host));

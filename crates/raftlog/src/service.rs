@@ -57,13 +57,6 @@ pub struct PeerService {
     inner: Arc<PeerHandler>,
 }
 
-#[cfg(test)]
-impl PeerService {
-    pub(crate) fn contact(&self) -> &Contact {
-        &self.inner.contact
-    }
-}
-
 pub(crate) struct PeerHandler {
     pub(crate) cluster: u64,
     pub(crate) member: u64,
@@ -332,7 +325,12 @@ impl PeerHandler {
     /// Waits while the disk hangs. openraft keeps each message until the disk returns, even if its sender has given up, so
     /// a long hang would fill the memory. To raft this is a late message.
     async fn outwait_hanging_disk(&self) {
-        while self.log.pace().writing_for() > Some(HANG_MIN.max(self.confirm_timeout)) {
+        self.outwait_write(HANG_MIN.max(self.confirm_timeout)).await;
+    }
+
+    /// Waits while the current write to the log has lasted longer than `limit`.
+    async fn outwait_write(&self, limit: Duration) {
+        while self.log.pace().writing_for() > Some(limit) {
             tokio::time::sleep(self.failover.heartbeat).await;
         }
     }
@@ -377,16 +375,11 @@ impl PeerHandler {
         let request = request.into_raft()?;
         self.log.check_leader(&request).map_err(internal)?;
         let leader = request.vote.leader_id.voted_for;
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| crate::types::to_raft(entry.position())).or(previous);
-        let (vote, is_empty) = (request.vote, request.entries.is_empty());
-        let appended = tokio::select! {
-            biased;
-            appended = self.raft.append_entries(request) => {
-                appended.map_err(internal)?.into_stream_result(previous, last)
-            }
-            () = self.follows_during_slow_write(vote), if is_empty => Ok(previous),
-        };
+        let appended = self.raft.append_entries(request).await.map_err(internal)?;
+        if appended.is_ok() {
+            // openraft responds without a sync. A disk that hangs must not confirm a leader that cannot commit.
+            self.outwait_write(self.confirm_timeout).await;
+        }
         if !is_refused(&appended) {
             self.contact.heard(leader);
             self.clock.heard(leader, time);
@@ -407,26 +400,17 @@ impl PeerHandler {
         })
     }
 
-    /// Returns if a heartbeat only waits for the disk. openraft responds after the sync of all earlier entries, so a
-    /// leader that needs a slow member would lose its quorum at each write.
-    ///
-    /// The leader takes a response for a confirmation of `vote`, and never for an acknowledgement of entries. As for
-    /// a ping, the stored vote shows that this member has voted for no newer leader. A disk that hangs confirms nothing.
-    async fn follows_during_slow_write(&self, vote: Vote) {
-        loop {
-            tokio::time::sleep(self.failover.heartbeat).await;
-            let is_writing = self.log.pace().writing_for().is_some_and(|time| time < self.confirm_timeout);
-            if is_writing && self.log.current_vote() == Some(vote) {
-                return;
-            }
-        }
-    }
-
     async fn vote(&self, message: VoteMessage) -> Result<VoteMessage, Status> {
         self.outwait_hanging_disk().await;
         self.reach.set_unreachable(false);
-        let pre = message.pre;
-        let request = message.into_request()?;
+        let VoteMessage { pre, transfer, .. } = message;
+        let mut request = message.into_request()?;
+        if transfer {
+            // openraft overrides only the lease of the leader that the request names. Our message names none, and
+            // overrides any lease, because no guarantee rests on one.
+            let followed = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+            request.leadership_transfer_from = Some(followed.map_err(internal)?);
+        }
         let asker = request.last_log_id;
         let response = if pre { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
         let mut response = response.map_err(internal)?;
@@ -569,8 +553,7 @@ async fn receive(
 
 /// Installs a snapshot, unless its leader has already sent its last entry. Returns the vote of this member.
 ///
-/// Entries that were sent before the snapshot may arrive late and go beyond it. openraft would then take the end of
-/// the snapshot for the end of its log, and apply no later entry until the next write. So it first gets a heartbeat
+/// Entries that were sent before the snapshot may arrive late and go beyond it. So openraft first gets a heartbeat
 /// which says that the last entry is committed. From then on the entries of this leader are committed up to there, and
 /// openraft ignores a snapshot that they reach. A former leader is refused both times.
 ///
@@ -584,11 +567,11 @@ pub(crate) async fn install(
 ) -> Result<Vote, Status> {
     let leader_commit = meta.last_log_id;
     let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit };
-    raft.append_entries(heartbeat).await.map_err(internal)?;
+    drop(raft.append_entries(heartbeat).await.map_err(internal)?);
     Ok(raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?.vote)
 }
 
 /// Whether the response tells the sender that it is no longer the leader.
 fn is_refused(appended: &Appended) -> bool {
-    matches!(appended, Err(openraft::raft::StreamAppendError::HigherVote(_)))
+    matches!(appended, Err(openraft::raft::AppendError::HigherVote(_)))
 }

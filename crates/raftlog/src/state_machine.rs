@@ -33,7 +33,7 @@ use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::log_store::LogStore;
 use crate::log_store::lag::Lag;
-use crate::types::{self, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, record};
+use crate::types::{self, LogEntry, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, record};
 
 pub(crate) mod flush_policy;
 #[cfg(test)]
@@ -43,7 +43,7 @@ pub(crate) mod worker;
 /// The maximum number of entries that are queued at once.
 const FORWARD: usize = 4096;
 
-type Snapshot = openraft::Snapshot<types::CommittedLeaderId, u64, crate::config::Member, SnapshotData>;
+type Snapshot = types::Snapshot<SnapshotData>;
 
 /// openraft's view of the application.
 pub(crate) struct StateMachine {
@@ -88,6 +88,23 @@ impl StateMachine {
 
     fn data(&self) -> SnapshotData {
         SnapshotData::Ours { queue: Arc::clone(&self.queue) }
+    }
+
+    /// Completes as many of the first outlines as one read of the log returns, and returns their number.
+    ///
+    /// The log still has them: they are committed, and no snapshot includes an entry before `apply` has queued it.
+    async fn complete(&self, entries: &mut [EntryResponder<TypeConfig>]) -> io::Result<usize> {
+        let Some((first, _)) = entries.first().filter(|(entry, _)| entry.is_outline) else {
+            return Ok(entries.len());
+        };
+        let read = self.log.read(first.index, first.index + entries.len() as u64).await;
+        let read = read.map_err(io::Error::other)?;
+        if read.first().map(LogEntry::position) != Some(first.position()) {
+            return Err(io::Error::other(format!("the committed entry {} is missing", first.position())));
+        }
+        let count = read.len();
+        entries.iter_mut().zip(read).for_each(|((outline, _), entry)| *outline = entry);
+        Ok(count)
     }
 }
 
@@ -159,14 +176,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut entries = entries.ready_chunks(FORWARD);
         while let Some(chunk) = entries.next().await {
-            self.failure.check()?;
-            if let Some(Ok((entry, _))) = chunk.last() {
-                self.known = Some(types::to_raft(entry.position()));
+            let mut chunk = chunk.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter();
+            while chunk.len() > 0 {
+                self.failure.check()?;
+                let count = self.complete(chunk.as_mut_slice()).await?;
+                self.known = Some(types::to_raft(chunk.as_slice()[count - 1].0.position()));
+                self.queue
+                    .push(chunk.by_ref().take(count).map(|(entry, responder)| Job::Entry(entry, responder)));
+                self.queue.room().await;
             }
-            let jobs =
-                chunk.into_iter().map(|item| item.map(|(entry, responder)| Job::Entry(entry, responder)));
-            self.queue.push(jobs.collect::<io::Result<Vec<_>>>()?);
-            self.queue.room().await;
         }
         Ok(())
     }

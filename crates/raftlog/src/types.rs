@@ -1,6 +1,5 @@
 //! The types with which openraft is instantiated. They are private to this crate.
 
-pub(crate) mod channel;
 pub(crate) mod membership;
 pub(crate) mod proposal;
 pub(crate) mod record;
@@ -30,6 +29,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = Vote;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<u64, Member>;
     type Payload = Payload;
     type Entry = LogEntry;
     type AsyncRuntime = Runtime;
@@ -48,9 +49,10 @@ pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::vote::Vote<leader_id_std::LeaderId<u64, u64>>;
 pub(crate) type RaftMembership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, RaftMembership>;
 
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, RaftMembership>;
+pub(crate) type Snapshot<D> = openraft::Snapshot<CommittedLeaderId, RaftMembership, D>;
 
 /// Converts our position to openraft's.
 pub(crate) fn to_raft(log_id: LogId) -> RaftLogId {
@@ -97,8 +99,7 @@ impl fmt::Display for Payload {
 
 impl RaftPayload for Payload {
     type D = Data;
-    type NodeId = u64;
-    type Node = Member;
+    type Membership = RaftMembership;
 
     fn blank() -> Self {
         Self::default()
@@ -123,11 +124,18 @@ pub(crate) struct LogEntry {
     pub(crate) leader: CommittedLeaderId,
     pub(crate) index: u64,
     pub(crate) payload: Payload,
+    /// Whether the data was left in the log. Only [`entries_stream`](crate::log_store::LogReader) returns such entries.
+    pub(crate) is_outline: bool,
 }
 
 impl LogEntry {
     pub(crate) fn position(&self) -> LogId {
         LogId { term: self.leader.term, index: self.index }
+    }
+
+    /// The entry without its data.
+    pub(crate) fn into_outline(self) -> Self {
+        Self { payload: Payload { data: Data::default(), ..self.payload }, is_outline: true, ..self }
     }
 
     /// The approximate memory use of the entry.
@@ -147,16 +155,11 @@ impl RaftEntry for LogEntry {
     type Payload = Payload;
 
     fn new(log_id: RaftLogId, payload: Payload) -> Self {
-        Self { leader: log_id.leader_id, index: log_id.index, payload }
+        Self { leader: log_id.leader_id, index: log_id.index, payload, is_outline: false }
     }
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.leader, self.index)
-    }
-
-    fn set_log_id(&mut self, new: RaftLogId) {
-        self.leader = new.leader_id;
-        self.index = new.index;
     }
 
     fn get_membership(&self) -> Option<RaftMembership> {

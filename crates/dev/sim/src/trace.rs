@@ -63,16 +63,6 @@ macro_rules! check {
 
 pub(crate) use {check, note};
 
-/// A stream of a deposed leader may see that the next leader has shortened the log. openraft asserts in debug builds that
-/// this cannot happen. Without the assertion it reads nothing, notices the new leader and ends the stream.
-const WRONG_ASSERTION: &str = "read_log_entries received reversed range";
-/// openraft's own rule may lower a purge that was requested and put off. Without the assertion it purges less, and the
-/// member repeats its request.
-const WRONG_PURGE_ASSERTION: &str = "self.state.purge_upto() <= Some(&purge_upto)";
-
-/// The verdict of a run that has ended there. It has neither passed nor failed.
-pub(crate) const UNFINISHED: &str = "unfinished: a wrong debug assertion of openraft";
-
 /// Collects the log of the members, and makes a panic a finding.
 pub(crate) fn begin(is_printed: bool) {
     trace().is_printed = is_printed;
@@ -80,9 +70,6 @@ pub(crate) fn begin(is_printed: bool) {
     tracing::subscriber::set_global_default(log).expect("a process has one run");
     std::panic::set_hook(Box::new(|panic| {
         let text = panic.to_string().replace('\n', " ");
-        if text.contains(WRONG_ASSERTION) || text.contains(WRONG_PURGE_ASSERTION) {
-            end(UNFINISHED, 0);
-        }
         fail(format_args!("{text}"))
     }));
 }

@@ -13,7 +13,7 @@ use crate::application::LogId;
 use crate::leader::contact::{self, Contact};
 use crate::log_store::sole_voter::SoleVoter;
 use crate::network::links::Links;
-use crate::raft::Raft;
+use crate::raft::{Raft, ServerMetrics};
 use crate::ticks::Ticks;
 use crate::types::membership::Membership;
 use crate::types::{self, TypeConfig};
@@ -86,32 +86,26 @@ impl Follower {
             && self.sole_voter.leads()
     }
 
-    /// Whether this member follows a leader that it has heard recently.
-    fn hears_leader(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
-        let leader =
-            metrics.current_leader.filter(|leader| *leader != self.id && !self.is_sole_voter(metrics));
-        leader.and_then(|leader| self.contact.age(leader)).is_some_and(|age| age < self.election_timeout / 2)
+    /// Sets only what changes, because each call wakes openraft.
+    fn switch(&self, ticks: bool, pre_votes: bool) {
+        let config = self.raft.runtime_config();
+        if config.is_tick_enabled() != ticks {
+            config.tick(ticks);
+        }
+        if config.is_pre_vote_enabled() != pre_votes {
+            config.pre_vote(pre_votes);
+        }
     }
 
     /// Runs until openraft stops. Also starts the sole-voter mode when this member is the leader and the only
-    /// voter, and pauses openraft's five ticks per heartbeat while they would find nothing to do.
-    ///
-    /// A tick does three things (`RaftCore::handle_tick`), and no guarantee depends on them:
-    /// - A leader sends heartbeats. It keeps its ticks unless it has no other member. Its lease then needs no renewal.
-    /// - A sole voter that does not lead campaigns at once, so it keeps its ticks.
-    /// - Another voter campaigns an election timeout after the last message. The periodic check below resumes its ticks
-    ///   after six tenths of that time, or at once after a pause.
+    /// voter, and stops openraft's heartbeat timer while there is no other member.
     pub(crate) async fn run(mut self) {
-        let (mut metrics, mut acknowledgements) = (self.raft.server_metrics(), self.raft.data_metrics());
+        let (mut metrics, mut acknowledgements) = (ServerMetrics::new(&self.raft), self.raft.data_metrics());
         let (mut published, mut last_leader) = (None, None);
         loop {
-            let (leadership, stored, leads) = {
-                let metrics = metrics.borrow_watched();
-                let leads = metrics.state == ServerState::Leader;
-                // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
-                self.raft.runtime_config().pre_vote(self.pre_vote || !metrics.vote.committed);
-                (self.judge(&metrics), Arc::clone(&metrics.membership_config), leads)
-            };
+            let now = metrics.latest();
+            let (leadership, stored) = (self.judge(now), &now.membership_config);
+            let leads = now.state == ServerState::Leader;
             self.leadership.send_if_modified(|current| {
                 let changed = *current != leadership;
                 *current = leadership;
@@ -136,10 +130,11 @@ impl Follower {
             if leadership.is_leader && is_applied {
                 self.sole_voter.begin(leadership.term, index, stored.membership());
             }
-            let is_alone = self.leads_alone(&metrics.borrow_watched());
-            self.raft.runtime_config().tick(!is_alone && !self.hears_leader(&metrics.borrow_watched()));
+            let is_alone = self.leads_alone(now);
+            // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
+            self.switch(!is_alone, self.pre_vote || !now.vote.committed);
             let ended = tokio::select! {
-                changed = metrics.changed() => changed.is_err(),
+                changed = metrics.changed() => changed.is_none(),
                 // Check after each batch until those entries are applied, then only after changes.
                 applied = self.applied.changed(), if leadership.is_leader && !is_applied => applied.is_err(),
                 // A new leader becomes visible by an acknowledgement (on the leader itself) or by its first

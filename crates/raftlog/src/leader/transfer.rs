@@ -116,20 +116,34 @@ impl Transfer {
         tokio::spawn(self.clone().run(to)).await.unwrap_or(Err(TransferError::Stopped))
     }
 
-    async fn run(mut self, to: u64) -> Result<(), TransferError> {
+    async fn run(self, to: u64) -> Result<(), TransferError> {
         self.log.host().stall(host::Work::Processor).await;
+        // openraft may campaign after a fifth of an election timeout, and would defeat a target with a slow disk.
+        self.raft.runtime_config().elect(false);
+        let moved = self.hand_over(to).await;
+        self.raft.runtime_config().elect(true);
+        moved
+    }
+
+    async fn hand_over(&self, to: u64) -> Result<(), TransferError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| TransferError::Stopped)?;
         let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
         let (vote, last_log_id) = state.await.map_err(|_| TransferError::Stopped)?;
-        let taken = self.leadership.wait_for(|leadership| leadership.leader == Some(to));
+        let mut leadership = self.leadership.clone();
+        let taken = async {
+            leadership.wait_for(|now| now.term > vote.leader_id.term || now.leader == Some(to)).await?;
+            // The target may die during its election.
+            self.raft.runtime_config().elect(true);
+            leadership.wait_for(|now| now.leader == Some(to)).await.map(drop)
+        };
         if let Ok(taken) = tokio::time::timeout(2 * self.election_timeout, taken).await {
-            return taken.map(drop).map_err(|_| TransferError::Stopped);
+            return taken.map_err(|_| TransferError::Stopped);
         }
         if vote.leader_id.voted_for == self.id {
             // This member proposes nothing more in its term, and there may be no other voter to end that term. So it
             // votes as if the target had asked. That elects nobody, and openraft refuses it after any newer vote.
-            let vote = Vote::new(vote.leader_id.term + 1, to);
-            let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
+            let next = Vote::new(vote.leader_id.term + 1, to);
+            let request = VoteRequest { vote: next, last_log_id, leadership_transfer_from: Some(vote) };
             self.raft.vote(request).await.map_err(|_| TransferError::Stopped)?;
         }
         Err(TransferError::TimedOut)

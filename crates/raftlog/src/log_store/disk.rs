@@ -478,8 +478,12 @@ mod tests {
     use crate::types::{CommittedLeaderId, Payload};
 
     fn write(disk: &RocksDisk, indexes: std::ops::Range<u64>) {
-        let entry =
-            |index| LogEntry { leader: CommittedLeaderId::new(1), index, payload: Payload::default() };
+        let entry = |index| LogEntry {
+            leader: CommittedLeaderId::new(1),
+            index,
+            payload: Payload::default(),
+            is_outline: false,
+        };
         let entries: Vec<LogEntry> = indexes.map(entry).collect();
         disk.write(&entries.iter().map(DiskChange::Entry).collect::<Vec<_>>()).unwrap();
     }

@@ -137,7 +137,8 @@ mod tests {
     fn a_small_entry_does_not_keep_its_receive_buffer() {
         let (mut log, buffer) = (Log::default(), Bytes::from(vec![7; COPIED_BYTES]));
         let payload = Payload { data: Data(buffer.slice(..100)), membership: None };
-        log.push(LogEntry { leader: CommittedLeaderId::new(1), index: 0, payload }).unwrap();
+        log.push(LogEntry { leader: CommittedLeaderId::new(1), index: 0, payload, is_outline: false })
+            .unwrap();
         assert!(buffer.is_unique());
         assert_eq!(log.recent(0, 1, 0)[0].payload.data.0, buffer[..100]);
     }

@@ -91,6 +91,7 @@ fn entry_of(term: u64, index: u64, size: usize) -> LogEntry {
     LogEntry {
         leader: CommittedLeaderId::new(term),
         index,
+        is_outline: false,
         payload: Payload { data: Data(data.collect()), membership: None },
     }
 }

@@ -4,10 +4,8 @@
 //! when the message was sent. Each message is a call of its own, so a response belongs to exactly one of them, however
 //! late it arrives.
 //!
-//! openraft 0.10.0-alpha.37 also counts the responses on a stream of entries, and may credit one of them to a later
-//! request. So no guarantee rests on its read index or on its time of the last acknowledgement. openraft 0.10.2
-//! corrects this. It also needs neither `wire::known_to`, nor the longer timeouts of `types::runtime`, nor our crate
-//! `histogram`.
+//! No guarantee rests on openraft's read index or on its time of the last acknowledgement. It knows no pings, and it
+//! also counts the responses on a stream of entries, whose requests it must infer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,9 +1,8 @@
 //! The requests on a stream of entries. They end when the response stream is dropped.
 //!
-//! HTTP/2 keeps sending requests although the responses are no longer read. But openraft's next stream
-//! continues to read the same input, and two streams at once would block each other and take each other's
-//! entries. So openraft's input is dropped together with the responses, at once, whatever the connection is
-//! doing:
+//! HTTP/2 keeps sending requests although the responses are no longer read. If it stops polling the input during a read
+//! of the log, that input keeps the lock of the log reader, and the next purge and all commands after it wait. So
+//! openraft's input is dropped together with the responses, at once, whatever the connection is doing:
 //!
 //! ```text
 //! openraft ── Requests ──► the other member

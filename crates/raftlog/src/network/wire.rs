@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use openraft::errors::NetworkError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use prost::Message;
 use tonic::Status;
 
@@ -288,9 +288,8 @@ pub(crate) fn malformed(what: &str) -> Status {
     Status::invalid_argument(format!("missing or invalid {what} in the message of a peer"))
 }
 
-/// Drops a commit position of a later term than that of the leader. openraft 0.10.0-alpha.37 may read one if the
-/// leader is replaced while it builds a request. The receiver would then commit entries that the later term has
-/// overwritten. Senders and receivers both check this, since the other one may run an older version.
+/// Drops a commit position of a later term than that of the leader. An older leader may send one if it is
+/// replaced while it builds a request. The receiver would then commit entries that the later term has overwritten.
 fn known_to(leader: &Vote, committed: Option<RaftLogId>) -> Option<RaftLogId> {
     committed.filter(|committed| committed.leader_id.term <= leader.leader_id.term)
 }
@@ -301,7 +300,7 @@ impl AppendRequest {
             vote: Some(VoteRecord::new(&request.vote)),
             previous: request.prev_log_id.as_ref().map(LogIdRecord::of_raft),
             entries: request.entries.iter().map(EntryRecord::new).collect(),
-            committed: known_to(&request.vote, request.leader_commit).as_ref().map(LogIdRecord::of_raft),
+            committed: request.leader_commit.as_ref().map(LogIdRecord::of_raft),
             ..Self::default()
         }
     }
@@ -324,16 +323,16 @@ impl AppendRequest {
 }
 
 /// The result of appending entries.
-pub(crate) type Appended = Result<Option<RaftLogId>, StreamAppendError<TypeConfig>>;
+pub(crate) type Appended = AppendResult<TypeConfig>;
 
 impl AppendResponse {
     pub(crate) fn new(appended: &Appended) -> Self {
         match appended {
             Ok(matching) => Self { matching: matching.as_ref().map(LogIdRecord::of_raft), ..Self::default() },
-            Err(StreamAppendError::Conflict(log_id)) => {
+            Err(AppendError::Conflict { log_id, hint: _ }) => {
                 Self { conflict: Some(LogIdRecord::of_raft(log_id)), ..Self::default() }
             }
-            Err(StreamAppendError::HigherVote(vote)) => {
+            Err(AppendError::HigherVote(vote)) => {
                 Self { higher_vote: Some(VoteRecord::new(vote)), ..Self::default() }
             }
         }
@@ -341,8 +340,9 @@ impl AppendResponse {
 
     pub(crate) fn into_raft(self) -> Appended {
         match (self.conflict, self.higher_vote) {
-            (Some(conflict), _) => Err(StreamAppendError::Conflict(conflict.into_raft())),
-            (None, Some(vote)) => Err(StreamAppendError::HigherVote(vote.into_vote())),
+            // The message has no hint. An empty one would mean an empty log, and cause a snapshot.
+            (Some(conflict), _) => Err(AppendError::Conflict { log_id: conflict.into_raft(), hint: None }),
+            (None, Some(vote)) => Err(AppendError::HigherVote(vote.into_vote())),
             (None, None) => Ok(self.matching.map(LogIdRecord::into_raft)),
         }
     }
@@ -353,17 +353,16 @@ impl VoteMessage {
         Self {
             vote: Some(VoteRecord::new(&request.vote)),
             last: request.last_log_id.as_ref().map(LogIdRecord::of_raft),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
             pre,
             granted: false,
         }
     }
 
+    /// The request without its [`transfer`](Self::transfer).
     pub(crate) fn into_request(self) -> Result<VoteRequest<TypeConfig>, Status> {
         let vote = self.vote.ok_or_else(|| malformed("vote"))?.into_vote();
-        let mut request = VoteRequest::new(vote, self.last.map(LogIdRecord::into_raft));
-        request.leadership_transfer = self.transfer;
-        Ok(request)
+        Ok(VoteRequest::new(vote, self.last.map(LogIdRecord::into_raft)))
     }
 
     pub(crate) fn response(response: &VoteResponse<TypeConfig>) -> Self {
@@ -403,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_position_of_a_later_term_is_neither_sent_nor_accepted() {
+    fn a_commit_position_of_a_later_term_is_not_accepted() {
         for (term, is_kept) in [(2, true), (3, true), (4, false)] {
             let (vote, committed) = (Vote::new_committed(3, 1), LogIdRecord { term, index: 9 });
             let leader_commit = Some(committed.into_raft());
@@ -413,8 +412,7 @@ mod tests {
                 entries: Vec::new(),
                 leader_commit,
             });
-            assert_eq!(sent.committed.is_some(), is_kept);
-            let received = AppendRequest { committed: Some(committed), ..sent }.into_raft().unwrap();
+            let received = sent.into_raft().unwrap();
             assert_eq!(received.leader_commit.is_some(), is_kept);
         }
     }

@@ -56,6 +56,7 @@ pub(crate) async fn force(
     let entry = LogEntry {
         leader: CommittedLeaderId::new(end.term),
         index: end.index + 1,
+        is_outline: false,
         payload: Payload { data: Data(data), membership: Some(Arc::new(membership)) },
     };
     let position = types::to_raft(entry.position());

@@ -36,6 +36,7 @@ pub(crate) async fn begin(log: &mut LogStore, applied: &Applied, config: &Config
     let founders = LogEntry {
         leader: CommittedLeaderId::new(last.term),
         index: 1,
+        is_outline: false,
         payload: Payload { data: Data::default(), membership: Some(Arc::new(membership)) },
     };
     // Save the vote first: once there is a log, this function does nothing any more.

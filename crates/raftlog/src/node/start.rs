@@ -39,10 +39,11 @@ use crate::network::held_entries::HeldEntries;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::links::Links;
 use crate::network::reachability::Reachability;
+use crate::network::silence::Silence;
 use crate::network::snapshot::Incoming;
 use crate::node::supervisor::Parts;
 use crate::node::{force_new_cluster, founding, greetings};
-use crate::raft::Raft;
+use crate::raft::{Raft, ServerMetrics};
 use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
 use crate::settings::Settings;
@@ -260,6 +261,7 @@ impl NodeContext {
         let lag = Arc::new(Lag::new(config, log.durable(), log.metrics()));
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();
+        let silence = Arc::new(Silence::new(config));
         let network = Network {
             log: log.clone(),
             next_snapshot: Arc::default(),
@@ -273,9 +275,11 @@ impl NodeContext {
             clock: Arc::clone(&self.clock),
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
+            silence: Arc::clone(&silence),
         };
         let raft = Box::pin(Raft::new(config.id, openraft, network, log, state_machine));
         let raft = raft.await.map_err(|error| Error::Core(error.to_string()))?;
+        silence.follow(&raft);
         parts.raft = Some(raft.clone());
         Ok((raft, snapshots_installed))
     }
@@ -403,9 +407,7 @@ fn election_delay(id: u64, election_timeout: Duration) -> Duration {
 async fn found(raft: &Raft, members: BTreeMap<u64, Member>) -> Result<()> {
     match raft.initialize(members).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-        Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
-            Err(Error::Config(error.to_string()))
-        }
+        Err(RaftError::APIError(error)) => Err(Error::Config(error.to_string())),
         Err(RaftError::Fatal(error)) => Err(Error::Core(error.to_string())),
     }
 }
@@ -429,13 +431,13 @@ async fn flush_when_due(raft: Raft, mut due: mpsc::Receiver<()>) {
 
 /// Passes each committed membership to the roster. Ends with openraft.
 async fn follow_memberships(raft: Raft, roster: Arc<Roster>) {
-    let mut metrics = raft.server_metrics();
+    let mut metrics = ServerMetrics::new(&raft);
     loop {
-        let committed = Arc::clone(&metrics.borrow_watched().committed_membership_config);
+        let committed = &metrics.latest().committed_membership_config;
         if let Some(position) = committed.log_id() {
             roster.follow(crate::types::from_raft(position), committed.nodes().map(|(id, _)| *id).collect());
         }
-        if metrics.changed().await.is_err() {
+        if metrics.changed().await.is_none() {
             return;
         }
     }

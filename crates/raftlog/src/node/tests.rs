@@ -13,7 +13,9 @@ mod busy_hosts;
 mod deposed;
 mod guards;
 mod late_entries;
+mod lost_quorum;
 pub(crate) mod members;
+mod restarts;
 mod rolled_back;
 mod slow_disks;
 mod ticks;
@@ -53,7 +55,7 @@ async fn after_a_failed_election_a_shorter_log_makes_no_member_stand() {
     raft.runtime_config().elect(false);
     let last = members.nodes[&long].inner.log.positions().last.map(crate::types::to_raft);
     let mut request = openraft::raft::VoteRequest::new(Vote::new(term + 1, old), last);
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(Vote::new_committed(term, old));
     assert!(raft.vote(request).await.unwrap().vote_granted);
     tokio::time::sleep(10 * ELECTION).await;
     assert_eq!(members.nodes[&long].leadership().borrow().term, term + 1);

@@ -1,7 +1,7 @@
 //! The pings with which a leader asks the voters for a [confirmation](crate::network::confirmations).
 //!
-//! Heartbeats would do, but openraft responds to one only after it has synced all entries before it, and sends the next
-//! only after that response. A member responds to a ping at once, with its stored vote.
+//! Heartbeats would do, but a member up to 0.1.5 responds to one only after it has synced all entries before it, and openraft
+//! sends the next only after that response. A member responds to a ping at once, with its stored vote.
 //!
 //! That vote is proof enough. A member stores a newer vote before it grants it, counts it for itself, or accepts an entry
 //! under it. So if the response has the vote for this leader, the member had helped no newer leader when the ping was sent.

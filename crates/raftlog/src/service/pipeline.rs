@@ -13,7 +13,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use host::Host;
 use openraft::error::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::raft::Raft;
@@ -33,7 +33,7 @@ pub(super) fn append(
     raft: Raft,
     requests: RequestStream,
     bytes_max: usize,
-) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+) -> impl Stream<Item = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>> {
     let bytes_max = host.limit("received KiB", (bytes_max >> 10).clamp(1, 1 << 18)) << 10;
     let bytes_max = u32::try_from(bytes_max).expect("it is at most 256 MiB");
     let (room, (hold, mut held)) = (Arc::new(Semaphore::new(bytes_max as usize)), mpsc::unbounded_channel());

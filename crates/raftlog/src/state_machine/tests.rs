@@ -1,12 +1,14 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use openraft::RaftSnapshotBuilder;
+use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use tokio::sync::watch;
 
 use super::flush_policy::FlushPolicy;
 use super::worker::ApplyWorker;
-use super::{Builder, SnapshotData, snapshot_meta};
+use super::{Builder, SnapshotData, StateMachine, snapshot_meta};
 use crate::application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 use crate::apply_queue::{ApplyQueue, Command, Job};
 use crate::config::Config;
@@ -16,7 +18,7 @@ use crate::log_store::lag::Lag;
 use crate::log_store::sole_voter::SoleVoter;
 use crate::log_store::{LogStore, memory::MemoryLog};
 use crate::metrics::ApplyMetrics;
-use crate::types::{CommittedLeaderId, LogEntry, Payload};
+use crate::types::{CommittedLeaderId, Data, LogEntry, Payload};
 
 /// Records the indexes of each batch, and completes a flush when the test says so.
 #[derive(Clone, Default)]
@@ -47,7 +49,12 @@ impl Application for Batches {
 }
 
 fn entries(indexes: Range<u64>) -> impl Iterator<Item = LogEntry> {
-    indexes.map(|index| LogEntry { leader: CommittedLeaderId::new(1), index, payload: Payload::default() })
+    indexes.map(|index| LogEntry {
+        leader: CommittedLeaderId::new(1),
+        index,
+        payload: Payload::default(),
+        is_outline: false,
+    })
 }
 
 struct Fixture {
@@ -194,4 +201,43 @@ async fn a_snapshot_started_before_a_transfer_does_not_allow_purging() {
         assert_eq!(built.meta.last_log_id.map(|last| last.index), Some(at));
         drop(sent);
     }
+}
+
+/// openraft collects a whole range before it applies the first entry.
+#[tokio::test]
+async fn a_backlog_of_large_entries_is_read_in_pieces_as_the_application_takes_them() {
+    const MIB: usize = 1 << 20;
+    let (disk, sole_voter) = (Arc::new(MemoryLog::default()), Arc::new(SoleVoter::new(1)));
+    let (mut log, _writer) =
+        LogStore::open(host::Host::REAL, disk, 0, Failure::new(), sole_voter, Arc::default()).unwrap();
+    let mut backlog: Vec<LogEntry> = entries(0..40).collect();
+    for (entry, byte) in backlog.iter_mut().zip(0..) {
+        entry.payload.data = Data(vec![byte; if byte % 4 == 0 { MIB } else { MIB / 3 }].into());
+    }
+    log.append(backlog.clone(), IOFlushed::noop()).await.unwrap();
+    let mut reader = log.get_log_reader().await;
+    let collected: Vec<LogEntry> = reader.entries_stream(..).await.try_collect().await.unwrap();
+    assert!(collected.iter().map(LogEntry::size).sum::<usize>() < 4096);
+
+    let queue = Arc::new(ApplyQueue::default());
+    let lag = Arc::new(Lag::new(&Config::new(1, 1, "unused"), log.durable(), Arc::default()));
+    let mut machine =
+        StateMachine::new(Arc::clone(&queue), log.clone(), Failure::new(), "unused".into(), lag);
+    let taken = async {
+        let mut taken = Vec::new();
+        while taken.len() < backlog.len() {
+            let before = taken.len();
+            taken.extend(queue.take().await.unwrap().into_iter().map(|job| match job {
+                Job::Entry(entry, _) => entry,
+                Job::Early(_) | Job::Command(_) => unreachable!("only entries are applied"),
+            }));
+            assert!(taken[before..].iter().map(LogEntry::size).sum::<usize>() <= 3 * MIB + 4096);
+        }
+        taken
+    };
+    let (applied, taken) =
+        tokio::join!(machine.apply(stream::iter(collected).map(|entry| Ok((entry, None)))), taken);
+    applied.unwrap();
+    assert_eq!(taken, backlog);
+    log.close();
 }

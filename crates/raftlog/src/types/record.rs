@@ -153,6 +153,7 @@ impl EntryRecord {
         Ok(LogEntry {
             leader: CommittedLeaderId::new(self.term),
             index,
+            is_outline: false,
             payload: Payload { data: Data(self.data), membership },
         })
     }
@@ -224,6 +225,7 @@ mod tests {
         let entry = LogEntry {
             leader: CommittedLeaderId::new(7),
             index: 9,
+            is_outline: false,
             payload: Payload {
                 data: Data(Bytes::from_static(b"x")),
                 membership: Some(Arc::new(membership())),

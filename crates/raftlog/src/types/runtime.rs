@@ -1,40 +1,22 @@
-//! The runtime for openraft: tokio's, with three differences.
+//! The runtime for openraft: tokio's, except for short waits.
 //!
-//! 1. Short waits. When two writes complete in quick succession, openraft waits for a microsecond to batch
-//!    further ones. Tokio's timer has a resolution of a millisecond, which is five times as long as the write
-//!    itself. So that wait only lets other tasks run once.
-//!
-//! 2. Longer timeouts. openraft cancels a heartbeat after one heartbeat interval and a vote after the minimum
-//!    election timeout, and neither can be configured. With slow links or disks there would never be a leader. So here
-//!    every timeout is at least the one set by [`raise_min_timeout`], and the network sets the shorter ones.
-//!
-//! 3. Its own [channels](super::channel).
+//! When two writes complete in quick succession, openraft waits for a microsecond to batch further ones. Tokio's timer
+//! has a resolution of a millisecond, which is five times as long as the write itself. So that wait only lets other tasks
+//! run once.
 
 use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use openraft::rt::{AsyncRuntime, Instant as _, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 
-use super::channel::{self, Channels};
-
-/// The minimum timeout for responses of other members, in milliseconds. It is shared by all nodes of the
-/// process, which use the largest value.
-static MIN_TIMEOUT: AtomicU64 = AtomicU64::new(0);
-
-/// Raises the minimum timeout for responses of other members.
-pub(crate) fn raise_min_timeout(timeout: Duration) {
-    MIN_TIMEOUT.fetch_max(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
-}
-
-/// The longest wait that does not use a timer. Such a wait ends early, so openraft's loop of ticks would spin in any
-/// longer one.
+/// The longest wait that does not use a timer. Such a wait ends early, so a loop that waits for a deadline would spin
+/// in any longer one.
 const SHORT_MAX: Duration = Duration::from_micros(1);
 
 /// How many short waits in a row may have the same deadline. A real clock passes the deadline long before that.
@@ -94,7 +76,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = Channels;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
@@ -104,7 +86,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(channel::in_task(future))
+        TokioRuntime::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Sleep {
@@ -127,8 +109,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        let min = Duration::from_millis(MIN_TIMEOUT.load(Ordering::Relaxed));
-        TokioRuntime::timeout(duration.max(min), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -1,10 +1,10 @@
 //! Elections, failover and leader transfer.
 
 use bytes::Bytes;
-use raftlog::{Config, TransferError};
+use raftlog::TransferError;
 
 use crate::network::Cuts;
-use crate::{Cluster, ELECTION, TIMEOUT, applied, soon};
+use crate::{Cluster, ELECTION, applied, soon};
 
 /// Waits for a leader that leads for three election timeouts after `harm`, which must not cost it the
 /// leadership. On a busy machine another member may still be elected sometimes.
@@ -23,8 +23,7 @@ async fn leads_on(cluster: &mut Cluster, harm: impl Fn()) -> u64 {
     soon("a leader that stays", led_on).await
 }
 
-/// openraft gives up a heartbeat after one heartbeat interval, and a vote after a fifth of an election
-/// timeout here.
+/// openraft sends one heartbeat at a time, and expects a vote within a fifth of an election timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_with_high_latency_keep_their_leader() {
     let cuts = Cuts::default();
@@ -39,7 +38,7 @@ async fn members_with_high_latency_keep_their_leader() {
         last = Some(soon("a proposal", node.propose(round.to_string().into())).await.unwrap().index);
     }
     // There are only heartbeats now. Their round trips take longer than the heartbeat interval, and longer
-    // than openraft waits for a vote.
+    // than openraft expects for a vote.
     leads_on(&mut cluster, || {}).await;
     cluster.shutdown().await;
 }
@@ -70,26 +69,6 @@ async fn a_stopped_leader_is_replaced_and_catches_up_when_it_comes_back() {
     cluster.open(old).await;
     applied(&cluster.node(old), second.index).await;
     assert_eq!(cluster.data(old), ["before", "after"]);
-    cluster.shutdown().await;
-}
-
-/// The member with the shorter log requests votes first and must be refused. The other one then starts an
-/// election although its own timeout is not over. So the cluster does not wait for the longest timeout.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_refuses_a_shorter_log_starts_an_election() {
-    let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let (short, long) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.stop(short).await;
-    soon("a proposal", cluster.node(leader).propose("more".into())).await.unwrap();
-    cluster.stop(long).await;
-    cluster.stop(leader).await;
-    let timeout = TIMEOUT / 2;
-    let patient = |config: &mut Config| (config.early_election, config.election_timeout) = (false, timeout);
-    cluster.open_with(long, patient).await;
-    cluster.open(short).await;
-    let elected = tokio::time::timeout(timeout, cluster.leader_of(&[long])).await;
-    assert_eq!(elected, Ok(long), "the member waited for its own election timeout");
     cluster.shutdown().await;
 }
 
@@ -154,7 +133,7 @@ async fn leadership_is_only_transferred_to_a_live_voter() {
     assert_eq!(refused, Err(TransferError::NotLeader));
     soon("a proposal", node.propose("through the new leader".into())).await.unwrap();
 
-    // openraft would give up the leadership and wait for the target.
+    // openraft would stop the writes and wait for the target.
     let (node, dead) = (cluster.node(target), target % 3 + 1);
     cluster.stop(dead).await;
     let silence = async {

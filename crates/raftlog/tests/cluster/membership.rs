@@ -89,7 +89,6 @@ async fn a_leader_that_removes_itself_transfers_its_leadership() {
     cluster.shutdown().await;
 }
 
-/// openraft never recreates a client when the URLs of a member change.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_reached_at_its_updated_url() {
     let mut cluster = Cluster::start(3).await;

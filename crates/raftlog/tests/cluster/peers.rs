@@ -73,7 +73,6 @@ async fn entries_are_sent_again_to_a_member_that_does_not_confirm_them() {
     cluster.shutdown().await;
 }
 
-/// openraft pauses after a failed request, but not after a stream that could not be opened.
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_attempts_to_an_unreachable_member_are_limited() {
     let mut cluster = Cluster::start(3).await;

@@ -1,8 +1,7 @@
-//! Takes the place of the crate `base2histogram`, in which openraft counts the sizes of its batches.
+//! **Deprecated.** Remove `base2histogram` from the `[patch.crates-io]` of your manifest.
 //!
-//! The original computes tables of 22 MiB when the first histogram is created. This one has a bucket for each
-//! power of two. etcd-rs does not read these statistics; openraft can still print them. `[patch.crates-io]` in the
-//! root manifest selects it, so programs that depend on the crates of etcd-rs from elsewhere use the original.
+//! This crate takes the place of the one in which openraft counts the sizes of its batches. The original computes tables
+//! of 22 MiB, but openraft 0.10.2 needs them only with its feature `runtime-stats`. This one has a bucket for each power of two.
 
 use std::fmt;
 use std::marker::PhantomData;

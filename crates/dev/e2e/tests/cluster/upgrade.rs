@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use std::{env, fs};
 
 use api::etcdserverpb::MoveLeaderRequest;
+use tokio::time::timeout;
 
 use crate::e2e::load::Load;
 use crate::e2e::{Cluster, Member, Shape, Target, eventually, programs, run_alone};
@@ -30,12 +32,48 @@ fn two_rolling_restarts_lose_no_write() {
     });
 }
 
+/// A voter that took such a request for an ordinary one would refuse it for an election timeout.
+#[test]
+fn old_and_new_members_move_and_replace_their_leader_before_an_election_timeout() {
+    const ELECTION: Duration = Duration::from_secs(5);
+    const LIMIT: Duration = Duration::from_secs(4);
+    let new = &programs().server;
+    let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
+    // The first release replaces a killed leader only after an election timeout.
+    let fails_over = !version(&old).contains("82f4f7b");
+    run_alone(async {
+        for old_members in 1..=if old == *new { 1 } else { 2 } {
+            let mut cluster =
+                Cluster::stopped(Target::Binary, Shape { election: ELECTION, ..Shape::calm() }).await;
+            (0..old_members).for_each(|number| cluster[number].set_program(&old));
+            cluster.launch_all().await;
+            move_leader(&cluster, 0).await;
+            // Each member hands over to each other one.
+            for to in [1, 2, 0, 2, 1, 0] {
+                let moved = timeout(LIMIT, move_settled_leader(&cluster, to)).await;
+                moved.unwrap_or_else(|_| panic!("no transfer to {to} with {old_members} old members"));
+            }
+            for killed in cluster.numbers().filter(|_| fails_over) {
+                move_leader(&cluster, killed).await;
+                settle(&cluster).await;
+                cluster[killed].kill();
+                let replaced =
+                    async { cluster[cluster.leader_other_than(killed).await].put("key", "after").await };
+                let replaced = timeout(LIMIT, replaced).await;
+                replaced
+                    .unwrap_or_else(|_| panic!("no successor of {killed} with {old_members} old members"));
+                cluster.launch(killed).await;
+            }
+        }
+    });
+}
+
 /// An older member would refuse the put of the compaction key, and diverge. So it is refused while that member runs or is down.
 #[test]
 fn a_full_store_accepts_the_compaction_key_once_all_members_know_it() {
     let new = &programs().server;
     let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
-    let version = String::from_utf8(Command::new(&old).arg("--version").output().unwrap().stdout).unwrap();
+    let version = version(&old);
     let is_older = ["82f4f7b", "c6dea21", "7c17a6f", "decc391", "37470bf", "f8427ee"]
         .iter()
         .any(|commit| version.contains(commit));
@@ -79,7 +117,7 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: &Path) {
 
 /// The steps under "Before you downgrade" in the changelog.
 fn prepare_downgrade(data_dir: &Path, program: &Path) {
-    let version = String::from_utf8(Command::new(program).arg("--version").output().unwrap().stdout).unwrap();
+    let version = version(program);
     if ["82f4f7b", "c6dea21"].iter().any(|commit| version.contains(commit)) {
         fs::rename(data_dir.join("member/snap"), data_dir.join("snap")).unwrap();
     }
@@ -95,4 +133,27 @@ async fn move_leader(cluster: &Cluster, to: usize) {
         (leader == to).then_some(())
     })
     .await;
+}
+
+/// Makes one attempt.
+async fn move_settled_leader(cluster: &Cluster, to: usize) {
+    let (leader, target_id) = (settle(cluster).await, cluster.id(to).await);
+    cluster[leader].maintenance().move_leader(MoveLeaderRequest { target_id }).await.unwrap();
+    assert_eq!(cluster.leader().await, to);
+}
+
+/// Waits until all members have the leader's log, and returns that leader. By the second put it knows that they respond.
+async fn settle(cluster: &Cluster) -> usize {
+    let leader = cluster.leader().await;
+    for value in ["first", "second"] {
+        cluster[leader].put("key", value).await;
+        for number in cluster.numbers() {
+            assert_eq!(cluster[number].get("key").await.unwrap().value, value.as_bytes());
+        }
+    }
+    leader
+}
+
+fn version(program: &Path) -> String {
+    String::from_utf8(Command::new(program).arg("--version").output().unwrap().stdout).unwrap()
 }

@@ -211,8 +211,7 @@ stop_workload() {
 
 # Building, installing and testing take too long here. This checks that the targets exist.
 make() { command make --directory "$ROOT" --dry-run "$@" >/dev/null; }
-# There is no registry in this network. The lock files of packages need one: no build fetches the crate that
-# crates/support/histogram replaces.
+# There is no registry in this network, and the lock files of packages may need one.
 cargo() { (cd "$ROOT" && command cargo "$@" --offline --allow-dirty --exclude-lockfile); }
 
 # A step fails if any of its commands does.

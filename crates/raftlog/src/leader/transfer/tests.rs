@@ -104,7 +104,7 @@ async fn a_leader_whose_disk_stalls_transfers_its_leadership() {
     }
 }
 
-/// openraft does not cancel a transfer: a leader that has started one proposes nothing more in its term.
+/// A leader that has started a transfer proposes nothing more in its term.
 #[tokio::test(start_paused = true)]
 async fn a_transfer_to_a_dead_voter_times_out_and_another_member_is_elected() {
     let members = Members::open(|_| {}).await;

@@ -278,7 +278,12 @@ impl Members {
 
     /// Starts a stopped member again, with this log and an empty state.
     pub(crate) async fn start(&mut self, id: u64, disk: &MemoryLog) {
-        let config = Config { dial: self.pipes.end(id), ..Config::new(id, 7, "unused") };
+        self.start_with(id, disk, |_| {}).await;
+    }
+
+    pub(crate) async fn start_with(&mut self, id: u64, disk: &MemoryLog, edit: impl FnOnce(&mut Config)) {
+        let mut config = Config { dial: self.pipes.end(id), ..Config::new(id, 7, "unused") };
+        edit(&mut config);
         self.nodes.insert(id, open(Machine::fast(), disk, config).await);
         self.pipes.serve(id, self.nodes[&id].peer_service());
     }

@@ -143,6 +143,31 @@ async fn members_are_stuck_while_their_disks_hang() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_confirms_its_leader_and_one_that_hangs_does_not() {
+    let (members, [leader, ..]) = with_syncs([0, 30_000, 30_000]).await;
+    let leader = &members.nodes[&leader];
+    drop(leader.propose("write".into()));
+    for second in 1..=20 {
+        sleep(ELECTION).await;
+        assert!(second == 6 || leader.leads() == (second < 6), "after {second} s");
+    }
+    members.machines.values().for_each(|machine| *machine.sync.lock().unwrap() = Duration::ZERO);
+    members.close().await;
+}
+
+/// openraft would let the old leader campaign before the target has synced its vote.
+#[tokio::test(start_paused = true)]
+async fn a_transfer_waits_for_the_slow_disk_of_its_target() {
+    for sync in (300..=900).step_by(50) {
+        let (members, [leader, target, _]) = with_syncs([0, sync, 0]).await;
+        let term = members.nodes[&leader].status().term;
+        assert_eq!(members.nodes[&leader].transfer_leadership(target).await, Ok(()), "syncs of {sync} ms");
+        assert_eq!(members.nodes[&target].status().term, term + 1);
+        members.close().await;
+    }
+}
+
 /// The member is alone once the removal is appended, but commits alone only after it has applied the removal.
 #[tokio::test(start_paused = true)]
 async fn a_member_is_stuck_if_its_disk_hangs_while_its_last_peer_is_removed() {

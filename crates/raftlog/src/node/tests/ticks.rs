@@ -1,12 +1,12 @@
-//! The timers that pause while a follower hears its leader, or a member is alone.
+//! The timers of a member that is alone, or is left alone.
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::members::{Cuts, ELECTION, Members, until};
+use super::members::{ELECTION, Members};
 use crate::{Change, Member};
 
-/// Regression: the paused ticks delayed its election by half an election timeout.
+/// The removed leader hands over at its next check. openraft would wait for an election timeout.
 #[tokio::test(start_paused = true)]
 async fn the_last_voter_leads_at_once_after_its_leader_was_removed() {
     for phase in 0..10 {
@@ -16,28 +16,9 @@ async fn the_last_voter_leads_at_once_after_its_leader_was_removed() {
         members.nodes[&leader].change_membership(Change::Remove { id: leader }, Bytes::new()).await.unwrap();
         let removed = Instant::now();
         members.leader_but(leader).await;
-        assert!(removed.elapsed() < ELECTION / 10, "{:?}", removed.elapsed());
+        assert!(removed.elapsed() < ELECTION / 8, "{:?}", removed.elapsed());
         members.close().await;
     }
-}
-
-/// openraft hears nothing here, so its first tick after an election timeout would raise the term.
-#[tokio::test(start_paused = true)]
-async fn a_follower_has_no_ticks_until_it_misses_its_leader() {
-    let members = Members::open(|config| config.pre_vote = false).await;
-    let (leader, term) = members.settled().await;
-    let follower = &members.nodes[&(leader % 3 + 1)];
-    members.pipes.cut(Cuts::isolate(leader % 3 + 1));
-    for _ in 0..50 {
-        follower.peer_service().contact().heard(leader);
-        sleep(ELECTION / 10).await;
-    }
-    assert_eq!(follower.status().term, term);
-    let silent = Instant::now();
-    until("a campaign", || (follower.status().term > term).then_some(())).await;
-    // `silent_leader` would take a whole election timeout.
-    assert!(silent.elapsed() < ELECTION * 7 / 10, "{:?}", silent.elapsed());
-    members.close().await;
 }
 
 /// How often a timer wakes the members within ten election timeouts.

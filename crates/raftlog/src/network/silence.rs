@@ -1,0 +1,66 @@
+//! Withholds the heartbeats of a leader that has lost its quorum, so that another can be elected.
+//!
+//! A follower refuses all votes while it hears its leader, even if that leader gets no response. So an election timeout
+//! after its last quorum, a leader alternates between silence and heartbeats. openraft's own silence would also hold
+//! back entries and cancel snapshots, which may be what the quorum needs to return.
+//!
+//! No guarantee depends on this: to raft, a withheld heartbeat is a lost message.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftMetrics;
+use openraft::rt::Instant as _;
+use openraft::type_config::alias::WatchReceiverOf;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::raft::Raft;
+use crate::types::TypeConfig;
+
+/// The length of a silence, and of the time between two, in election timeouts.
+///
+/// The last heartbeat may be repeated for one election timeout, and an election takes at most two. A member that is cut
+/// off together with the leader needs one and a half to forget it, and must then stay without a leader for more than two,
+/// so that its clients go elsewhere.
+const PHASE: u128 = 4;
+
+pub(crate) struct Silence {
+    heartbeat: Duration,
+    election_timeout: Duration,
+    /// Set once openraft runs.
+    metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
+}
+
+impl Silence {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            heartbeat: config.heartbeat,
+            election_timeout: config.election_timeout,
+            metrics: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn follow(&self, raft: &Raft) {
+        self.metrics.get_or_init(|| raft.metrics());
+    }
+
+    /// Whether a heartbeat must not be sent by a client that openraft has created at `created`.
+    pub(super) async fn withholds(&self, created: Instant) -> bool {
+        let Some(metrics) = self.metrics.get() else { return false };
+        let mut metrics = metrics.clone();
+        // With a high latency, openraft sends the next heartbeat before it has counted the last response.
+        let ended = async {
+            while self.lasts(&metrics.borrow_and_update(), created) && metrics.changed().await.is_ok() {}
+        };
+        tokio::time::timeout(self.heartbeat, ended).await.is_err()
+    }
+
+    fn lasts(&self, metrics: &RaftMetrics<TypeConfig>, created: Instant) -> bool {
+        let acknowledged = metrics.last_quorum_acked.map_or(Duration::MAX, |at| at.elapsed());
+        let timeouts = acknowledged.min(created.elapsed()).as_nanos() / self.election_timeout.as_nanos();
+        timeouts.checked_sub(1).is_some_and(|lost| (lost / PHASE).is_multiple_of(2))
+            && metrics.membership_config.voter_ids().ne([metrics.id])
+    }
+}

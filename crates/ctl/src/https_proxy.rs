@@ -54,7 +54,7 @@ fn choose(proxy: &str, exceptions: &str, address: &str) -> Option<Intercept> {
     Matcher::builder()
         .https(proxy)
         .no(hosts.join(","))
-        .build()
+        .build_lossy()
         .intercept(&format!("https://{address}").parse().ok()?)
 }
 

@@ -40,6 +40,7 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(ca.der().clone())?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+        #[allow(deprecated, reason = "ring is the only provider")]
         let mut client = ClientConfig::builder()
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate.der().clone()], key)?;

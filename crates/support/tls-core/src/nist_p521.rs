@@ -7,7 +7,6 @@ use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
 use p521::ecdsa::{Signature, VerifyingKey};
 use p521::pkcs8::EncodePublicKey as _;
 use ring::digest;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::crypto::{CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{
@@ -17,15 +16,13 @@ use tokio_rustls::rustls::pki_types::{
 use tokio_rustls::rustls::sign::{Signer, SigningKey};
 use tokio_rustls::rustls::{Error as Rustls, SignatureAlgorithm, SignatureScheme};
 
+use crate::suites::ring_provider;
+
 const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 
 /// The provider of ring, with keys and signatures on P-521.
 pub(crate) fn provider() -> CryptoProvider {
-    CryptoProvider {
-        signature_verification_algorithms: *ALGORITHMS,
-        key_provider: &Keys,
-        ..default_provider()
-    }
+    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, key_provider: &Keys, ..ring_provider() }
 }
 
 /// A key on P-521 signs certificates with any hash; openssl uses SHA-256. In TLS 1.2 a scheme names only the hash,
@@ -37,7 +34,7 @@ static VERIFIERS: [(SignatureScheme, Verifier); 3] = [
 ];
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let ring = default_provider().signature_verification_algorithms;
+    let ring = ring_provider().signature_verification_algorithms;
     let with_ours = |known: &[&'static dyn SignatureVerificationAlgorithm],
                      scheme: Option<SignatureScheme>| {
         let mut all = known.to_vec();

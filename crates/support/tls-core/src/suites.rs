@@ -117,12 +117,17 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     tokio_rustls::rustls::crypto::ring::DEFAULT_CIPHER_SUITES.iter().copied().map(unlimited).collect()
 });
 
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; aws-lc would be a large C dependency")]
+pub(crate) fn ring_provider() -> CryptoProvider {
+    tokio_rustls::rustls::crypto::ring::default_provider()
+}
+
 /// The cryptography provider, restricted to the listed suites for TLS 1.2.
 pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
     #[cfg(feature = "p521")]
     let mut provider = crate::nist_p521::provider();
     #[cfg(not(feature = "p521"))]
-    let mut provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    let mut provider = ring_provider();
     provider.cipher_suites.clone_from(&SUITES);
     let mut wanted = Vec::new();
     for name in names {

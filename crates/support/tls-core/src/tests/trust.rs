@@ -7,7 +7,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier as _;
@@ -57,7 +56,7 @@ fn verify(
     let file = dir.path().join("trusted.pem");
     fs::write(&file, trusted).unwrap();
     let settings = Settings { trusted_ca_file: Some(file), ..Settings::default() };
-    let clients = ClientVerifier::new(&settings, &ring::default_provider()).unwrap();
+    let clients = ClientVerifier::new(&settings, &crate::suites::ring_provider()).unwrap();
     let others: Vec<_> = others.iter().map(|other| (*other).clone()).collect();
     let verified = clients.verify_client_cert(client, &others, UnixTime::now());
     verified.map(drop).map_err(|error| words::of(&io::Error::other(error)))

@@ -185,6 +185,7 @@ mod log_store;
 mod metrics;
 mod network;
 mod node;
+mod pauses;
 mod raft;
 mod reads;
 mod replica;

@@ -46,6 +46,7 @@ use crate::network::late_heartbeats::LateHeartbeats;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::reachability::{Reachability, Report};
 use crate::network::silence::Silence;
+use crate::pauses::Pauses;
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
 use crate::types::{Snapshot, TypeConfig, Vote};
@@ -93,6 +94,7 @@ pub(crate) struct Network {
     pub(crate) reach: Arc<Reachability>,
     pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) silence: Arc<Silence>,
+    pub(crate) pauses: Arc<Pauses>,
 }
 
 /// The client for one member.
@@ -112,6 +114,7 @@ pub(crate) struct Peer {
     reach: Arc<Reachability>,
     confirmations: Arc<Confirmations>,
     silence: Arc<Silence>,
+    pauses: Arc<Pauses>,
     created: Instant,
     late_heartbeats: LateHeartbeats,
 }
@@ -137,6 +140,7 @@ impl Network {
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
             silence: Arc::clone(&self.silence),
+            pauses: Arc::clone(&self.pauses),
             created: Instant::now(),
             late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
@@ -337,6 +341,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             || self.reach.abstains(6 * self.confirm_timeout)
         {
             return Ok(VoteResponse::new(Vote::new(0, self.target), None, false));
+        }
+        if let Some(pause) = self.pauses.last().filter(|pause| pause.end.elapsed() < self.heartbeat) {
+            // A heartbeat that arrives meanwhile ends this round, and renews the leases of the other followers.
+            tokio::time::sleep_until(pause.end + self.heartbeat).await;
         }
         self.ask(&request, true).await
     }

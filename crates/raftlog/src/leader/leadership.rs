@@ -13,6 +13,7 @@ use crate::application::LogId;
 use crate::leader::contact::{self, Contact};
 use crate::log_store::sole_voter::SoleVoter;
 use crate::network::links::Links;
+use crate::pauses::Pauses;
 use crate::raft::{Raft, ServerMetrics};
 use crate::ticks::Ticks;
 use crate::types::membership::Membership;
@@ -52,6 +53,7 @@ pub(crate) struct Follower {
     pub(crate) contact: Arc<Contact>,
     pub(crate) links: Arc<Links>,
     pub(crate) election_timeout: Duration,
+    pub(crate) pauses: Arc<Pauses>,
     pub(crate) ticks: Ticks,
     pub(crate) pre_vote: bool,
     pub(crate) leadership: watch::Sender<Leadership>,
@@ -103,6 +105,7 @@ impl Follower {
         let (mut metrics, mut acknowledgements) = (ServerMetrics::new(&self.raft), self.raft.data_metrics());
         let (mut published, mut last_leader) = (None, None);
         loop {
+            self.pauses.last();
             let now = metrics.latest();
             let (leadership, stored) = (self.judge(now), &now.membership_config);
             let leads = now.state == ServerState::Leader;

@@ -6,7 +6,7 @@
 //!
 //! No guarantee depends on this: to raft, a withheld heartbeat is a lost message.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -16,6 +16,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::time::Instant;
 
 use crate::config::Config;
+use crate::pauses::Pauses;
 use crate::raft::Raft;
 use crate::types::TypeConfig;
 
@@ -29,15 +30,17 @@ const PHASE: u128 = 4;
 pub(crate) struct Silence {
     heartbeat: Duration,
     election_timeout: Duration,
+    pauses: Arc<Pauses>,
     /// Set once openraft runs.
     metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
 }
 
 impl Silence {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, pauses: Arc<Pauses>) -> Self {
         Self {
             heartbeat: config.heartbeat,
             election_timeout: config.election_timeout,
+            pauses,
             metrics: OnceLock::new(),
         }
     }
@@ -59,7 +62,14 @@ impl Silence {
 
     fn lasts(&self, metrics: &RaftMetrics<TypeConfig>, created: Instant) -> bool {
         let acknowledged = metrics.last_quorum_acked.map_or(Duration::MAX, |at| at.elapsed());
-        let timeouts = acknowledged.min(created.elapsed()).as_nanos() / self.election_timeout.as_nanos();
+        let mut waited = acknowledged.min(created.elapsed());
+        // A pause excuses only a leader that still had its quorum, so repeated pauses cannot prevent the silence.
+        if let Some(pause) = self.pauses.last()
+            && waited < pause.start.elapsed() + self.election_timeout
+        {
+            waited = waited.min(pause.end.elapsed());
+        }
+        let timeouts = waited.as_nanos() / self.election_timeout.as_nanos();
         timeouts.checked_sub(1).is_some_and(|lost| (lost / PHASE).is_multiple_of(2))
             && metrics.membership_config.voter_ids().ne([metrics.id])
     }

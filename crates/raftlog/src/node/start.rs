@@ -43,6 +43,7 @@ use crate::network::silence::Silence;
 use crate::network::snapshot::Incoming;
 use crate::node::supervisor::Parts;
 use crate::node::{force_new_cluster, founding, greetings};
+use crate::pauses::Pauses;
 use crate::raft::{Raft, ServerMetrics};
 use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
@@ -99,6 +100,7 @@ pub(super) async fn start(
         contact: Arc::clone(&context.contact),
         links: Arc::clone(&context.links),
         election_timeout: config.election_timeout,
+        pauses: Arc::clone(&context.pauses),
         ticks: context.ticks,
         pre_vote: config.pre_vote,
         leadership: publish_leadership,
@@ -219,6 +221,7 @@ struct NodeContext {
     confirmations: Arc<Confirmations>,
     clock: Arc<LeaderClock>,
     reach: Arc<Reachability>,
+    pauses: Arc<Pauses>,
     ticks: Ticks,
     snapshot_dir: PathBuf,
 }
@@ -244,6 +247,7 @@ impl NodeContext {
             confirmations: Arc::default(),
             clock: Arc::new(LeaderClock::start()),
             reach: Arc::default(),
+            pauses: Arc::new(Pauses::new(config.election_timeout)),
             ticks: Ticks::start(),
             snapshot_dir,
         })
@@ -261,7 +265,7 @@ impl NodeContext {
         let lag = Arc::new(Lag::new(config, log.durable(), log.metrics()));
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();
-        let silence = Arc::new(Silence::new(config));
+        let silence = Arc::new(Silence::new(config, Arc::clone(&self.pauses)));
         let network = Network {
             log: log.clone(),
             next_snapshot: Arc::default(),
@@ -276,6 +280,7 @@ impl NodeContext {
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
             silence: Arc::clone(&silence),
+            pauses: Arc::clone(&self.pauses),
         };
         let raft = Box::pin(Raft::new(config.id, openraft, network, log, state_machine));
         let raft = raft.await.map_err(|error| Error::Core(error.to_string()))?;

@@ -15,6 +15,7 @@ mod guards;
 mod late_entries;
 mod lost_quorum;
 pub(crate) mod members;
+mod pauses;
 mod restarts;
 mod rolled_back;
 mod slow_disks;

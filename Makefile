@@ -100,8 +100,14 @@ DENY = deny=$$(scripts/tool cargo-deny) && "$$deny" --locked --log-level error c
 check-dependencies: ## Check the licences and sources of the dependencies against deny.toml.
 	@$(DENY) bans licenses sources
 
-check-advisories: ## Check the dependencies for known vulnerabilities.
+check-advisories: ## Check the dependencies for known vulnerabilities; ADVISORY_DB=DIR names a local clone of RustSec's database.
+ifeq ($(ADVISORY_DB),)
 	@$(DENY) advisories
+else
+	@git -C "$(ADVISORY_DB)" log -1 --format='The advisory database is of %cs.'
+	@export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.$$(realpath "$(ADVISORY_DB)").insteadOf" \
+		GIT_CONFIG_VALUE_0=https://github.com/RustSec/advisory-db && $(DENY) advisories
+endif
 
 check-outside-project: ## Build the crates in a project outside this checkout, with Cargo's defaults for RocksDB.
 	COLD=1 scripts/outside-project

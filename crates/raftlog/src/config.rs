@@ -40,9 +40,8 @@ pub struct Config {
     /// Whether a member checks that it could win before it starts an election (pre-vote). This prevents a
     /// member that was disconnected from disturbing a working leader. After a failed election it always checks.
     pub pre_vote: bool,
-    /// Whether the last leader may campaign as soon as it has restarted. Otherwise it first waits for one to two election
-    /// timeouts, which gives a distant successor time to respond. A restarted follower always waits that long, and grants no
-    /// vote for one election timeout. A sole voter never waits.
+    /// Whether the last leader campaigns within one election timeout after its restart. Otherwise it waits for one to two,
+    /// which gives a distant successor time to respond. A restarted follower always waits that long, and a sole voter never.
     pub early_election: bool,
     /// Whether a leader is replaced at once when a majority of the voters finds its port closed. Otherwise its
     /// followers wait for an election timeout.

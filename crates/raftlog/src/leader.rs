@@ -3,6 +3,7 @@
 pub(crate) mod commits;
 pub(crate) mod contact;
 pub(crate) mod failover;
+mod last_voter;
 pub(crate) mod leadership;
 pub(crate) mod policy;
 pub(crate) mod silent_leader;

@@ -9,7 +9,7 @@
 //! Entries are sent over one long stream per peer, with many batches in flight. Heartbeats and votes use a
 //! separate connection, so that they never wait behind entries, and so do snapshots. An idle connection is
 //! checked with pings and closed if there is no response. A stream also ends if entries are not
-//! [acknowledged](answers) in time, because openraft never closes a stream itself. A heartbeat without a
+//! [acknowledged](answers) in time, because openraft has no timeout for that. A heartbeat without a
 //! prompt response is [sent again](repeat).
 
 use std::future::Future;

@@ -375,7 +375,12 @@ impl PeerHandler {
         let request = request.into_raft()?;
         self.log.check_leader(&request).map_err(internal)?;
         let leader = request.vote.leader_id.voted_for;
-        let appended = self.raft.append_entries(request).await.map_err(internal)?;
+        let (vote, previous, is_empty) = (request.vote, request.prev_log_id, request.entries.is_empty());
+        let appended = tokio::select! {
+            biased;
+            appended = self.raft.append_entries(request) => appended.map_err(internal)?,
+            () = self.follows_during_slow_write(vote), if is_empty => Ok(previous),
+        };
         if appended.is_ok() {
             // openraft responds without a sync. A disk that hangs must not confirm a leader that cannot commit.
             self.outwait_write(self.confirm_timeout).await;
@@ -398,6 +403,21 @@ impl PeerHandler {
             reached: self.reach.reached.load(Ordering::Relaxed),
             ..AppendResponse::new(&appended)
         })
+    }
+
+    /// Returns if a heartbeat only waits for the disk. openraft reads none while its queue of committed entries is full,
+    /// and those wait for their sync. A member with a slow disk would lose its leader under load.
+    ///
+    /// The leader takes a response for a confirmation of `vote`, and never for an acknowledgement of entries. As for
+    /// a ping, the stored vote shows that this member has voted for no newer leader. A disk that hangs confirms nothing.
+    async fn follows_during_slow_write(&self, vote: Vote) {
+        loop {
+            tokio::time::sleep(self.failover.heartbeat).await;
+            let is_writing = self.log.pace().writing_for().is_some_and(|time| time < self.confirm_timeout);
+            if is_writing && self.log.current_vote() == Some(vote) {
+                return;
+            }
+        }
     }
 
     async fn vote(&self, message: VoteMessage) -> Result<VoteMessage, Status> {
@@ -436,7 +456,7 @@ impl PeerHandler {
         Ok(TransferResponse { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
     }
 
-    /// Does not call openraft, which would first wait until the entries that it has received are synced.
+    /// Does not call openraft, which may be waiting for the disk or the application.
     fn ping(&self, from: u64) -> PingResponse {
         let vote = self.log.current_vote().as_ref().map(VoteRecord::new);
         PingResponse { vote, wants_tunnel: self.callers.wants_tunnel(from) }

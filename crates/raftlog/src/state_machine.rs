@@ -1,7 +1,7 @@
 //! Connects openraft's state machine interface to the [`Application`](crate::Application).
 //!
-//! openraft passes on committed entries one command at a time and waits for each. Waiting for the application
-//! there would limit a batch to the entries of one command. So `apply` only queues the entries, and the
+//! openraft passes on committed entries one range at a time and waits for each. Waiting for the application
+//! there would limit a batch to the entries of one range. So `apply` only queues the entries, and the
 //! application's own thread takes everything that was queued meanwhile as one batch:
 //!
 //! ```text

@@ -134,8 +134,7 @@ pub struct Config {
     pub snapshot_count: u64,
     /// Whether a member checks that it could win an election before it starts one.
     pub pre_vote: bool,
-    /// Whether a restarted voter starts an election as soon as it finds no leader, instead of after an
-    /// election timeout.
+    /// Whether the last leader campaigns within one election timeout after its restart. Other members wait for one to two.
     pub initial_election_tick_advance: bool,
     /// Whether a leader is replaced at once when a majority of the members finds its peer port closed, instead of
     /// after an election timeout.

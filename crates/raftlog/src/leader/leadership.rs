@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::application::LogId;
 use crate::leader::contact::{self, Contact};
+use crate::leader::last_voter::LastVoter;
 use crate::log_store::sole_voter::SoleVoter;
 use crate::network::links::Links;
 use crate::pauses::Pauses;
@@ -88,6 +89,17 @@ impl Follower {
             && self.sole_voter.leads()
     }
 
+    /// Whether a campaign must begin with a pre-vote.
+    fn needs_pre_vote(&self, metrics: &RaftServerMetrics<TypeConfig>) -> bool {
+        let is_recent = |age| age < self.election_timeout / 2;
+        let has_resumed = self.pauses.last().is_some_and(|pause| is_recent(pause.end.elapsed()));
+        // openraft's timer also fires while openraft reads no heartbeats.
+        let hears_leader =
+            metrics.current_leader.and_then(|leader| self.contact.age(leader)).is_some_and(is_recent);
+        // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
+        self.pre_vote || !metrics.vote.committed || hears_leader || has_resumed
+    }
+
     /// Sets only what changes, because each call wakes openraft.
     fn switch(&self, ticks: bool, pre_votes: bool) {
         let config = self.raft.runtime_config();
@@ -103,9 +115,8 @@ impl Follower {
     /// voter, and stops openraft's heartbeat timer while there is no other member.
     pub(crate) async fn run(mut self) {
         let (mut metrics, mut acknowledgements) = (ServerMetrics::new(&self.raft), self.raft.data_metrics());
-        let (mut published, mut last_leader) = (None, None);
+        let (mut published, mut last_leader, mut last_voter) = (None, None, LastVoter::default());
         loop {
-            self.pauses.last();
             let now = metrics.latest();
             let (leadership, stored) = (self.judge(now), &now.membership_config);
             let leads = now.state == ServerState::Leader;
@@ -134,8 +145,11 @@ impl Follower {
                 self.sole_voter.begin(leadership.term, index, stored.membership());
             }
             let is_alone = self.leads_alone(now);
-            // Only a pre-vote keeps the next election from ending one that waits for a slow disk.
-            self.switch(!is_alone, self.pre_vote || !now.vote.committed);
+            self.switch(!is_alone, self.needs_pre_vote(now));
+            if last_voter.campaigns(now, self.election_timeout / 20) {
+                // An error means that openraft has stopped.
+                self.raft.trigger().elect(false).await.ok();
+            }
             let ended = tokio::select! {
                 changed = metrics.changed() => changed.is_none(),
                 // Check after each batch until those entries are applied, then only after changes.

@@ -77,8 +77,7 @@ pub(crate) fn in_time<T: Send + 'static>(
 
 /// Passes on the responses until the sender of `connected` is dropped, and then fails like a broken connection.
 ///
-/// After an end without an error, openraft would return to the entries that it last sent. If a snapshot has replaced them,
-/// their failure would cancel that snapshot.
+/// openraft would take an end without an error for a complete exchange.
 pub(crate) fn while_connected<T>(
     answers: impl Stream<Item = Result<T, Status>>,
     connected: watch::Receiver<()>,

@@ -2,7 +2,8 @@
 //!
 //! HTTP/2 keeps sending requests although the responses are no longer read. If it stops polling the input during a read
 //! of the log, that input keeps the lock of the log reader, and the next purge and all commands after it wait. So
-//! openraft's input is dropped together with the responses, at once, whatever the connection is doing:
+//! openraft's input is dropped together with the responses, whatever the connection is doing. openraft reads the responses
+//! of a closed stream to their end, which [takes a bounded time](super::answers):
 //!
 //! ```text
 //! openraft ── Requests ──► the other member

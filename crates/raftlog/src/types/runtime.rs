@@ -22,7 +22,7 @@ const SHORT_MAX: Duration = Duration::from_micros(1);
 /// How many short waits in a row may have the same deadline. A real clock passes the deadline long before that.
 const REPEATS_MAX: u32 = 100;
 
-/// Counts a short wait, and returns whether its caller spins. openraft waits again for a tick that came early, and a
+/// Counts a short wait, and returns whether its caller spins. A caller may wait again after an early end, and a
 /// paused clock only advances while all tasks wait for timers.
 fn is_spinning(deadline: TokioInstant) -> bool {
     thread_local! {

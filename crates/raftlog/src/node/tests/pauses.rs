@@ -6,10 +6,10 @@ use super::members::{Attempts, Cuts, ELECTION, Members};
 
 #[tokio::test(start_paused = true)]
 async fn members_that_are_paused_together_keep_their_leader() {
-    for count in [2, 3, 5] {
-        let members = Members::open_of(count, |_| {}).await;
+    for (count, pre_vote) in [(2, true), (3, false), (5, true)] {
+        let members = Members::open_of(count, |config| config.pre_vote = pre_vote).await;
         let (leader, term) = members.settled().await;
-        for tenths in (4..=60).chain([600]) {
+        for tenths in (4..=25).chain([45, 55, 95, 600]) {
             sleep(ELECTION + ELECTION * tenths / 100).await;
             advance(ELECTION * tenths / 10).await;
             let resumed = Instant::now();

@@ -71,6 +71,29 @@ async fn a_follower_accepts_entries_while_it_syncs() {
     members.close().await;
 }
 
+/// The committed entries wait for the sync, and fill all queues. openraft then reads no heartbeat.
+#[tokio::test(start_paused = true)]
+async fn a_follower_keeps_its_leader_during_a_slow_sync_under_load() {
+    let members = Members::open(|config| config.pre_vote = false).await;
+    let (leader, term) = members.settled().await;
+    let slow = leader % 3 + 1;
+    *members.machines[&slow].sync.lock().unwrap() = 4 * ELECTION;
+    for size in [1, 3 << 20].into_iter().chain([1; 2200]) {
+        members.nodes[&leader].propose(vec![0; size].into()).await.unwrap();
+    }
+    assert!(
+        members.nodes[&slow].status().last < members.nodes[&leader].status().last,
+        "openraft still reads"
+    );
+    *members.machines[&slow].sync.lock().unwrap() = Duration::ZERO;
+    for _ in 0..60 {
+        sleep(ELECTION / 10).await;
+        assert_eq!(members.nodes[&slow].status().leader, Some(leader));
+    }
+    assert_eq!(members.settled().await, (leader, term));
+    members.close().await;
+}
+
 const SLOW: [u32; 6] = [300, 600, 900, 1200, 2000, 3000];
 
 #[tokio::test(start_paused = true)]

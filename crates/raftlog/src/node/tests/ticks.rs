@@ -3,20 +3,25 @@
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::members::{ELECTION, Members};
+use super::members::{Cuts, ELECTION, Members};
 use crate::{Change, Member};
 
-/// The removed leader hands over at its next check. openraft would wait for an election timeout.
+/// The removed leader makes no further call, as in a server.
 #[tokio::test(start_paused = true)]
 async fn the_last_voter_leads_at_once_after_its_leader_was_removed() {
-    for phase in 0..10 {
+    for (phase, learns_of_commit) in (0..10).flat_map(|phase| [(phase, true), (phase, false)]) {
         let members = Members::open_of(2, |_| {}).await;
-        let (leader, _) = members.settled().await;
+        let (leader, term) = members.settled().await;
         sleep(ELECTION + ELECTION * phase / 100).await;
         members.nodes[&leader].change_membership(Change::Remove { id: leader }, Bytes::new()).await.unwrap();
         let removed = Instant::now();
-        members.leader_but(leader).await;
-        assert!(removed.elapsed() < ELECTION / 8, "{:?}", removed.elapsed());
+        if learns_of_commit {
+            sleep(ELECTION / 1000).await;
+        }
+        members.pipes.cut(Cuts::isolate(leader));
+        assert_eq!(members.leader_but(leader).await.1, term + 1);
+        let limit = if learns_of_commit { ELECTION / 50 } else { ELECTION / 5 };
+        assert!(removed.elapsed() < limit, "{:?}", removed.elapsed());
         members.close().await;
     }
 }

@@ -180,9 +180,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             while chunk.len() > 0 {
                 self.failure.check()?;
                 let count = self.complete(chunk.as_mut_slice()).await?;
-                self.known = Some(types::to_raft(chunk.as_slice()[count - 1].0.position()));
-                self.queue
-                    .push(chunk.by_ref().take(count).map(|(entry, responder)| Job::Entry(entry, responder)));
+                // A closed queue would not advance the iterator.
+                let piece: Vec<_> = chunk.by_ref().take(count).collect();
+                self.known = piece.last().map(|(entry, _)| types::to_raft(entry.position()));
+                self.queue.push(piece.into_iter().map(|(entry, responder)| Job::Entry(entry, responder)));
                 self.queue.room().await;
             }
         }

@@ -239,5 +239,10 @@ async fn a_backlog_of_large_entries_is_read_in_pieces_as_the_application_takes_t
         tokio::join!(machine.apply(stream::iter(collected).map(|entry| Ok((entry, None)))), taken);
     applied.unwrap();
     assert_eq!(taken, backlog);
+
+    // Regression: a stop during a backlog made this spin.
+    queue.close();
+    let outlines = reader.entries_stream(..).await.map_ok(|entry| (entry, None));
+    machine.apply(Box::pin(outlines)).await.unwrap();
     log.close();
 }

@@ -3,6 +3,7 @@
 //! A run keeps no state on the workstation. It compares the directory with the hosts' files and processes, so the same
 //! command finishes an interrupted one.
 
+mod check_result;
 mod hazards;
 mod host_plan;
 mod judge;

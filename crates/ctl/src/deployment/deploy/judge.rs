@@ -5,6 +5,7 @@
 //! problem is: a host that has it may get its changes as a repair. But while a host has it *with* the directory's files, the
 //! healthy hosts get no change that may be the cause.
 
+use super::check_result::CheckResult;
 use super::host_plan::HostPlan;
 use super::problem::{Problem, ProblemKind};
 use crate::deployment::hosts::{Census, ClusterHost};
@@ -23,14 +24,39 @@ pub(super) struct Judge<'a> {
     /// The problems before the first change. `None` without a quorum: a repair may then have to pass through any state.
     earlier: Option<Vec<Problem>>,
     current: Vec<Problem>,
+    /// Why the last check may have missed a problem.
+    gap: Option<String>,
 }
 
 impl<'a> Judge<'a> {
     pub(super) fn new(hosts: &'a [ClusterHost], plans: &'a [HostPlan<'a>], census: &Census) -> Outcome<Self> {
-        let earlier = problems(hosts, census)?;
-        let current = earlier.clone().unwrap_or_default();
-        current.iter().for_each(warn);
-        Ok(Self { hosts, plans, earlier, current })
+        let mut judge = Self { hosts, plans, earlier: None, current: Vec::new(), gap: None };
+        judge.check(census, None)?;
+        judge.current.iter().for_each(warn);
+        judge.earlier = census.has_quorum().then(|| judge.current.clone());
+        Ok(judge)
+    }
+
+    /// Updates the current problems. A check that cannot be made only warns, because load must not stop a rollout.
+    fn check(&mut self, census: &Census, changed: Option<&str>) -> Outcome {
+        // The change may have repaired the problems of its host.
+        let mut known = std::mem::take(&mut self.current);
+        known.retain(|problem| changed.is_none_or(|name| !problem.members().contains(&name)));
+        let changes_tls = self.plans.iter().any(|plan| !plan.is_first && changes_tls(plan));
+        let CheckResult { problems, gap } =
+            CheckResult::take(self.hosts, census, changed, changes_tls, known)?;
+        // A cluster that is down has nothing to check.
+        if gap != self.gap
+            && (census.has_quorum() || census.looks_ready())
+            && let Some(gap) = &gap
+        {
+            err_line(format!(
+                "Warning: the cluster was not fully checked: {}",
+                go::printable(gap.as_bytes())
+            ));
+        }
+        (self.current, self.gap) = (problems, gap);
+        Ok(())
     }
 
     /// Whether this host is at fault for a problem, so that its changes may be the repair.
@@ -80,9 +106,9 @@ impl<'a> Judge<'a> {
 
     /// Fails if the cluster has a new problem after this plan. The census only selects the members to query, so it may be stale.
     pub(super) fn check_after(&mut self, plan: &HostPlan<'_>, census: &Census) -> Outcome {
-        let Some(earlier) = &self.earlier else { return Ok(()) };
-        let Some(current) = problems(self.hosts, census)? else { return Ok(()) };
+        let Some(earlier) = self.earlier.clone() else { return Ok(()) };
         let name = plan.host.name();
+        self.check(census, Some(name))?;
         let is_caused = |problem: &&Problem| match problem.kind {
             ProblemKind::Alarm(_) => true,
             // Writes also fill a member.
@@ -90,7 +116,7 @@ impl<'a> Judge<'a> {
             _ => problem.members().iter().any(|member| self.is_selected(member)),
         };
         let new: Vec<&Problem> =
-            current.iter().filter(|problem| !problem.is_in(earlier)).filter(is_caused).collect();
+            self.current.iter().filter(|problem| !problem.is_in(&earlier)).filter(is_caused).collect();
         if !new.is_empty() {
             return Err(Failure::error(format!(
                 "the cluster has a new problem after the change of {name}:{}",
@@ -98,14 +124,13 @@ impl<'a> Judge<'a> {
             ))
             .with_hint("The rollout has stopped. Correct the directory, and repeat the command."));
         }
-        self.current = current;
         Ok(())
     }
 
     /// Fails if the members of this run still have a problem among themselves. The wait for the cluster covers the alarms.
     pub(super) fn finish(&mut self) -> Outcome {
-        if self.earlier.is_none() || !self.current.is_empty() {
-            self.current = problems(self.hosts, &Census::take(self.hosts)?)?.unwrap_or_default();
+        if self.gap.is_some() || !self.current.is_empty() {
+            self.check(&Census::take(self.hosts)?, None)?;
         }
         let is_own = |problem: &&Problem| {
             !matches!(problem.kind, ProblemKind::Alarm(_) | ProblemKind::Full(_))
@@ -127,33 +152,22 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// `None` without a report. A restart causes findings that pass, so a problem must be in two reports in a row.
-fn problems(hosts: &[ClusterHost], census: &Census) -> Outcome<Option<Vec<Problem>>> {
-    let Some(first) = census.check_cluster(hosts)?.as_ref().map(Problem::list) else { return Ok(None) };
-    let second =
-        if first.is_empty() { None } else { census.check_cluster(hosts)?.as_ref().map(Problem::list) };
-    Ok(Some(first.into_iter().filter(|problem| second.as_ref().is_none_or(|it| problem.is_in(it))).collect()))
-}
-
 fn may_cause(plan: &HostPlan<'_>, problem: &Problem) -> bool {
-    let mut variables = plan.member.changed_variables();
     match problem.kind {
-        ProblemKind::Handshake(_) | ProblemKind::TlsFile => {
-            let is_for_tls = |name: &String| TLS_WORDS.iter().any(|word| name.contains(word));
-            let mut files = plan
-                .member
-                .target
-                .variables
-                .iter()
-                .filter(|(name, _)| is_for_tls(name) || name.ends_with("ETCD_KEY_FILE"));
-            plan.package.is_some()
-                || variables.any(is_for_tls)
-                || files.any(|(_, path)| plan.files.iter().any(|file| path.ends_with(&format!("/{file}"))))
-        }
+        ProblemKind::Handshake(_) | ProblemKind::TlsFile => changes_tls(plan),
         ProblemKind::Divergence => plan.package.is_some(),
-        ProblemKind::Full(variable) => variables.any(|name| name == variable),
+        ProblemKind::Full(variable) => plan.member.changed_variables().any(|name| name == variable),
         ProblemKind::Alarm(_) => false,
     }
+}
+
+fn changes_tls(plan: &HostPlan<'_>) -> bool {
+    let is_for_tls = |name: &String| TLS_WORDS.iter().any(|word| name.contains(word));
+    let variables = plan.member.target.variables.iter();
+    let mut files = variables.filter(|(name, _)| is_for_tls(name) || name.ends_with("ETCD_KEY_FILE"));
+    plan.package.is_some()
+        || plan.member.changed_variables().any(is_for_tls)
+        || files.any(|(_, path)| plan.files.iter().any(|file| path.ends_with(&format!("/{file}"))))
 }
 
 fn lines(problems: &[&Problem]) -> String {

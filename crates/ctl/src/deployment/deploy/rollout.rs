@@ -121,12 +121,11 @@ impl Rollout<'_> {
         if census.has_quorum() {
             self.waits.serving(plan.host, &[])?;
             report(format!("{}: the member is serving", plan.host.name()));
-            self.judge.check_after(plan, census)?;
         } else if plan.has_changes() {
             self.waits
                 .started(plan.host, if census.looks_ready() { UNSEEN_QUORUM_WATCH } else { START_WATCH })?;
         }
-        Ok(())
+        self.judge.check_after(plan, census)
     }
 
     /// Waits for the cluster, and then starts its backup, which needs that cluster.

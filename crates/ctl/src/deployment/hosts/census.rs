@@ -42,7 +42,7 @@ pub(crate) struct MemberState {
     /// The error says why there is no status.
     pub(crate) status: Result<MemberStatus, String>,
     /// Whether its process is ready, and belongs to this cluster. The package starts a member of its own.
-    is_ready: bool,
+    pub(crate) is_ready: bool,
 }
 
 #[derive(Debug)]
@@ -124,26 +124,21 @@ impl Census {
         self.serving().is_some()
     }
 
-    /// The report of `check cluster`, from the first voter that gives one. `None` without a quorum, or after a warning.
-    pub(crate) fn check_cluster(&self, hosts: &[ClusterHost]) -> Outcome<Option<Value>> {
-        let (members, mut error) = (hosts.iter().zip(&self.members), None);
-        for (host, member) in members.filter(|(_, member)| member.serving().is_ok_and(|it| !it.is_learner)) {
+    /// The report of `check cluster`, or why there is none. Each attempt asks the next voter that serves.
+    pub(crate) fn check_cluster(
+        &self,
+        hosts: &[ClusterHost],
+        attempt: usize,
+    ) -> Outcome<Result<Value, String>> {
+        let members = hosts.iter().zip(&self.members).filter(|(host, _)| host.is_reached());
+        let voters = members.filter(|(_, member)| member.serving().is_ok_and(|it| !it.is_learner));
+        let report = voters.cycle().nth(attempt).map(|(host, member)| {
             // The member itself waits up to five seconds for its peers.
-            match host.attempt(|host| {
+            host.attempt(|host| {
                 query(host, client_url(&member.process), "check cluster --command-timeout=15s")
-            })? {
-                Some(Ok(report)) => return Ok(Some(report)),
-                Some(Err(reason)) => error = Some(reason),
-                None => {}
-            }
-        }
-        if let Some(error) = error {
-            err_line(format!(
-                "Warning: the cluster was not checked: {}",
-                crate::go::printable(error.as_bytes())
-            ));
-        }
-        Ok(None)
+            })
+        });
+        Ok(report.transpose()?.flatten().unwrap_or_else(|| Err("no voter can be asked".to_owned())))
     }
 
     /// Whether a member may serve others, although it refuses this run.

@@ -77,8 +77,15 @@ impl SwitchRecord {
                 .failure("another host runs a member with the same ID; switch one cluster at a time"));
         }
         expect_none_missing(listed.iter().filter(|member| facts.iter().all(|it| it.own.id != member.id)))?;
-        let members = by_identity(hosts, facts)?;
-        let (number, stamp) = (Self::newest(hosts)?.map_or(1, |last| last.number + 1), stamp(&hosts[0])?);
+        Self::for_etcd_rs(
+            hosts,
+            Self::newest(hosts)?.map_or(1, |last| last.number + 1),
+            by_identity(hosts, facts)?,
+        )
+    }
+
+    fn for_etcd_rs(hosts: &[Host], number: u64, members: BTreeMap<String, MemberFacts>) -> Outcome<Self> {
+        let stamp = stamp(&hosts[0])?;
         Ok(Self {
             number,
             etcd_stamp: stamp.clone(),
@@ -111,15 +118,7 @@ impl SwitchRecord {
 
     /// The switch to etcd-rs after this rollback.
     pub(super) fn reversed(self, hosts: &[Host]) -> Outcome<Self> {
-        let (number, stamp) = (self.number + 1, stamp(&hosts[0])?);
-        Ok(Self {
-            number,
-            etcd_stamp: stamp.clone(),
-            stamp,
-            target: Store::EtcdRs,
-            phase: Phase::Blocked,
-            ..self
-        })
+        Self::for_etcd_rs(hosts, self.number + 1, self.members)
     }
 
     /// The same record, which also overrules a later phase on another host.

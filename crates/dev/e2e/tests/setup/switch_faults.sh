@@ -48,6 +48,12 @@ runs etcd 1 2 3
 says '^Warning: h3 is outvoted' from h1 h2 h3
 has 3 a healthy
 
+# Regression: a member of another cluster passed for the voter with its name, and got this cluster's data.
+create 5 --name=m3 --election-timeout=500
+start 5
+fails 'h5: its member is no voter' to h1 h2 h5
+halt 5
+
 # A new host joins by the steps of migration.md.
 halt 3
 fails 'missing: m3=' to h1 h2

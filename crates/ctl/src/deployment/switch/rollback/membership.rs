@@ -18,6 +18,14 @@ struct MemberView {
     data_bytes: u64,
 }
 
+impl MemberView {
+    /// Clusters may have equal names for their members, and a restore changes the IDs. So only the peer URLs tell.
+    fn is_of_other_cluster(&self, list: &[MemberRecord]) -> bool {
+        let mut urls = self.members.iter().flat_map(|member| &member.peer_urls);
+        !self.members.is_empty() && !urls.any(|url| list.iter().any(|member| member.peer_urls.contains(url)))
+    }
+}
+
 /// Stores the members in the facts of each host. Returns the size of the data.
 pub(super) fn examine(
     hosts: &mut [SwitchedHost<'_>],
@@ -86,7 +94,7 @@ fn assign(
         let (name, urls) =
             (command.setting("name"), command.setting("initial-advertise-peer-urls").unwrap_or_default());
         let find = |is_own: &dyn Fn(&MemberRecord) -> bool| voters.iter().position(|voter| is_own(voter));
-        let index = find(&|voter| Some(&*voter.name) == name)
+        let index = find(&|voter| Some(&*voter.name) == name && !view.is_of_other_cluster(list))
             .or_else(|| find(&|voter| voter.id == view.own_id))
             .or_else(|| {
                 find(&|voter| voter.peer_urls.iter().any(|url| urls.split(',').any(|own| own == url)))

@@ -258,6 +258,13 @@ impl Switch<'_> {
                     "these hosts have not switched from etcd; for other clusters, see migration.md",
                 )
             })?;
+            for host in self.hosts {
+                if check(host, self.parsed, None)?.is_ok_and(|found| found.is_etcd_rs) {
+                    return Err(host
+                        .failure("etcd-rs runs here, but etcd's unit has neither its binary nor its data")
+                        .with_hint("Follow \"Roll back to etcd\" in migration.md."));
+                }
+            }
             self.report_finished();
             return Ok(());
         };

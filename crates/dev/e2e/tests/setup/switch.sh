@@ -37,6 +37,14 @@ switch from h4
 runs etcd-rs 4
 has 4 a 1
 
+# Regression: after the site had taken the member out of etcd's unit, the rollback reported success and did nothing.
+unit=hosts/h4/etc/systemd/system/etcd.service
+mv $unit.d moved
+sed -i 's|/data |/unused |' $unit
+fails 'etcd-rs runs here' to h4
+sed -i 's|/unused |/data |' $unit
+mv moved $unit.d
+
 # Regression: etcd's data was copied back before the release, and the rollback replaced it with the older original.
 halt 4
 sed -i s/'"Done"'/'"Blocked"'/ hosts/h4/etc/etcd-rs/.switch

@@ -29,7 +29,7 @@ pub(super) struct UnitCommand {
     /// The binary of etcd or etcd-rs. Empty if the command names neither.
     pub(super) binary: String,
     pub(super) args: Vec<String>,
-    /// False if a wrapper, an unknown specifier or a missing file may change the settings.
+    /// False if a wrapper, an unknown specifier, the home directory or a missing file may change the settings.
     pub(super) is_exact: bool,
     /// By the names of their flags.
     settings: Variables,
@@ -69,6 +69,7 @@ impl UnitCommand {
 
         let working_directory =
             Path::new("/").join(directories.last().map_or("", |it| it.trim_start_matches('-')));
+        is_exact &= working_directory != Path::new("/~");
         let mut settings = settings(&args, &variables);
         if let Some(path) = settings.get("config-file").filter(|path| !path.is_empty()) {
             let found = (context.read)(&working_directory.join(path).to_string_lossy())?;
@@ -247,6 +248,7 @@ mod tests {
             ),
             (format!("{file}ExecStart=/opt/etcd-start.sh --data-dir=/no"), "/file", false),
             (format!("{file}ExecStart=/bin/etcd --name=%m"), "/file", false),
+            ("WorkingDirectory=~\nExecStart=/bin/etcd".to_owned(), "/~/default.etcd", false),
             ("EnvironmentFile=/run/generated\nExecStart=/bin/etcd".to_owned(), "/default.etcd", false),
         ] {
             let command = command(&UnitText::parse(&unit));

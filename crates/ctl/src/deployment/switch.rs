@@ -80,7 +80,7 @@ pub(crate) static TO_ETCD: Command = Command {
     name: "switch-to-etcd",
     usage: "[HOST]... [options]",
     short: "Brings etcd back after switch-from-etcd, with all writes",
-    long: "Name the hosts of all present members, which may be down. The command checks each unit's command with etcd's\n\
+    long: "Name the hosts of all present voters, which may be down. The command checks each unit's command with etcd's\n\
            binary, and asks for confirmation. It then stops all members, and compares their data. etcd's own tool restores\n\
            the most up-to-date data of the majority, so the members and the cluster get new IDs.\n\
            \n\

@@ -47,7 +47,10 @@ pub(super) fn examine(
     })?;
     if list.len() > voters.len() {
         let learners = initial_cluster(list.iter().filter(|member| member.is_learner));
-        warn("", &format!("etcd's cluster will lack the members that have no vote: {learners}"));
+        warn(
+            "",
+            &format!("etcd's cluster will lack the members that have no vote, so stop them: {learners}"),
+        );
     }
     let mut members = voters.clone();
     members.sort_by_key(|member| member.id);

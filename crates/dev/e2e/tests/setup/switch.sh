@@ -64,12 +64,14 @@ contents() { ctl "$1" get large/ --prefix | cksum; }
 members=$(ctl 1 member list) large=$(contents 1)
 fails 'missing: m3=' from h1 h2
 
-# If etcd-rs has never run, etcd gets its own files back, which needs no space.
+# If etcd-rs has never run, etcd gets its own files back, which needs no space and no restore tool.
 inode=$(stat -c %i hosts/h1/data/member/snap/db)
 touch broken
 fails 'switch-to-etcd h1 h2 h3' from h1 h2 h3
 rm broken
-switch to h1 h2 h3
+mv bin/etcdutl .
+says 'unless etcd-rs has never run, the rollback needs' to h1 h2 h3
+mv etcdutl bin/
 runs etcd 1 2 3
 [[ $(ctl 1 member list) == "$members" && $(stat -c %i:%h hosts/h1/data/member/snap/db) == "$inode:1" ]]
 

@@ -57,6 +57,9 @@ ctl 1 put a new
 sed -i 's|/data |/other |' $unit
 refuses 'but etcd would get .*/other with the log'
 sed -i 's|/other |/data/ --max-txn-ops=77 |' $unit
+sed -i 's|/etcd |/etcd-rs |' $unit
+refuses 'would not start etcd'
+sed -i 's|/etcd-rs |/etcd |' $unit
 mv bin/etcdutl .
 refuses 'the rollback needs the etcdutl'
 mv etcdutl bin/

@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use server::MemberRecord;
+
 use super::check::{DataFacts, HistoryHash, LogFacts};
+use super::record::initial_cluster;
 
 /// A member whose log can be read.
 #[derive(Debug)]
@@ -55,6 +58,11 @@ impl Candidate<'_> {
     pub(super) fn wanted_revisions(&self, all: &[Self]) -> BTreeSet<i64> {
         let common = all.iter().filter_map(|other| self.common_revision(other).ok());
         common.filter(|revision| self.hash(*revision).is_none()).collect()
+    }
+
+    /// The voters that its data lists.
+    fn voters(&self) -> impl Iterator<Item = &MemberRecord> {
+        self.log.data.iter().flat_map(|data| &data.provenance.members).filter(|member| !member.is_learner)
     }
 
     fn hash(&self, revision: i64) -> Option<HistoryHash> {
@@ -124,6 +132,19 @@ pub(super) fn choose(candidates: &[Candidate<'_>], voters: usize) -> Result<Choi
         let sentences: Vec<String> = conflicts.filter_map(|(one, other)| sentence(one, other)).collect();
         return Err(format!("no majority of the members agrees: {}", sentences.join("; ")));
     };
+    // After `--force-new-cluster`, the former members have no vote on the survivor's data. Nothing tells which life is newer.
+    let urls = |one: usize| BTreeSet::from_iter(candidates[one].voters().flat_map(|voter| &voter.peer_urls));
+    let has_other_voters = |one: usize| !urls(one).is_empty() && urls(one) != urls(source);
+    if let Some(one) = all().find(|one| verdict(*one, source) == Verdict::OtherLife && has_other_voters(*one))
+    {
+        let name = candidates[one].name;
+        return Err(format!(
+            "{}, and have different voters. If the data of {name} counts, name only the hosts of {}. Otherwise move its \
+             data directory aside, and repeat the command",
+            sentence(one, source).unwrap_or_default(),
+            initial_cluster(candidates[one].voters())
+        ));
+    }
     let warning = |one: usize| match winner(one) {
         Some(other) => Some(format!(
             "{} is outvoted, and gets the data of the majority: {}",
@@ -225,6 +246,29 @@ mod tests {
                 r#"a ["the data of b cannot be compared with the data of a"]"#
             );
         }
+    }
+
+    /// Regression: the members that `--force-new-cluster` had removed outvoted the survivor, and its later writes were lost.
+    #[test]
+    fn former_members_do_not_outvote_a_life_with_other_voters() {
+        let with_voters = |names: &[&str], forced_mark| {
+            let voter = |name: &&str| {
+                let mut voter = MemberRecord::default();
+                (voter.name, voter.peer_urls) = ((*name).to_owned(), vec![format!("http://{name}")]);
+                voter
+            };
+            member(2, 9, &[1]).with(|data| {
+                data.provenance.members = names.iter().map(voter).collect();
+                data.provenance.forced_mark = forced_mark;
+            })
+        };
+        let former = with_voters(&["a", "b", "c"], 0);
+        let found = outcome(&[&with_voters(&["a"], 1), &former, &former], 3);
+        assert!(found.contains("If the data of a counts, name only the hosts of a=http://a."), "{found}");
+        // One member has missed a restore, and another one has missed the growth of its cluster.
+        let found = outcome(&[&with_voters(&["c", "b", "a"], 1), &former, &former], 3);
+        assert!(found.starts_with("c [\"a is outvoted"), "{found}");
+        assert_eq!(outcome(&[&with_voters(&["a"], 0), &former, &former], 3), "c []");
     }
 
     #[test]

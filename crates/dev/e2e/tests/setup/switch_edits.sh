@@ -72,9 +72,12 @@ has 1 a new
 switch from h1
 sed -i '$s/$/ --console/' $drop_in
 refuses 'etcd rejects .*-console'
-sed -i 's/--console/--quota-backend-bytes=100/' $drop_in
+sed -i 's/--console/--max-request-bytes=88888/' $drop_in
+echo Environment=ETCD_QUOTA_BACKEND_BYTES=4GiB >>$unit
+refuses 'etcd rejects .*4GiB'
+sed -i s/=4GiB/=100/ $unit
 says '^Warning: .*above its quota' to --dry-run h1
-sed -i 's/--quota-backend-bytes=100/--max-request-bytes=88888/' $drop_in
+sed -i /^Environment/d $unit
 
 # Regression: the rollback converted the directory of the switch, although the unit had another one. This one is small.
 mkdir moved

@@ -9,6 +9,7 @@ use crate::deployment::switch::warn;
 use crate::failure::Outcome;
 use crate::printer::si;
 
+const SIZES: [&str; 2] = ["max-request-bytes", "quota-backend-bytes"];
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 /// A value of just over 2 kB takes a whole page of etcd's database.
 const GROWTH: u64 = 2;
@@ -86,14 +87,20 @@ fn next_command(switched: &mut SwitchedHost<'_>) -> Outcome<UnitCommand> {
     }
 }
 
-/// etcd parses its flags before it prints its version. It ignores unknown variables, and unknown keys in its file.
+/// etcd parses its flags before it prints its version, but not its variables and its file. It ignores unknown ones there.
 fn expect_flags(member: &MemberHost<'_>, command: &UnitCommand, path: &str) -> Outcome {
     // A later `--version=false` would start etcd.
     let args = command
         .args
         .iter()
         .filter(|arg| !(arg.starts_with('-') && arg.trim_start_matches('-').starts_with("version")));
-    let args: String = args.flat_map(|arg| [" ".to_owned(), shell_word(arg)]).collect();
+    // Only etcd-rs accepts a unit in a size, so such a value becomes a flag wherever it is set.
+    let sizes = SIZES.iter().filter_map(|flag| {
+        let value = command.setting(flag).filter(|value| value.ends_with(char::is_alphabetic))?;
+        Some(format!("--{flag}={value}"))
+    });
+    let args: String =
+        sizes.chain(args.cloned()).flat_map(|arg| [" ".to_owned(), shell_word(&arg)]).collect();
     let response =
         member.host.try_run(&format!("timeout 60 env -i {} --version{args} 2>&1", shell_word(path)))?;
     if response.is_success {
@@ -102,7 +109,7 @@ fn expect_flags(member: &MemberHost<'_>, command: &UnitCommand, path: &str) -> O
     let reason = response.stdout.lines().next().unwrap_or("it prints no version");
     if command.is_exact || reason.contains("flag provided but not defined") {
         let hint = format!(
-            "Correct the flags in {}, or in the variables that it uses. Then repeat the command.",
+            "Correct the flags in {}, or in the variables or the configuration file that it uses. Then repeat the command.",
             command.file
         );
         return Err(member

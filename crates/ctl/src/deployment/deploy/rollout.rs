@@ -94,7 +94,11 @@ impl Rollout<'_> {
                 pending.sort_by_key(|plan| {
                     let member = &census.members[plan.index];
                     let status = member.serving().ok();
+                    // A member that is down may need this repair to return, as after the peer certificates have expired.
+                    let is_live_repair =
+                        status.is_some() && self.judge.is_culprit(plan) && !plan.member.restarts();
                     (
+                        !is_live_repair,
                         status.is_some(),
                         !plan.has_changes(),
                         member.process.is_ready(),

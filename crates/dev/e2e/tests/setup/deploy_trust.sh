@@ -24,17 +24,27 @@ cp other/authorities/peer-ca.* hasty/authorities/
 etcd-rs-utl init hasty --renew
 refuses 'its peer-ca.crt would lack the CA' etcd-rs-utl deploy hasty --yes
 
-# Expired certificates lock this command out, too. It says so, and renews them without a question.
 trust ca.crt prod/authorities/ca.crt
 trust peer-ca.crt prod/authorities/peer-ca.crt
-for n in 1 2 3; do
-    for pair in server:ca peer:peer-ca; do
-        file=hosts/127.0.0.1$n/etc/etcd-rs/${pair%:*}.crt
-        reissue "$file" "${pair#*:}" serverAuth,clientAuth -1 >expired
-        echo "$(sha256sum <expired | cut -d' ' -f1) ${file##*/}" >>"${file%/*}/.installed"
+expire() { # FILE CA
+    local file
+    for file in hosts/*/etc/etcd-rs/"$1"; do
+        reissue "$file" "$2" serverAuth,clientAuth -1 >expired
+        echo "$(sha256sum <expired | cut -d' ' -f1) $1" >>"${file%/*}/.installed"
         mv expired "$file"
     done
-done
+}
+
+# Regression: the rollout waited for a stopped member, which could not join until its peers had their new certificates.
+expire peer.crt peer-ca
+on 127.0.0.13 'systemctl stop etcd-rs'
+etcd-rs-utl init prod --renew
+deploy
+restarted
+
+# Expired certificates lock this command out, too. It says so, and renews them without a question.
+expire server.crt ca
+expire peer.crt peer-ca
 etcd-rs-utl init prod --renew
 deploy >output 2>&1
 [ "$(grep -c 'it runs, but refuses the queries of root.*tls' output)" = 3 ]

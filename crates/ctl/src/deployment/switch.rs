@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::check::{Report, SEVERAL_MEMBERS, Severity};
-use self::member_host::{MemberHost, check, on_each, switched_units};
+use self::member_host::{BLOCK_DROP_IN, DROP_IN, MemberHost, check, on_each, units_with};
 use self::record::{Phase, Store, SwitchRecord, initial_cluster};
 use super::hosts::{self, DRY_RUN, Host, LOCAL, confirm, report};
 use super::init::quoted;
@@ -196,7 +196,7 @@ impl Switch<'_> {
 
     /// Checks the running etcd on each host, and switches to etcd-rs.
     fn begin(&self, has_record: bool) -> Outcome {
-        let is_switched = on_each(self.hosts, |host| Ok(!switched_units(host)?.is_empty()))?;
+        let is_switched = on_each(self.hosts, |host| Ok(!units_with(host, DROP_IN)?.is_empty()))?;
         let Some(index) = is_switched.iter().position(|is_switched| !is_switched) else {
             self.report_finished();
             return Ok(());
@@ -263,6 +263,10 @@ impl Switch<'_> {
                     return Err(host
                         .failure("etcd-rs runs here, but etcd's unit has neither its binary nor its data")
                         .with_hint("Follow \"Roll back to etcd\" in migration.md."));
+                } else if let Some(unit) = units_with(host, BLOCK_DROP_IN)?.first() {
+                    return Err(host.failure(&format!("an interrupted switch still blocks {unit}")).with_hint(format!(
+                        "On each host, remove /etc/systemd/system/{unit}.d/{BLOCK_DROP_IN}, run `systemctl daemon-reload`, and start the unit."
+                    )));
                 }
             }
             self.report_finished();

@@ -13,6 +13,8 @@ use crate::flags::Parsed;
 pub(super) const DROP_IN: &str = "zz-etcd-rs.conf";
 /// Keeps the operator's edits of that drop-in for etcd.
 pub(super) const FLAGS_DROP_IN: &str = "zz-etcd-flags.conf";
+/// Keeps the unit from starting.
+pub(super) const BLOCK_DROP_IN: &str = "zz-etcd-rs-block.conf";
 
 #[derive(Debug)]
 pub(super) struct MemberHost<'a> {
@@ -58,10 +60,10 @@ pub(super) fn check(
         .map_err(|_| response.stderr.trim().trim_start_matches("Error: ").to_owned()))
 }
 
-/// The units of a host that have our drop-in.
-pub(super) fn switched_units(host: &Host) -> Outcome<Vec<String>> {
+/// The units of a host that have this drop-in.
+pub(super) fn units_with(host: &Host, drop_in: &str) -> Outcome<Vec<String>> {
     let script = format!(
-        r#"for file in /etc/systemd/system/*.d/{DROP_IN}; do [ ! -e "$file" ] || basename "${{file%/*}}" .d; done"#
+        r#"for file in /etc/systemd/system/*.d/{drop_in}; do [ ! -e "$file" ] || basename "${{file%/*}}" .d; done"#
     );
     Ok(host.run(&script)?.lines().map(str::to_owned).collect())
 }

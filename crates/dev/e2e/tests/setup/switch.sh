@@ -32,6 +32,11 @@ fails 'etcd-rs has ended' from h4
 rm broken
 roll_back
 ctl 4 put a 1
+# Regression: the command reported a finished rollback, although the steps by hand had left the unit blocked.
+block=hosts/h4/etc/systemd/system/etcd.service.d/zz-etcd-rs-block.conf
+install -D /dev/null $block
+fails 'still blocks etcd.service' to h4
+rm $block
 switch to h4 | grep 'already switched to etcd,'
 switch from h4
 runs etcd-rs 4

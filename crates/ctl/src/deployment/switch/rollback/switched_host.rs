@@ -2,7 +2,7 @@
 
 use crate::deployment::hosts::{Host, shell_word};
 use crate::deployment::switch::check::{MemberFacts, UnitFacts};
-use crate::deployment::switch::member_host::{DROP_IN, MemberHost, switched_units};
+use crate::deployment::switch::member_host::{DROP_IN, MemberHost, units_with};
 use crate::deployment::switch::record::SwitchRecord;
 use crate::deployment::switch::unit_command::{UnitCommand, UnitContext};
 use crate::deployment::switch::unit_text::UnitText;
@@ -29,7 +29,7 @@ impl<'a> SwitchedHost<'a> {
         let recorded = last.map(|last| last.facts(host)).transpose()?.flatten();
         let name = |facts: &MemberFacts| facts.unit.as_ref().map(|unit| unit.name.clone());
         let others = last.into_iter().flat_map(|last| last.members.values()).filter_map(name);
-        for name in recorded.and_then(name).into_iter().chain(switched_units(host)?).chain(others) {
+        for name in recorded.and_then(name).into_iter().chain(units_with(host, DROP_IN)?).chain(others) {
             // systemd lists a new drop-in only after a reload, which the switch would cause anyway.
             let reload = r#"[ "$(systemctl show --value --property=NeedDaemonReload "$unit")" != yes ] || systemctl daemon-reload"#;
             let reload = if is_dry_run { "" } else { reload };

@@ -52,7 +52,9 @@ impl Derivation {
             if self.variables.contains_key(source) && !changes.exists(source) {
                 return missing(
                     source,
-                    &format!("Or write it again; /etc/etcd-rs/{derived} on a host has its variables."),
+                    &format!(
+                        "Or write it again from /etc/etcd-rs/{derived} on a host, without the variables that differ between the hosts."
+                    ),
                 );
             }
         }

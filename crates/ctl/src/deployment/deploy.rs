@@ -41,8 +41,8 @@ pub(crate) static COMMAND: Command = Command {
            \n\
            It finishes one host before the next: members that are down come first, and the leader last. It stops at the\n\
            first member that does not return, and if `check cluster` then finds a new failed handshake, unusable TLS file,\n\
-           alarm or divergence. The exit status is 0 if the cluster serves without these, and its backup follows it. After\n\
-           an interruption, repeat the command.\n\
+           alarm or divergence. The exit status is 0 if the deployed members serve without these, and the backup follows\n\
+           them. After an interruption, repeat the command.\n\
            \n\
            Users, ports and jump hosts come from ~/.ssh/config. Without a terminal, sudo's password is the first line of\n\
            stdin. For example:\n\

@@ -46,6 +46,7 @@ use crate::network::late_heartbeats::LateHeartbeats;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::reachability::{Reachability, Report};
 use crate::network::silence::Silence;
+use crate::network::slow_votes::SlowVotes;
 use crate::pauses::Pauses;
 use crate::state_machine::SnapshotData;
 use crate::types::record::{LogIdRecord, VoteRecord};
@@ -67,6 +68,7 @@ pub(crate) mod refusals;
 pub(crate) mod repeat;
 mod requests;
 pub(crate) mod silence;
+pub(crate) mod slow_votes;
 pub(crate) mod snapshot;
 pub(crate) mod tunnels;
 pub(crate) mod wire;
@@ -94,6 +96,7 @@ pub(crate) struct Network {
     pub(crate) reach: Arc<Reachability>,
     pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) silence: Arc<Silence>,
+    pub(crate) slow_votes: Arc<SlowVotes>,
     pub(crate) pauses: Arc<Pauses>,
 }
 
@@ -115,6 +118,7 @@ pub(crate) struct Peer {
     confirmations: Arc<Confirmations>,
     silence: Arc<Silence>,
     pauses: Arc<Pauses>,
+    slow_votes: Arc<SlowVotes>,
     created: Instant,
     late_heartbeats: LateHeartbeats,
 }
@@ -141,6 +145,7 @@ impl Network {
             confirmations: Arc::clone(&self.confirmations),
             silence: Arc::clone(&self.silence),
             pauses: Arc::clone(&self.pauses),
+            slow_votes: Arc::clone(&self.slow_votes),
             created: Instant::now(),
             late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
@@ -238,11 +243,14 @@ impl Peer {
         request: &VoteRequest<TypeConfig>,
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = VoteMessage::request(request, pre);
+        let (message, asked) = (VoteMessage::request(request, pre), Instant::now());
         let call = self.links.unary(self.target, Purpose::Control, wire::VOTE, message);
         // A vote waits for a disk. It counts however late it is, if its term has not ended.
         let timeout = if pre { self.election_timeout } else { self.confirm_timeout };
         let answer: Result<VoteMessage, Status> = within(timeout, call).await;
+        if !pre && answer.as_ref().is_ok_and(|answer| answer.granted) {
+            self.slow_votes.record(self.target, asked.elapsed(), self.heartbeat);
+        }
         Ok(answer.map_err(|status| rpc_error(&status))?.into_response()?)
     }
 }
@@ -299,6 +307,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return stream_append_sequential(self, input, option);
         }
         async move {
+            if let Some(pause) = self.slow_votes.take_pause(self.target) {
+                tokio::time::sleep(pause).await;
+                return Err(RPCError::Network(NetworkError::from_string("further entries may follow")));
+            }
             let responses = self.entries(input).await.map_err(|status| rpc_error(&status))?;
             let (links, lag, member) = (Arc::clone(&self.links), Arc::clone(&self.lag), self.target);
             let responses = responses.flat_map(move |response| {

@@ -280,6 +280,7 @@ impl NodeContext {
             reach: Arc::clone(&self.reach),
             confirmations: Arc::clone(&self.confirmations),
             silence: Arc::clone(&silence),
+            slow_votes: Arc::default(),
             pauses: Arc::clone(&self.pauses),
         };
         let raft = Box::pin(Raft::new(config.id, openraft, network, log, state_machine));

@@ -130,6 +130,20 @@ async fn members_with_slow_disks_replace_their_leader() {
     }
 }
 
+/// With equal logs, the follower with the greater id campaigns.
+#[tokio::test(start_paused = true)]
+async fn the_first_write_after_a_slow_vote_takes_one_more_sync() {
+    for sync in SLOW.map(|millis| millis * MILLISECOND) {
+        let (members, [leader, one, other]) = with_syncs([0; 3]).await;
+        *members.machines[&one.min(other)].sync.lock().unwrap() = sync;
+        members.pipes.cut(Cuts::kill(leader));
+        let died = Instant::now();
+        members.write(one.max(other)).await;
+        assert!(died.elapsed() < sync * 9 / 4, "{:?} with syncs of {sync:?}", died.elapsed());
+        members.close().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn members_with_slow_disks_replace_a_leader_whose_port_is_blocked() {
     for sync in SLOW {

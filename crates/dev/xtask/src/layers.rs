@@ -12,6 +12,7 @@ const CRATES: [(&str, &[&str]); 2] = [("crates/server/src/", SERVER), ("crates/r
 const RAFTLOG: &[&str] = &[
     "sync",
     "ticks",
+    "pauses",
     "metrics",
     "application",
     "error",

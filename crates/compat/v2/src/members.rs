@@ -142,7 +142,6 @@ async fn remove<M: Member>(member: &M, id: u64) -> Result<Response<Body>, Refusa
 }
 
 /// Reads the peer URLs from the body of a request.
-#[expect(clippy::result_large_err, reason = "the error is the response")]
 fn urls(request: &Request<Bytes>) -> Result<Vec<String>, Response<Body>> {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -101,7 +101,6 @@ pub(crate) fn json(status: StatusCode, body: impl Into<Bytes>) -> Response<Body>
 }
 
 /// Refuses methods other than these.
-#[expect(clippy::result_large_err, reason = "the error is the response")]
 pub(crate) fn allowed(request: &Request<Bytes>, methods: &[Method]) -> Result<(), Response<Body>> {
     if methods.contains(request.method()) {
         return Ok(());

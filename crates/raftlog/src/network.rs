@@ -45,7 +45,7 @@ use crate::network::confirmations::{Confirmations, Message};
 use crate::network::late_heartbeats::LateHeartbeats;
 use crate::network::leader_clock::LeaderClock;
 use crate::network::reachability::{Reachability, Report};
-use crate::network::silence::Silence;
+use crate::network::silence::{Heartbeats, Silence};
 use crate::network::slow_votes::SlowVotes;
 use crate::pauses::Pauses;
 use crate::state_machine::SnapshotData;
@@ -119,7 +119,7 @@ pub(crate) struct Peer {
     silence: Arc<Silence>,
     pauses: Arc<Pauses>,
     slow_votes: Arc<SlowVotes>,
-    created: Instant,
+    heartbeats: Heartbeats,
     late_heartbeats: LateHeartbeats,
 }
 
@@ -146,7 +146,7 @@ impl Network {
             silence: Arc::clone(&self.silence),
             pauses: Arc::clone(&self.pauses),
             slow_votes: Arc::clone(&self.slow_votes),
-            created: Instant::now(),
+            heartbeats: Heartbeats::new(),
             late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
     }
@@ -263,7 +263,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        if self.silence.withholds(self.created).await {
+        if self.silence.withholds(&mut self.heartbeats).await {
             return Err(RPCError::Network(NetworkError::from_string("this leader has lost its quorum")));
         }
         let is_stuck = self.reach.is_stuck.load(Ordering::Relaxed);

@@ -4,6 +4,10 @@
 //! after its last quorum, a leader alternates between silence and heartbeats. openraft's own silence would also hold
 //! back entries and cancel snapshots, which may be what the quorum needs to return.
 //!
+//! openraft dates a response by its request. So a quorum that returns from a pause can commit an entry, and still count as
+//! lost. Each commit therefore lets one heartbeat pass, whose response ends the silence. That delays no election much, because
+//! openraft sends the commit to the followers anyway. Commits end soon without a quorum, because the leader accepts no writes.
+//!
 //! No guarantee depends on this: to raft, a withheld heartbeat is a lost message.
 
 use std::sync::{Arc, OnceLock};
@@ -18,7 +22,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::pauses::Pauses;
 use crate::raft::Raft;
-use crate::types::TypeConfig;
+use crate::types::{RaftLogId, TypeConfig};
 
 /// The length of a silence, and of the time between two, in election timeouts.
 ///
@@ -26,6 +30,20 @@ use crate::types::TypeConfig;
 /// off together with the leader needs one and a half to forget it, and must then stay without a leader for more than two,
 /// so that its clients go elsewhere.
 const PHASE: u128 = 4;
+
+/// What the silence knows about the heartbeats to one member.
+pub(super) struct Heartbeats {
+    /// When openraft created the client.
+    since: Instant,
+    /// The commit position at the time of the last heartbeat.
+    committed: Option<RaftLogId>,
+}
+
+impl Heartbeats {
+    pub(super) fn new() -> Self {
+        Self { since: Instant::now(), committed: None }
+    }
+}
 
 pub(crate) struct Silence {
     heartbeat: Duration,
@@ -49,14 +67,16 @@ impl Silence {
         self.metrics.get_or_init(|| raft.metrics());
     }
 
-    /// Whether a heartbeat must not be sent by a client that openraft has created at `created`.
-    pub(super) async fn withholds(&self, created: Instant) -> bool {
+    /// Whether the next of these heartbeats must not be sent.
+    pub(super) async fn withholds(&self, heartbeats: &mut Heartbeats) -> bool {
         let Some(metrics) = self.metrics.get() else { return false };
         let mut metrics = metrics.clone();
-        // With a high latency, openraft sends the next heartbeat before it has counted the last response.
-        let ended = async {
-            while self.lasts(&metrics.borrow_and_update(), created) && metrics.changed().await.is_ok() {}
+        let mut holds = |metrics: &RaftMetrics<TypeConfig>| {
+            let before = std::mem::replace(&mut heartbeats.committed, metrics.cluster_committed);
+            self.lasts(metrics, heartbeats.since) && before == metrics.cluster_committed
         };
+        // With a high latency, openraft sends the next heartbeat before it has counted the last response.
+        let ended = async { while holds(&metrics.borrow_and_update()) && metrics.changed().await.is_ok() {} };
         tokio::time::timeout(self.heartbeat, ended).await.is_err()
     }
 

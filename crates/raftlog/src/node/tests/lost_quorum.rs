@@ -17,6 +17,32 @@ async fn a_leader_that_gets_no_responses_is_replaced() {
     members.close().await;
 }
 
+/// One follower of four acknowledges every entry, so the leader commits only until the responses of the others end.
+#[tokio::test(start_paused = true)]
+async fn a_leader_under_load_that_hears_only_a_minority_is_replaced() {
+    let members = Members::open_of(5, |_| {}).await;
+    let (leader, _) = members.settled().await;
+    let node = members.nodes[&leader].clone();
+    let writer = tokio::spawn(async move {
+        loop {
+            drop(node.propose("load".into()));
+            sleep(ELECTION / 20).await;
+        }
+    });
+    sleep(ELECTION).await;
+    members
+        .nodes
+        .keys()
+        .filter(|id| **id != leader)
+        .skip(1)
+        .for_each(|id| members.pipes.hold(*id, leader, true));
+    let held = Instant::now();
+    members.leader_but(leader).await;
+    assert!(held.elapsed() < 4 * ELECTION, "{:?}", held.elapsed());
+    writer.abort();
+    members.close().await;
+}
+
 /// openraft's own silence would hold back the waiting entry, and the shorter log cannot win an election.
 #[tokio::test(start_paused = true)]
 async fn a_leader_under_load_commits_as_soon_as_its_quorum_returns() {
@@ -32,6 +58,33 @@ async fn a_leader_under_load_commits_as_soon_as_its_quorum_returns() {
         members.write(leader).await;
         assert!(returned.elapsed() < ELECTION / 2, "{:?} after {halves} halves", returned.elapsed());
         assert_eq!(members.settled().await, (leader, term));
+        members.close().await;
+    }
+}
+
+/// Regression: openraft dates a response by its request, so the late acknowledgement of paused followers did not end the
+/// silence. They elected another leader, and writes waited for that.
+#[tokio::test(start_paused = true)]
+async fn a_leader_under_load_keeps_leading_if_its_quorum_responds_late() {
+    for (count, halves) in (1..=24).map(|halves| (2, halves)).chain([(3, 3), (3, 8), (3, 21), (5, 4)]) {
+        let members = Members::open_of(count, |_| {}).await;
+        let (leader, term) = members.settled().await;
+        members.write(leader).await;
+        let hold_all = |is_held| {
+            for (from, to) in (1..=count).flat_map(|from| (1..=count).map(move |to| (from, to))) {
+                members.pipes.hold(from, to, is_held);
+            }
+        };
+        hold_all(true);
+        drop(members.nodes[&leader].propose("waits".into()));
+        sleep(ELECTION * halves / 2).await;
+        hold_all(false);
+        let returned = Instant::now();
+        members.write(leader).await;
+        let case = format!("{count} members, {halves} halves");
+        assert!(returned.elapsed() < ELECTION / 2, "{:?} with {case}", returned.elapsed());
+        sleep(3 * ELECTION).await;
+        assert_eq!(members.settled().await, (leader, term), "{case}");
         members.close().await;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use api::etcdserverpb as pb;
 use futures_util::future::LocalBoxFuture;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::GridCell;
 use super::trial::{ROOMY, Trial};
@@ -30,6 +30,8 @@ const VALUES_PER_MIB: u64 = (1 << 20) / VALUE_BYTES as u64;
 const FILL_STEP: u64 = 64;
 /// The time for a member to notice its free space.
 const NOTICE: Duration = Duration::from_millis(1500);
+/// The MiB per second of steady rewrites. All products get the same rate, unless they are slower.
+const STEADY_RATE: u32 = 60;
 
 /// The members, and which of their disks are tight.
 #[derive(Debug, Clone, Copy)]
@@ -125,7 +127,10 @@ impl DiskCell {
     }
 }
 
-/// A sole member on a small disk, whose data is rewritten and compacted five times. No put may fail.
+/// A sole member on a small disk, whose data is rewritten and compacted five times at a steady rate. No put may fail.
+///
+/// A burst at full speed follows. It can outrun RocksDB compaction, so the member may reject puts. But the member must
+/// keep running, and accept puts again by itself.
 struct RewriteCell {
     size: u64,
     data: u64,
@@ -138,23 +143,36 @@ impl GridCell for RewriteCell {
 
     fn run<'a>(&'a self, trial: &'a mut Trial<'_>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            // A member that starts with ample free space would not notice a smaller disk for five seconds.
+            trial.disk_bytes = self.size << 20;
             trial.found(1).await?;
-            trial.resize(0, self.size << 20).await?;
             let mut has_succeeded = true;
             for pass in 0..=5 {
-                has_succeeded = has_succeeded && self.rewrite().await.is_ok();
+                has_succeeded =
+                    has_succeeded && self.rewrite(Duration::from_secs(1) / STEADY_RATE).await.is_ok();
                 trial.record(&format!("pass-{pass}"), has_succeeded)?;
             }
             trial.observe("rewritten").await?;
+            for _ in 0..=5 {
+                if self.rewrite(Duration::ZERO).await.is_err() {
+                    trial.note("a failed request ends the burst")?;
+                    break;
+                }
+            }
+            trial.observe("burst").await?;
             trial.resize(0, ROOMY).await
         })
     }
 }
 
 impl RewriteCell {
-    async fn rewrite(&self) -> Result<()> {
+    /// One MiB is due in each `interval`.
+    async fn rewrite(&self, interval: Duration) -> Result<()> {
+        let mut due = Instant::now();
         for mib in 0..self.data {
+            sleep_until(due).await;
             write_mib(0, mib).await?;
+            due += interval;
         }
         let revision = status(0).await?.header.context("a status without a header")?.revision;
         call(0, COMPACT, &pb::CompactionRequest { revision, physical: true }).await.map(drop)

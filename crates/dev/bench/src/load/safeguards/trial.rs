@@ -71,6 +71,8 @@ pub(super) struct Trial<'a> {
     pub(super) variables: Vec<&'static str>,
     /// The delay of each disk read, for the members that start from now on.
     pub(super) read_delay: Option<Delay>,
+    /// The size of each disk, for the members that are added from now on.
+    pub(super) disk_bytes: u64,
     members: Vec<TrialMember>,
     steps: Vec<Observation>,
     measurements: Vec<Measurement>,
@@ -89,6 +91,7 @@ impl<'a> Trial<'a> {
             network,
             variables: Vec::new(),
             read_delay: None,
+            disk_bytes: ROOMY,
             members,
             steps,
             measurements,
@@ -116,7 +119,7 @@ impl<'a> Trial<'a> {
         self.members.push(TrialMember { host, ..member });
         fs::create_dir_all(self.disk(host))?;
         if self.flags.cell_group.is_none() {
-            self.mount(host, &format!("mode=700,size={ROOMY}")).await?;
+            self.mount(host, &format!("mode=700,size={}", self.disk_bytes)).await?;
         }
         Ok(host)
     }

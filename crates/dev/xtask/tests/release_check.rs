@@ -209,8 +209,12 @@ fn cpu_times_are_compared_only_with_a_binary_of_dist() {
     assert!(!run.has_passed && run.result("cost").contains("needs a BASELINE"), "{}", run.output);
     assert_eq!(run.result("safeguards"), "passed");
 
-    let run = checkout.check("FROM=../dynamic BASELINE=../bin/etcd-rs");
-    assert!(run.has_passed && run.calls[0].contains("/bin/etcd-rs SERVER="), "{}", run.output);
+    for (change, is_repeated) in [("true", true), ("true", false), ("echo >>bin/etcd-rs", true)] {
+        checkout.shell(change);
+        let run = checkout.check("FROM=../dynamic BASELINE=../bin/etcd-rs");
+        let has_compared = run.calls.iter().any(|call| call.contains("/bin/etcd-rs SERVER="));
+        assert_eq!((run.has_passed, has_compared), (true, is_repeated), "{}", run.output);
+    }
 }
 
 #[test]
@@ -253,7 +257,7 @@ fn a_second_copy_runs_no_step() {
 }
 
 #[test]
-fn a_binary_of_the_own_version_is_not_the_last_release() {
+fn a_binary_of_the_own_version_is_neither_the_last_release_nor_the_baseline() {
     let checkout = Checkout::new();
     checkout
         .shell(r#"cd repo && echo 'version = "1.2.3"' >Cargo.toml && git add . && git commit -q -m version"#);
@@ -261,5 +265,8 @@ fn a_binary_of_the_own_version_is_not_the_last_release() {
         let act = format!("echo etcd-rs Version: {version}");
         let run = checkout.check_with("FROM=../bin/etcd-rs ONLY=last-release", "--version", &act);
         assert!(run.result("last-release").starts_with(result), "{}", run.output);
+        checkout.check("FROM=last ONLY='dist last-release'");
+        let run = checkout.check_with("FROM=last BASELINE=../bin/etcd-rs ONLY=cost", "--version", &act);
+        assert!(run.result("cost").starts_with(result), "{}", run.output);
     }
 }

@@ -1,7 +1,7 @@
 //! A grid of awkward situations, which finds safeguards that cause an outage.
 //!
 //! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. This
-//! build must do as well as etcd and an earlier release. Only `memory` also expects an outcome: the member survives.
+//! build must do as well as etcd and an earlier release. In `memory` and `disks.rewrites`, the member must also survive.
 //!
 //! The parts `calls` and `cost` are sweeps. Their cells have figures, which are compared only with the earlier release.
 //!

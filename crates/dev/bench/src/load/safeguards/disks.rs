@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::GridCell;
+use super::outcome::SERVES;
 use super::trial::{ROOMY, Trial};
 use crate::closed_loop::{self, Numbered, Shape, Until};
 use crate::load::faults::members::{call, client_address, retry, status};
@@ -127,10 +128,10 @@ impl DiskCell {
     }
 }
 
-/// A sole member on a small disk, whose data is rewritten and compacted five times at a steady rate. No put may fail.
+/// A sole member on a small disk, whose data is rewritten and compacted five times at a steady rate.
 ///
 /// A burst at full speed follows. It can outrun RocksDB compaction, so the member may reject puts. But the member must
-/// keep running, and accept puts again by itself.
+/// keep running and accept puts again by itself, even if no other product does.
 struct RewriteCell {
     size: u64,
     data: u64,
@@ -150,7 +151,7 @@ impl GridCell for RewriteCell {
             for pass in 0..=5 {
                 has_succeeded =
                     has_succeeded && self.rewrite(Duration::from_secs(1) / STEADY_RATE).await.is_ok();
-                trial.record(&format!("pass-{pass}"), has_succeeded)?;
+                trial.record(&format!("{SERVES}pass-{pass}"), has_succeeded)?;
             }
             trial.observe("rewritten").await?;
             for _ in 0..=5 {
@@ -166,13 +167,13 @@ impl GridCell for RewriteCell {
 }
 
 impl RewriteCell {
-    /// One MiB is due in each `interval`.
+    /// One MiB is due in each `interval`. A delay is not made up.
     async fn rewrite(&self, interval: Duration) -> Result<()> {
         let mut due = Instant::now();
         for mib in 0..self.data {
             sleep_until(due).await;
             write_mib(0, mib).await?;
-            due += interval;
+            due = (due + interval).max(Instant::now());
         }
         let revision = status(0).await?.header.context("a status without a header")?.revision;
         call(0, COMPACT, &pb::CompactionRequest { revision, physical: true }).await.map(drop)

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::load::rates::FIXED;
 use crate::report::{time, write_to};
-use crate::results::{Figure, Results};
+use crate::results::{FIXED, Figure, Results};
 use crate::server::Product;
 
 const WIDTH: usize = 1000;

@@ -10,6 +10,9 @@ use crate::proc::Usage;
 use crate::server::Server;
 use crate::stats::Histogram;
 
+/// The first part of the name of each row with updates at a fixed rate.
+pub(crate) const FIXED: &str = "TLS: 8 kB updates at";
+
 /// The unit of a figure, and whether higher or lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
@@ -91,7 +94,12 @@ impl Row {
     /// The median figure of a product. With an even number of rounds, its numbers are the means of the middle two.
     pub(crate) fn median(&self, product: usize) -> Option<Figure> {
         let mut figures: Vec<&Figure> = self.figures.get(product)?.iter().collect();
-        figures.sort_by(|a, b| a.value.total_cmp(&b.value));
+        if self.load.starts_with(FIXED) {
+            // All rounds have the same rate, except for noise.
+            figures.sort_by_key(|figure| figure.p50);
+        } else {
+            figures.sort_by(|a, b| a.value.total_cmp(&b.value));
+        }
         Some(figures[figures.len().checked_sub(1)? / 2].mean(figures[figures.len() / 2]))
     }
 
@@ -192,5 +200,18 @@ mod tests {
         let rounds = [4.0, 2.0, 9.0, 5.0];
         let medians = [0, 1, 2, 3, 4].map(|count| median(&rounds[..count]));
         assert_eq!(medians, [None, Some(4.0), Some(3.0), Some(4.0), Some(4.5)]);
+    }
+
+    #[test]
+    fn the_median_round_of_a_fixed_rate_has_the_median_latency() {
+        // Regression: the noise in the rate chose the round.
+        let figures = [(199.1, 2), (199.2, 9), (199.3, 1)].map(|(value, millis)| Figure {
+            value,
+            p50: Some(Duration::from_millis(millis)),
+            ..Figure::default()
+        });
+        let row =
+            Row { load: format!("{FIXED} 200/s"), unit: Unit::PerSecond, figures: vec![figures.into()] };
+        assert_eq!(row.median(0).and_then(|figure| figure.p50), Some(Duration::from_millis(2)));
     }
 }

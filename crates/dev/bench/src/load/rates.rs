@@ -14,7 +14,7 @@ use super::guarded::Guarded;
 use super::watch::Audience;
 use crate::closed_loop::{Shape, Until, run};
 use crate::messages::TXN;
-use crate::results::{Figure, Meter, Unit};
+use crate::results::{FIXED, Figure, Meter, Unit};
 use crate::server::now;
 use crate::stats::Histogram;
 
@@ -26,8 +26,6 @@ const IN_FLIGHT: usize = 64;
 const WINDOWS: u32 = 3;
 /// A fixed rate above this share of the highest rate would only measure a growing queue.
 const SHARE_MAX: f64 = 0.9;
-/// The first part of the name of each row with updates at a fixed rate.
-pub(crate) const FIXED: &str = "TLS: 8 kB updates at";
 
 /// Runs the load.
 pub(crate) async fn all(bench: &mut Bench<'_>) -> Result<()> {

@@ -119,10 +119,10 @@ check-oldest-rust: prepare ## Check the libraries and programs with the oldest s
 	scripts/check-oldest-rust
 
 # The tests have linked the programs in the folder `shipped`.
-record-release: ## Record the API, flags, metrics and data directories of this commit in released/.
+record-release: ## Record the peer protocol, flags, metrics and data directories of this commit in released/.
 	@git diff --quiet HEAD || { echo "Commit your changes first." >&2; exit 1; }
 	RECORD_RELEASE=1 $(MAKE) test ONLY=released::
-	$(DEBUG)/etcd-rs-xtask record-api .
+	$(DEBUG)/etcd-rs-xtask record-peers .
 	scripts/record-data $(DEBUG)/shipped/etcd-rs "released/data/$$(git rev-parse --short=7 HEAD).tar.gz" \
 		$(DEBUG)/examples/library_data
 

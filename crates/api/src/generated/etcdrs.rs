@@ -90,7 +90,6 @@ pub mod request {
 }
 /// Where and when a member received a request. The bytes are text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct Author {
     /// In microseconds since 1970.
     #[prost(fixed64, tag = "1")]
@@ -108,13 +107,11 @@ pub struct Author {
 }
 /// Decodes the authors from the bytes of a Batch.
 #[derive(Clone, PartialEq, ::prost::Message)]
-#[non_exhaustive]
 pub struct BatchAuthors {
     #[prost(message, repeated, tag = "1")]
     pub requests: ::prost::alloc::vec::Vec<RequestAuthor>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct RequestAuthor {
     #[prost(bytes = "bytes", tag = "2")]
     pub username: ::prost::bytes::Bytes,
@@ -123,13 +120,11 @@ pub struct RequestAuthor {
 }
 /// Decodes the exempt commands from the bytes of a Batch.
 #[derive(Clone, PartialEq, ::prost::Message)]
-#[non_exhaustive]
 pub struct BatchExemptions {
     #[prost(message, repeated, tag = "1")]
     pub requests: ::prost::alloc::vec::Vec<RequestExemption>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct RequestExemption {
     #[prost(bytes = "bytes", optional, tag = "45")]
     pub exempt_put: ::core::option::Option<::prost::bytes::Bytes>,
@@ -585,7 +580,6 @@ pub struct MemberStatus {
 /// Follows a PeerResponse with a MemberStatus in the same bytes, so PeerResponse must not use these numbers. Older versions
 /// neither send nor read it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct DiskStatus {
     /// The disk space that would end the member's warning; 0 if there is no warning.
     #[prost(uint64, tag = "100")]
@@ -596,7 +590,6 @@ pub struct DiskStatus {
 }
 /// Follows a PeerRequest for a MemberStatus in the same bytes. Older versions ignore it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct ReportRequest {
     #[prost(bool, tag = "100")]
     pub facts: bool,
@@ -606,7 +599,6 @@ pub struct ReportRequest {
 }
 /// Follows the DiskStatus in the response to a ReportRequest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct Report {
     /// The MemberFacts of the crate etcd-rs-diagnosis, as JSON.
     #[prost(bytes = "bytes", tag = "102")]

@@ -471,13 +471,10 @@ pub struct StandbyFollowRequest {
     pub source: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct StandbyForgetRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct StandbyDetailsRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct StandbyDetailsResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -500,7 +497,6 @@ pub struct StandbyChangeResponse {
     pub revision: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-#[non_exhaustive]
 pub struct ClusterLoadResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -513,10 +509,8 @@ pub struct ClusterLoadResponse {
     pub missing_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct CheckClusterRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
-#[non_exhaustive]
 pub struct CheckClusterResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
@@ -531,7 +525,6 @@ pub struct CheckClusterResponse {
     pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[non_exhaustive]
 pub struct Finding {
     #[prost(enumeration = "finding::Severity", tag = "1")]
     pub severity: i32,
@@ -562,7 +555,6 @@ pub mod finding {
         ::prost::Enumeration
     )]
     #[repr(i32)]
-    #[non_exhaustive]
     pub enum Severity {
         /// The check could not run. The text says why.
         Unchecked = 0,

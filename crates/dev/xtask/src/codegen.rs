@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 
-use crate::public_api::Listing;
-
 /// The client API.
 const PUBLIC: [&str; 8] = [
     "kv.proto",
@@ -20,8 +18,8 @@ const PUBLIC: [&str; 8] = [
 ];
 /// The protocol between members.
 const INTERNAL: [&str; 1] = ["internal.proto"];
-/// Fields that were added to a message after a release: file, message and field. They are in the descriptors
-/// but not in the structs, because a new field would break the struct literals of released programs.
+/// Fields that are in the descriptors but not in the structs, because their own code encodes and decodes them: file,
+/// message and field.
 const WIRE_ONLY: [(&str, &str, &str); 4] = [
     ("rpc.proto", "ResponseHeader", "leader_id"),
     ("internal.proto", "Request", "author"),
@@ -99,41 +97,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), String> {
             .compile_fds(descriptors)
             .map_err(|e| format!("generate into {}: {e}", out.display()))?;
     }
-    let released = Listing::released(root)?;
-    for name in files(out)? {
-        let Some(package) = name.strip_suffix(".rs") else { continue };
-        let path = out.join(&name);
-        let marked = fs::read_to_string(&path)
-            .and_then(|code| fs::write(&path, mark_new_types(&code, package, &released)));
-        marked.map_err(|e| format!("rewrite {}: {e}", path.display()))?;
-    }
     Ok(())
-}
-
-/// Makes each message, enum and oneof `#[non_exhaustive]` unless it was released without that, so that it can grow.
-fn mark_new_types(code: &str, package: &str, released: &Listing) -> String {
-    let module = match package.split('.').collect::<Vec<_>>()[..] {
-        ["etcdrs"] => "internal".to_owned(),
-        ["grpc", name, _] => name.to_owned(),
-        _ => package.replace('.', "::"),
-    };
-    let (mut marked, mut path, mut is_protobuf) = (String::new(), vec!["api", &module], false);
-    for line in code.split_inclusive('\n') {
-        is_protobuf |= ["::prost::Message", "::prost::Oneof", "::prost::Enumeration"]
-            .iter()
-            .any(|name| line.contains(name));
-        if let ["pub", "mod" | "struct" | "enum", name, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
-        {
-            let indent = line.len() - line.trim_start().len();
-            path.truncate(2 + indent / 4);
-            path.push(name);
-            if std::mem::take(&mut is_protobuf) && !released.is_exhaustive(&path.join("::")) {
-                marked.extend([&line[..indent], "#[non_exhaustive]\n"]);
-            }
-        }
-        marked.push_str(line);
-    }
-    marked
 }
 
 /// Writes the descriptors of the client API, which the server returns to reflection clients. Comments are
@@ -147,25 +111,6 @@ fn describe(proto: &Path, paths: &[PathBuf], out: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_new_messages_are_non_exhaustive() {
-        let expected = "\
-#[derive(::prost::Message)]
-pub struct Old {}
-pub mod old {
-    #[derive(::prost::Oneof)]
-    #[non_exhaustive]
-    pub enum Old {}
-}
-pub struct Client {}
-";
-        let released = Listing::parse("api::internal::Old\n  has only 0 fields\n");
-        assert_eq!(
-            mark_new_types(&expected.replace("    #[non_exhaustive]\n", ""), "etcdrs", &released),
-            expected
-        );
-    }
 
     /// Covers a committed file that is no longer generated.
     #[test]

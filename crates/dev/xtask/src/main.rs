@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy`, `cargo xtask record-api CHECKOUT`,
+//! Development tasks: `cargo xtask codegen [--check]`, `cargo xtask tidy`, `cargo xtask record-peers CHECKOUT`,
 //! `cargo xtask dist PROGRAM OUT` and `cargo xtask hosts OLD_CHECKOUT NEW_CHECKOUT`.
 
 #![expect(clippy::print_stderr, reason = "a task reports errors to the terminal")]
@@ -9,7 +9,6 @@ mod hosts;
 mod layers;
 mod links;
 mod peer_protocol;
-mod public_api;
 mod tidy;
 mod weight;
 
@@ -24,13 +23,12 @@ fn main() -> ExitCode {
         ["codegen"] => codegen::run(&root, false),
         ["codegen", "--check"] => codegen::run(&root, true),
         ["tidy"] => tidy::run(),
-        ["record-api", checkout] => public_api::record(&root, Path::new(checkout))
-            .and_then(|()| peer_protocol::record(&root, Path::new(checkout))),
+        ["record-peers", checkout] => peer_protocol::record(&root, Path::new(checkout)),
         ["dist", program, out] => dist::run(&root, Path::new(program), Path::new(out)),
         ["hosts", old, new] => hosts::run(&root, Path::new(old), Path::new(new)),
         ["hosts-sandbox", only, keep] => hosts::run_in_sandbox(only, !keep.is_empty()),
         ["hosts-init", root] => hosts::init(root),
-        _ => Err("usage: cargo xtask codegen [--check] | tidy | record-api CHECKOUT | dist PROGRAM OUT \
+        _ => Err("usage: cargo xtask codegen [--check] | tidy | record-peers CHECKOUT | dist PROGRAM OUT \
                   | hosts OLD_CHECKOUT NEW_CHECKOUT"
             .to_owned()),
     };

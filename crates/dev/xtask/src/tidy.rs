@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{layers, links, peer_protocol, public_api, weight};
+use crate::{layers, links, peer_protocol, weight};
 
 /// The folders in `crates/` that group crates by role.
 const GROUPS: &[&str] = &["compat", "dev", "support"];
@@ -98,7 +98,6 @@ pub(crate) fn run() -> Result<(), String> {
     layers::check(&files, &mut violations);
     links::check(&root, &files, &mut violations);
     weight::check(&root, &mut violations)?;
-    violations.extend(public_api::check(&root, &files)?);
     violations.extend(peer_protocol::check(&root, &files)?);
     if violations.is_empty() {
         return Ok(());

@@ -1,16 +1,17 @@
 //! `lock`: holds a lock until a signal, or while a command runs.
 
-use std::convert::Infallible;
-use std::process::{ExitStatus, Stdio};
+mod process_tree;
+
+use std::process::{Command as Process, ExitStatus, Stdio};
 
 use api::etcdserverpb::RangeResponse;
-use tokio::process::Command as Process;
+use client::FilterType;
 
+use self::process_tree::ProcessTree;
 use super::{Command, Invocation, Session};
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Flag, Kind};
 use crate::go;
-use crate::output::err_line;
 use crate::printer::Answer;
 use crate::signals::Signals;
 
@@ -19,8 +20,8 @@ pub(super) static COMMAND: Command = Command {
     usage: "<lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
     long: "With a command, runs it while holding the lock, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and\n\
-           exits with its exit code. Warns if it cannot renew the lock, but lets the command finish. Then fails if the\n\
-           lock is lost or cannot be checked.\n\
+           exits with its exit code. If the lock is lost, or cannot be renewed for its --ttl, sends SIGTERM to the command\n\
+           and its descendants, and SIGKILL after 5 seconds. The exit code is then 1.\n\
            Without a command, prints the key of the lock and holds it until SIGINT or SIGTERM.",
     flags: &[Flag::new("ttl", Kind::Int, "10", "time to live of the lock if this client fails, in seconds")],
     action: run!(lock),
@@ -46,17 +47,18 @@ async fn lock(invocation: Invocation) -> Outcome {
         }
     };
     if !command.is_empty() {
-        let ended = tokio::select! {
-            ended = run(&command, &lock) => ended,
-            never = warn_of_loss(&lock_session) => match never {},
+        let ended = match spawn(&command, &lock) {
+            Ok(mut tree) => tokio::select! {
+                biased;
+                status = tree.ended() => if status.success() { Ok(()) } else { Err(ended(status)) },
+                reason = loss(&lock_session, &lock) => return Err(stop(tree, &reason).await),
+            },
+            Err(failure) => Err(failure),
         };
         let found = session.within(client.get(lock.key()).keys_only()).await;
         let held = expect_held(&found, &lock);
         // Without a response, the key expires with its lease. A second timeout would only delay the exit.
         let unlocked = if found.is_ok() { session.within(lock.unlock()).await.map(drop) } else { Ok(()) };
-        if let (Err(_), Err(Failure { message: Some(lost), .. })) = (&ended, &held) {
-            err_line(format!("Warning: {lost}"));
-        }
         ended?;
         held?;
         unlocked?;
@@ -71,11 +73,31 @@ async fn lock(invocation: Invocation) -> Outcome {
     }
 }
 
-/// Warns once the renewals have failed. Only the key tells whether the lock is lost, because a new leader extends leases.
-async fn warn_of_loss(lock_session: &client::Session) -> Infallible {
-    drop(lock_session.lost().await);
-    err_line("Warning: cannot renew the lock; another client may take it while the command runs");
-    std::future::pending().await
+/// Returns the reason once another client may have the lock.
+///
+/// The session counts the TTL from the last renewal that it has sent and seen confirmed. No member counts from an earlier
+/// time, so a late response cannot let the command outlast the lease. The watch only notices a revocation sooner.
+async fn loss(lock_session: &client::Session, lock: &client::Lock) -> String {
+    let deleted = async {
+        let watch = lock_session.client().watch(lock.key()).start_revision(lock.header().revision + 1);
+        let mut deletions = watch.filter(FilterType::Noput).await.ok()?;
+        while deletions.next().await?.ok()?.events.is_empty() {}
+        Some(())
+    };
+    tokio::select! {
+        error = lock_session.lost() => error.to_string(),
+        Some(()) = deleted => "its key was deleted".to_owned(),
+    }
+}
+
+/// Stops a command that has lost its lock.
+async fn stop(tree: ProcessTree, reason: &str) -> Failure {
+    let survivors = Vec::from_iter(tree.stop().await.iter().map(|pid| pid.as_raw_nonzero().to_string()));
+    let result = match survivors.is_empty() {
+        true => "the command was stopped".to_owned(),
+        false => format!("these processes of the command could not be killed: {}", survivors.join(", ")),
+    };
+    Failure::error(format!("the lock was lost ({reason}); {result}"))
 }
 
 /// Fails unless the lock has been held since it was acquired.
@@ -96,13 +118,12 @@ async fn hold(session: &Session, lock_session: &client::Session, lock: &client::
         return Err(Failure::error("lock lost on init"));
     }
     session.print(&Answer::Get(&held))?;
-    drop(lock_session.lost().await);
+    loss(lock_session, lock).await;
     Err(Failure::error("session expired"))
 }
 
-/// Runs the command until it ends. Signals are ignored meanwhile: the terminal sends them to the command,
-/// too.
-async fn run(command: &[Vec<u8>], lock: &client::Lock) -> Outcome {
+/// Starts the command. Signals are ignored while it runs: the terminal sends them to the command, too.
+fn spawn(command: &[Vec<u8>], lock: &client::Lock) -> Outcome<ProcessTree> {
     let words: Vec<std::ffi::OsString> = command.iter().map(|word| super::os_string(word)).collect();
     let mut process = Process::new(&words[0]);
     process.args(&words[1..]).stdin(Stdio::null());
@@ -116,11 +137,8 @@ async fn run(command: &[Vec<u8>], lock: &client::Lock) -> Outcome {
             process.env(name, value);
         }
     }
-    match process.status().await {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(ended(status)),
-        Err(error) => Err(Failure::error(go::process::not_started(&command[0], &error))),
-    }
+    ProcessTree::spawn(&mut process)
+        .map_err(|error| Failure::error(go::process::not_started(&command[0], &error)))
 }
 
 /// The program exits with the exit code of the command. If a signal killed the command, Go's code is -1,

@@ -177,27 +177,65 @@ fn locks_and_elections_are_shared_with_etcdctl_with_etcd_rs() {
     run(Target::Binary, all);
 }
 
-/// Regression: the status was 0, although another client could have held the lock.
+/// Each process holds stdout, so the output ends only when all have ended. One is an orphan in a session of its own.
+const WITH_DESCENDANTS: &str = r#"
+    (setsid sh -c 'trap "echo orphan; exit" TERM; echo ready; sleep 999 & wait' &)
+    sh -c 'trap "sleep 0.2; echo child; exit" TERM; echo ready; sleep 999 & wait'
+    echo went on"#;
+
+/// Regression: the command ran on while another client held the lock.
 #[test]
-fn a_command_that_outlives_its_lock_finishes_and_fails() {
-    run(Target::Binary, async |member| {
-        let (shell, gate) = (e2e::Shell::ours(&member), member.scratch().join("gate"));
-        for (is_lost, own_code, code) in [(true, 0, 1), (true, 7, 7), (false, 0, 0)] {
-            let script = format!(
-                "echo $ETCD_LOCK_KEY; until rm \"$0\" 2>&-; do sleep 0.1; done; echo done; exit {own_code}"
-            );
-            let ttl = if is_lost { "--ttl=9" } else { "--ttl=600" };
-            let holder = shell.start(&["lock", ttl, "l", "--", "sh", "-c", &script, gate.to_str().unwrap()]);
-            let key = holder.line();
-            if is_lost {
-                shell.says(&["lease", "revoke", key.strip_prefix("l/").unwrap()]);
-                let warning = holder.complaint();
-                assert!(warning.starts_with("Warning: cannot renew the lock"), "{warning}");
+fn a_command_that_loses_its_lock_is_stopped_with_its_descendants() {
+    run(Target::Binary, async |mut member| {
+        let shell = e2e::Shell::ours(&member);
+        for (loss, ttl) in [("revoke", "--ttl=600"), ("delete", "--ttl=600"), ("outage", "--ttl=6")] {
+            let holder = shell.start(&["lock", ttl, loss, "--", "sh", "-c", WITH_DESCENDANTS]);
+            assert_eq!(holder.lines(2), ["ready"; 2]);
+            let key = shell.says(&["get", "--prefix", "--keys-only", loss]);
+            match loss {
+                "revoke" => drop(shell.says(&["lease", "revoke", key.trim().trim_start_matches("revoke/")])),
+                "delete" => drop(shell.says(&["del", key.trim()])),
+                _ => member.kill(),
             }
-            std::fs::write(&gate, "").unwrap();
-            let (status, output, errors) = holder.ended().await;
-            assert_eq!((status.code(), output), (Some(code), vec!["done".to_owned()]), "{errors:?}");
-            assert_eq!(errors.iter().any(|line| line.contains("the lock was lost")), is_lost, "{errors:?}");
+            let (status, mut output, errors) = holder.ended().await;
+            output.sort();
+            assert_eq!((status.code(), output.join(" ")), (Some(1), "child orphan".to_owned()), "{errors:?}");
+            assert!(errors.concat().ends_with("; the command was stopped"), "{errors:?}");
         }
+    });
+}
+
+/// The shell leaves a job of its own to `lock`, which is not a part of the command.
+#[test]
+fn a_command_that_ignores_sigterm_is_killed_and_other_processes_stay() {
+    run(Target::Binary, async |member| {
+        let script = r#"(until [ -e gate ]; do sleep 0.1 || exit; done; echo stayed) &
+            exec "$@" lock --ttl=600 l -- sh -c 'trap "" TERM; echo $ETCD_LOCK_KEY; sleep 999'"#;
+        let (client, mut shell) = (command(&ours(), &member, &[]), Command::new("sh"));
+        shell.args(["-c", script, "sh"]).arg(client.get_program()).args(client.get_args());
+        let holder = e2e::Running::new(shell.current_dir(member.scratch()));
+        member.delete(&holder.line()).await;
+        assert!(holder.complaint().ends_with("; the command was stopped"));
+        std::fs::write(member.scratch().join("gate"), "").unwrap();
+        let (status, output, _) = holder.ended().await;
+        assert_eq!((status.code(), output), (Some(1), vec!["stayed".to_owned()]));
+    });
+}
+
+/// The command is in the client's process group, so the terminal reaches it.
+#[test]
+fn a_restart_within_the_ttl_leaves_the_command_alone() {
+    run(Target::Binary, async |mut member| {
+        let (shell, gate) = (e2e::Shell::ours(&member), member.scratch().join("gate"));
+        let script = r#"cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat; until [ -e "$0" ]; do sleep 0.1; done"#;
+        let holder =
+            shell.start(&["lock", "--ttl=600", "l", "--", "sh", "-c", script, gate.to_str().unwrap()]);
+        assert_eq!(holder.line(), holder.line());
+        member.kill();
+        member.launch().await;
+        std::fs::write(&gate, "").unwrap();
+        let (status, _, errors) = holder.ended().await;
+        assert!(status.success(), "{errors:?}");
+        assert_eq!(member.range(range("l/", "l0")).await.count, 0);
     });
 }

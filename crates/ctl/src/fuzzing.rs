@@ -2,15 +2,16 @@
 
 pub use crate::command::fuzzing::{flags, import, line};
 pub use crate::deployment::fuzzing::init;
-use crate::{go, kubernetes};
+use crate::{go, kubernetes, secrets};
 
-/// Parses and formats Go's strings, numbers and durations.
+/// Parses and formats Go's strings, numbers and durations, and redacts the text.
 pub fn go(bytes: &[u8]) {
     assert_eq!(go::unquote(go::quote(bytes).as_bytes()).as_deref(), Some(bytes));
     if let Some(meant) = go::unquote(bytes) {
         assert_eq!(go::unquote(go::quote(&meant).as_bytes()), Some(meant));
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    drop((secrets::redact(text), secrets::without_login(text)));
     if let Ok(duration) = go::Duration::parse(text) {
         assert_eq!(go::Duration::parse(&duration.to_string()), Ok(duration));
     }

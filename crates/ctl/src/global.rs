@@ -16,6 +16,7 @@ use crate::go;
 use crate::output::err_line;
 use crate::printer::Format;
 use crate::prompt;
+use crate::secrets::{self, HIDDEN};
 use crate::trouble;
 
 /// The global flags, in the order in which `options` lists them.
@@ -103,7 +104,7 @@ pub(crate) fn without_line_end(value: &str) -> &str {
     value.trim_end_matches(['\r', '\n'])
 }
 
-fn variable(flag: &Flag) -> String {
+pub(crate) fn variable(flag: &Flag) -> String {
     format!("ETCDCTL_{}", flag.name.to_ascii_uppercase().replace('-', "_"))
 }
 
@@ -111,7 +112,7 @@ fn variable(flag: &Flag) -> String {
 ///
 /// A flag given together with its variable is an error. A variable with an invalid value is ignored. An
 /// unknown variable causes a warning, except for `known` and `ETCDCTL_API=3`, which many scripts still set
-/// from the time of two APIs.
+/// from the time of two APIs. The warning omits the value, which may be a password.
 pub(crate) fn adopt_environment(
     parsed: &mut Parsed,
     inherited: &[&'static Flag],
@@ -139,7 +140,7 @@ pub(crate) fn adopt_environment(
             || known.contains(&name.as_str())
             || (name == "ETCDCTL_API" && value == "3");
         if !understood {
-            err_line(log_line("warn", "unrecognized environment variable", &format!("{name}={value}")));
+            err_line(log_line("warn", "unrecognized environment variable", name));
         }
     }
     Ok(())
@@ -183,7 +184,9 @@ impl Globals {
     /// The endpoints found by `--discovery-srv`, or else those of `--endpoints`; may be empty.
     pub(crate) async fn endpoints(&self) -> Outcome<Vec<String>> {
         let found = self.discovered().await?;
-        Ok(if found.is_empty() { self.given_endpoints() } else { found })
+        let endpoints = if found.is_empty() { self.given_endpoints() } else { found };
+        secrets::refuse_logins(&endpoints, "--user")?;
+        Ok(endpoints)
     }
 
     /// The values of `--endpoints`; may be empty.
@@ -362,11 +365,12 @@ impl Globals {
 
     fn show(&self) {
         for flag in &FLAGS {
-            let value = match flag.kind {
-                Kind::List => format!("[{}]", self.value(flag.name)),
-                Kind::Bool | Kind::Int | Kind::Uint | Kind::Duration | Kind::String => {
-                    self.value(flag.name).to_owned()
-                }
+            let value = match (flag.name, self.value(flag.name)) {
+                ("endpoints", list) => format!("[{}]", secrets::without_login(list)),
+                (_, "") => String::new(),
+                // Without its name or its colon, the value of `--user` may be a password, too.
+                ("auth-jwt-token" | "password" | "user", _) => HIDDEN.to_owned(),
+                (_, value) => value.to_owned(),
             };
             err_line(format!("{}={value}", variable(flag)));
         }

@@ -52,10 +52,21 @@ fn choose(proxy: &str, exceptions: &str, address: &str) -> Option<Intercept> {
         }
     }
     Matcher::builder()
-        .https(proxy)
+        .https(with_escaped_login(proxy))
         .no(hosts.join(","))
         .build_lossy()
         .intercept(&format!("https://{address}").parse().ok()?)
+}
+
+/// The library would take a part of a password with `@` or `/` for the proxy's host, and errors would show it.
+fn with_escaped_login(proxy: &str) -> String {
+    let Some(login) = crate::secrets::login(proxy) else { return proxy.to_owned() };
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b":%".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    let escaped: String = proxy[login.clone()].bytes().map(escape).collect();
+    [&proxy[..login.start], &escaped, &proxy[login.end..]].concat()
 }
 
 async fn connect_either_way(proxy: &Intercept, address: &str) -> io::Result<TcpStream> {
@@ -122,6 +133,21 @@ mod tests {
             assert!(proxied.split_whitespace().all(is_proxied), "{exceptions}");
         }
         assert!(choose("", "", "a.test:1").is_none());
+    }
+
+    /// Regression: a part of the password became the proxy's host, and so appeared in errors.
+    #[test]
+    fn a_password_may_contain_any_character() {
+        use base64::Engine as _;
+
+        for (written, password) in [("a@b", "a@b"), ("1/b", "1/b"), ("a#b c", "a#b c"), ("a%40b", "a@b")] {
+            for scheme in ["http://", ""] {
+                let proxy = choose(&format!("{scheme}me:{written}@proxy.test:1"), "", "a.test:1").unwrap();
+                assert_eq!(proxy.uri(), "http://proxy.test:1/");
+                let login = base64::engine::general_purpose::STANDARD.encode(format!("me:{password}"));
+                assert_eq!(proxy.basic_auth().unwrap(), &format!("Basic {login}"));
+            }
+        }
     }
 
     /// Connects through a proxy with this response, and returns the first byte from the other end.

@@ -27,6 +27,7 @@ mod printer;
 mod program;
 mod progress;
 mod prompt;
+mod secrets;
 mod signals;
 mod trouble;
 mod utl;

@@ -14,9 +14,10 @@ pub(crate) fn out_line(line: impl AsRef<[u8]>) -> io::Result<()> {
     out([line.as_ref(), b"\n"].concat())
 }
 
-/// Writes a line to stderr. A failure is ignored: there is no other place to report it.
+/// Writes a [redacted](crate::secrets::redact) line to stderr. A failure is ignored: there is no other place to report it.
 pub(crate) fn err_line(line: impl AsRef<[u8]>) {
-    io::stderr().lock().write_all(&[line.as_ref(), b"\n"].concat()).unwrap_or(());
+    let line = crate::secrets::redact(&String::from_utf8_lossy(line.as_ref())) + "\n";
+    io::stderr().lock().write_all(line.as_bytes()).unwrap_or(());
 }
 
 /// Writes the final error message. On a terminal its first word is red, unless `NO_COLOR` is set or the

@@ -36,22 +36,22 @@ struct V2Globals {
     #[arg(short, long, global = true, value_enum, default_value = "simple")]
     output: Output,
     /// Client URLs of the members, separated by commas
-    #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS", value_parser = bare::<String>, value_delimiter = ',', aliases = ["endpoint", "peers"])]
+    #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS", hide_env_values = true, value_parser = bare::<String>, value_delimiter = ',', aliases = ["endpoint", "peers"])]
     endpoints: Vec<String>,
     /// Discover the endpoints from the SRV records of this domain
-    #[arg(short = 'D', long, global = true, env = "ETCDCTL_DISCOVERY_SRV", value_parser = bare::<String>)]
+    #[arg(short = 'D', long, global = true, env = "ETCDCTL_DISCOVERY_SRV", hide_env_values = true, value_parser = bare::<String>)]
     discovery_srv: Option<String>,
     /// Verify the server's certificate with this CA bundle
-    #[arg(long, global = true, env = "ETCDCTL_CA_FILE", value_parser = bare::<std::path::PathBuf>)]
+    #[arg(long, global = true, env = "ETCDCTL_CA_FILE", hide_env_values = true, value_parser = bare::<std::path::PathBuf>)]
     ca_file: Option<std::path::PathBuf>,
     /// TLS certificate file of this client
-    #[arg(long, global = true, env = "ETCDCTL_CERT_FILE", value_parser = bare::<std::path::PathBuf>)]
+    #[arg(long, global = true, env = "ETCDCTL_CERT_FILE", hide_env_values = true, value_parser = bare::<std::path::PathBuf>)]
     cert_file: Option<std::path::PathBuf>,
     /// TLS key file of this client
-    #[arg(long, global = true, env = "ETCDCTL_KEY_FILE", value_parser = bare::<std::path::PathBuf>)]
+    #[arg(long, global = true, env = "ETCDCTL_KEY_FILE", hide_env_values = true, value_parser = bare::<std::path::PathBuf>)]
     key_file: Option<std::path::PathBuf>,
     /// NAME[:PASSWORD] of a user; prompts for a missing password
-    #[arg(short, long, global = true, env = "ETCDCTL_USERNAME", value_parser = credentials)]
+    #[arg(short, long, global = true, env = "ETCDCTL_USERNAME", hide_env_values = true, value_parser = credentials)]
     username: Option<String>,
     /// Timeout of a request to one endpoint
     #[arg(long, global = true, default_value = "2s", value_parser = duration)]

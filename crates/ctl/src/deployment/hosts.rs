@@ -62,7 +62,7 @@ pub(super) fn connect(
 
 /// Prints a step. A closed pipe must not end a run halfway.
 pub(super) fn report(line: impl AsRef<str>) {
-    out_line(go::printable_lines(line.as_ref().as_bytes())).unwrap_or(());
+    out_line(go::printable_lines(crate::secrets::redact(line.as_ref()).as_bytes())).unwrap_or(());
 }
 
 /// States a consequence and asks the user, unless this is a dry run or the flag agrees in advance.

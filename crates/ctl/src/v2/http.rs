@@ -78,6 +78,7 @@ impl Endpoints {
         if let Some(domain) = &globals.discovery_srv {
             urls = discovery::endpoints(domain, "").await?;
         }
+        crate::secrets::refuse_logins(&urls, "--username")?;
         urls.retain(|url| !url.trim().is_empty());
         if urls.is_empty() {
             urls = DEFAULT.map(str::to_owned).to_vec();

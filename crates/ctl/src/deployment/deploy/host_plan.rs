@@ -8,6 +8,7 @@ use crate::deployment::hosts::{
 use crate::deployment::init::versions::{self, VERSIONS_FILE};
 use crate::deployment::init::{INSTALL, MemberDirectory, env_file};
 use crate::failure::Outcome;
+use crate::global;
 
 #[derive(Debug)]
 pub(super) struct HostPlan<'a> {
@@ -253,15 +254,76 @@ fn install(host: &ClusterHost, before: &str, mode: &str) -> Outcome<String> {
 
 /// The change of a variable, without a value that may be secret.
 fn change(name: &str, old: &Variables, new: &Variables) -> String {
-    let has_login = |value: &String| value.contains("--user") || value.contains("--password");
-    let is_secret = (!name.ends_with("_FILE")
-        && ["PASSWORD", "USER", "SECRET"].iter().any(|it| name.contains(it)))
-        || old.get(name).into_iter().chain(new.get(name)).any(has_login);
-    let is_public = (name.starts_with("ETCD") || name.starts_with("BACKUP_")) && !is_secret;
+    let is_public = old.get(name).into_iter().chain(new.get(name)).all(|value| is_public(name, value));
     match (old.get(name), new.get(name)) {
         (_, None) => format!("unset {name}"),
         (Some(old), Some(new)) if is_public => format!("set {name}={new} (was {old})"),
         (None, Some(new)) if is_public => format!("set {name}={new}"),
         _ => format!("set {name}"),
+    }
+}
+
+/// Whether a variable is known to hold no secret. A misspelt name, or lines that have run together, may hide one.
+fn is_public(name: &str, value: &str) -> bool {
+    let names_secret = |text: &str| {
+        ["PASSWORD", "USER", "SECRET", "TOKEN", "_KEY"]
+            .iter()
+            .any(|it| text.to_ascii_uppercase().contains(it))
+    };
+    let is_known = match name.split_once('_') {
+        Some(("ETCD", _)) => {
+            let parsed = server::flags::settings_from(&[], &[(name.to_owned(), value.to_owned())]);
+            !parsed.is_ok_and(|(_, notices)| notices.ignored().iter().any(|it| it == name))
+        }
+        Some(("ETCDCTL", _)) => global::FLAGS.iter().any(|flag| global::variable(flag) == name),
+        Some(("BACKUP", rest)) => ["LOCATION", "FLAGS"].contains(&rest),
+        _ => false,
+    };
+    let is_path = value.starts_with('/') && !value.contains(char::is_whitespace);
+    let may_be_secret = value.contains(['@', '?', '\n']) || names_secret(name) || names_secret(value);
+    is_known && (!may_be_secret || is_path && name.ends_with("_FILE"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(line: &str) -> [String; 2] {
+        let (name, value) = line.split_once('=').unwrap();
+        let with = |value: &str| Variables::from([(name.to_owned(), value.to_owned())]);
+        [change(name, &Variables::new(), &with(value)), change(name, &with(value), &with("1"))]
+    }
+
+    /// Regression: the plan showed tokens, the passwords in URLs, and those of misspelt variables.
+    #[test]
+    fn a_plan_shows_no_secret() {
+        for line in [
+            "ETCD_STANDBY_USER=root:MARKER",
+            "ETCD_STANDBY_USR=root:MARKER",
+            "ETCD_STANDBY_OF=https://root:MARKER@a:2379",
+            "ETCD_MAX_TXN_OPS=1\nAWS_OTHER=MARKER",
+            "ETCD_MAX_TXN_OPS=1 AWS_SECRET_ACCESS_KEY=MARKER",
+            "ETCD_AUTH_ROOT_PASSWORD_FILE=MARKER",
+            "ETCDCTL_AUTH_JWT_TOKEN=MARKER",
+            "ETCDCTL_PW=MARKER",
+            "BACKUP_FLAGS=--auth-jwt-token MARKER",
+            "BACKUP_LOCATION=https://a/b?sig=MARKER",
+            "HTTPS_PROXY=me:MARKER@proxy",
+        ] {
+            assert!(!shown(line).concat().contains("MARKER"), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_plan_shows_ordinary_values() {
+        for line in [
+            "ETCD_MAX_TXN_OPS=200",
+            "ETCD_LOG_LEVEL=debug",
+            "ETCD_AUTH_ROOT_PASSWORD_FILE=/etc/etcd-rs/root-password",
+            "ETCDCTL_ENDPOINTS=https://a:2379",
+            "BACKUP_FLAGS=--retention=7d",
+        ] {
+            assert_eq!(shown(line)[0], format!("set {line}"));
+        }
     }
 }

@@ -8,8 +8,8 @@ use super::host_address::HostAddress;
 use super::shared_files::CLUSTER_FILES;
 use super::shared_variables::{BACKUP_SETTINGS, MEMBER_SETTINGS};
 use super::standby::StandbySource;
-use crate::files;
 use crate::flags::Parsed;
+use crate::{files, secrets};
 
 /// The directory of the CAs.
 pub(super) const AUTHORITIES: &str = "authorities";
@@ -70,6 +70,9 @@ impl InitRequest {
     }
 
     fn add_member(&mut self, argument: &str) -> Result<(), String> {
+        if argument.split_once('=').is_some_and(|(_, addresses)| addresses.contains('@')) {
+            return Err("an address contains a login; write only the IP address or the host name".to_owned());
+        }
         let Some((name, addresses)) = argument.trim().split_once('=') else {
             return Err(format!("{argument:?} is not NAME=ADDRESS; for a client, write --client NAME"));
         };
@@ -122,6 +125,9 @@ pub(super) fn is_name(name: &str) -> bool {
 /// A bucket's URL or an absolute path, which fits between single quotes.
 fn backup_location(given: &str) -> Result<String, String> {
     let given = given.trim();
+    if !given.starts_with('/') && secrets::login(given).is_some_and(|login| given[login].contains(':')) {
+        return Err(format!("--backup: the URL contains a password; put credentials into {ROOT}/bucket.env"));
+    }
     let directory = backup::Store::directory_in(given).map_err(|error| format!("--backup: {error}"))?;
     if directory.is_some_and(|path| !path.starts_with('/')) {
         return Err(format!("--backup: {given:?} is a relative path, but the hosts need an absolute one"));

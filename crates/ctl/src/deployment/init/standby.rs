@@ -37,6 +37,10 @@ impl StandbySource {
                 Ok(None)
             };
         };
+        if urls.contains('@') {
+            return Err("--standby-of: a URL contains a login; set ETCD_STANDBY_USER in cluster.env instead"
+                .to_owned());
+        }
         let urls: Vec<&str> = urls.split(',').map(str::trim).collect();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter);
         if let Some(url) = urls.iter().find(|url| !url.contains("://") || !url.chars().all(is_plain)) {

@@ -27,7 +27,7 @@ use crate::command::{Invocation, say};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Parsed;
 use crate::printer::Format;
-use crate::{files, go};
+use crate::{files, go, secrets};
 
 /// The differences of compatibility.md that can stop a member or a client, and that this host does not show.
 const UNCHECKED: &str = "the certificates of other clients, proxies between the members, the filters of SELinux, AppArmor and \
@@ -106,7 +106,7 @@ impl Report {
         self.findings.push(Finding {
             severity,
             check: check.to_owned(),
-            text: text.into(),
+            text: secrets::redact(&text.into()),
             action: action.into(),
         });
     }

@@ -17,6 +17,7 @@ mod quota;
 mod released;
 mod restore_prefix;
 mod same;
+mod secrets;
 mod snapshot;
 mod terminal;
 mod undelete;

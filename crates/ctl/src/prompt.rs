@@ -35,7 +35,7 @@ pub(crate) fn new_password(user: &str) -> Outcome<String> {
     let failed = |error| Failure::bad_args(format!("failed to ask password: {error}"));
     let password = ask(&format!("Password of {user}: ")).map_err(failed)?;
     if password.is_empty() {
-        return Err(Failure::bad_args("empty password"));
+        return Err(empty_password());
     }
     let again = ask(&format!("Type password of {user} again for confirmation: ")).map_err(failed)?;
     if password != again {
@@ -44,15 +44,21 @@ pub(crate) fn new_password(user: &str) -> Outcome<String> {
     Ok(password)
 }
 
-/// The first word of the first line of stdin, read without a prompt.
-pub(crate) fn word() -> Outcome<String> {
-    let mut line = String::new();
-    let read = io::stdin().lock().read_line(&mut line);
-    read.map_err(|error| Failure::bad_args(format!("failed to read password: {error}")))?;
-    if line.starts_with('\u{feff}') {
+/// The first line of stdin as a new password, read without a prompt.
+pub(crate) fn piped_password() -> Outcome<String> {
+    let password = line().map_err(|error| Failure::bad_args(format!("failed to read password: {error}")))?;
+    if password.trim_start_matches('\u{feff}').trim().is_empty() {
+        return Err(empty_password());
+    }
+    if password.starts_with('\u{feff}') {
         err_line("Warning: the password includes the byte order mark with which the input begins");
     }
-    Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
+    Ok(password)
+}
+
+/// An empty password would log in. It usually comes from a failed generator or an unset variable.
+pub(crate) fn empty_password() -> Failure {
+    Failure::bad_args("empty password")
 }
 
 /// Switches the echo of the terminal; does nothing without a terminal.

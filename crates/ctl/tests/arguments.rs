@@ -65,6 +65,7 @@ fn invalid_arguments_report_etcdctls_messages_and_exit_codes() {
         ("get --min-mod-rev 5 --max-mod-rev 3 a", 4, "Error: getMinModRev(=5) > getMaxModRev(=3)"),
         ("put", 128, put),
         ("put a", 128, put),
+        ("put a two words", 128, "Error: put command takes at most 2 arguments; quote a value with blanks"),
         (
             "put a b --ignore-value",
             128,
@@ -144,6 +145,9 @@ fn invalid_arguments_of_user_role_lock_elect_and_downgrade_report_etcdctls_messa
         ("auth disable x", 128, "Error: auth disable command does not accept any arguments"),
         ("auth status x", 128, "Error: auth status command does not accept any arguments"),
         ("user add", 128, &format!("Error: user add {user_name}")),
+        ("user add name:", 128, "Error: empty password"),
+        ("user add name --interactive=false", 128, "Error: empty password"),
+        ("user passwd name --interactive=false", 128, "Error: empty password"),
         ("user add :pw", 128, "Error: empty user name is not allowed"),
         ("user delete", 128, &format!("Error: user delete {user_name}")),
         ("user get a b", 128, &format!("Error: user get {user_name}")),
@@ -291,7 +295,7 @@ fn unknown_variables_cause_a_warning_except_for_etcdctl_api_3() {
     assert_eq!(stderr(("ETCDCTL_API", "3")), "Error: unsupported output format\n");
     let warned = stderr(("ETCDCTL_PREFIX", "true"));
     assert!(warned.contains("\"msg\":\"unrecognized environment variable\""), "{warned}");
-    assert!(warned.contains("\"environment-variable\":\"ETCDCTL_PREFIX=true\""), "{warned}");
+    assert!(warned.contains("\"environment-variable\":\"ETCDCTL_PREFIX\""), "{warned}");
 }
 
 #[test]

@@ -56,6 +56,10 @@ fn read_stdin() -> Vec<u8> {
 pub(super) fn request(parsed: &Parsed, stdin: impl FnOnce() -> Vec<u8>) -> Outcome<Put> {
     let missing = || Failure::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
     let key = parsed.positionals.first().ok_or_else(missing)?;
+    // etcdctl ignores further arguments, and so stores only the first word of an unquoted value.
+    if parsed.positionals.len() > 2 {
+        return Err(Failure::bad_args("put command takes at most 2 arguments; quote a value with blanks"));
+    }
     let argument = parsed.positionals.get(1);
     let value = match (parsed.on("ignore-value"), argument) {
         (true, Some(_)) => {

@@ -3,31 +3,38 @@
 use crate::failure::{Failure, Outcome};
 use crate::go;
 
-/// Splits a line into words: `"…"` with Go's escapes, `'…'` verbatim, or anything up to white space. An
-/// unclosed quote is ignored.
+/// Splits a line into words: `"…"` with Go's escapes, `'…'` verbatim, or anything up to white space.
+///
+/// etcdctl ignores an unclosed quote, and begins a new word after a closing one. Both cut a value that contains a quote, so
+/// both are errors here.
 pub(super) fn split(line: &[u8]) -> Outcome<Vec<Vec<u8>>> {
     let mut words = Vec::new();
-    let mut rest = line;
+    let mut rest = line.trim_ascii_start();
     while let Some(&first) = rest.first() {
         let length = match first {
             b'"' => double_quoted(rest),
             b'\'' => rest[1..].iter().position(|&byte| byte == b'\'').map(|end| end + 2),
-            _ if is_space(first) => None,
-            _ => Some(rest.iter().position(|&byte| is_space(byte)).unwrap_or(rest.len())),
+            _ => Some(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len())),
         };
-        let Some(length) = length else {
-            rest = &rest[1..];
-            continue;
-        };
-        let (word, after) = rest.split_at(length);
+        let (word, after) = rest.split_at(length.ok_or_else(|| misquoted("a quote is not closed"))?);
+        if after.first().is_some_and(|next| !next.is_ascii_whitespace()) {
+            return Err(misquoted("text follows a closing quote"));
+        }
         words.push(match first {
             b'"' => go::unquote(word).ok_or_else(|| Failure::invalid_input("invalid syntax"))?,
             b'\'' => word[1..word.len() - 1].to_vec(),
             _ => word.to_vec(),
         });
-        rest = after;
+        rest = after.trim_ascii_start();
     }
     Ok(words)
+}
+
+/// The error for a line whose words are probably not those that were meant. It omits the line, whose value may be secret.
+pub(super) fn misquoted(what: &str) -> Failure {
+    Failure::invalid_input(format!(
+        r#"{what}; put each key and value in double quotes, and write \" for a quote in it"#
+    ))
 }
 
 /// The length of the quoted word at the start of `text`, or `None` if it is not closed.
@@ -42,10 +49,6 @@ pub(super) fn double_quoted(text: &[u8]) -> Option<usize> {
     }
 }
 
-fn is_space(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\n' | b'\x0c' | b'\r')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,16 +61,10 @@ mod tests {
     fn words_are_bare_or_quoted() {
         assert_eq!(words("put a b"), ["put", "a", "b"]);
         assert_eq!(words("  put\t'x y'  \"p \\\"q\\\"\\n\" "), ["put", "x y", "p \"q\"\n"]);
-        assert_eq!(words("x\"abc\"y 'a''b'"), ["x\"abc\"y", "a", "b"]);
+        assert_eq!(words("x\"abc\"y 'a' 'b'"), ["x\"abc\"y", "a", "b"]);
         assert_eq!(words("'' \"\""), ["", ""]);
         assert_eq!(words("it's a\\b"), ["it's", "a\\b"]);
         assert!(words("  ").is_empty());
-    }
-
-    #[test]
-    fn an_unclosed_quote_is_ignored() {
-        assert_eq!(words("get \"a"), ["get", "a"]);
-        assert_eq!(words("get 'a b"), ["get", "a", "b"]);
     }
 
     #[test]

@@ -28,7 +28,8 @@ pub(super) static COMMAND: Command = Command {
            are true, and the requests to run otherwise.\n\
            \n\
            A comparison is <target>(\"<key>\") <operator> \"<value>\", with the target ver, create, mod, val or lease and the\n\
-           operator =, !=, < or >. A request is a put, get or del command with its flags.\n\
+           operator =, !=, < or >. A request is a put, get or del command with its flags. A key or value with blanks or\n\
+           quotes needs double quotes, and \\\" for each quote in it.\n\
            \n\
            Example: create the key greeting, or print it if it exists:\n\
            \n\
@@ -93,6 +94,8 @@ struct Parts {
     operator: String,
     value: Vec<u8>,
     complete: bool,
+    /// Whether text follows the value.
+    has_rest: bool,
 }
 
 pub(super) fn compare(line: &[u8]) -> Outcome<Compare> {
@@ -100,7 +103,10 @@ pub(super) fn compare(line: &[u8]) -> Outcome<Compare> {
     let malformed = |why: &str| Failure::invalid_input(format!("malformed comparison: {shown}{why}"));
     let at = line.iter().position(|&byte| byte == b'(').ok_or_else(|| malformed(""))?;
     let target = String::from_utf8_lossy(&line[..at]).into_owned();
-    let Parts { key, operator, value, complete } = parts(&line[at + 1..]);
+    let Parts { key, operator, value, complete, has_rest } = parts(&line[at + 1..]);
+    if has_rest {
+        return Err(tokens::misquoted("text follows the value of a comparison"));
+    }
     if !complete {
         return Err(malformed(&format!(
             "; got {target}({}) {operator} {}",
@@ -147,7 +153,8 @@ fn parts(text: &[u8]) -> Parts {
     let rest = rest.trim_ascii_start();
     let (operator, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
     parts.operator = String::from_utf8_lossy(operator).into_owned();
-    if let Some((value, _)) = quoted(rest) {
+    if let Some((value, rest)) = quoted(rest) {
+        parts.has_rest = !rest.trim_ascii().is_empty();
         parts.value = value;
         parts.complete = true;
     }
@@ -195,6 +202,9 @@ fn operation(line: &[u8]) -> Outcome<(&'static Command, Parsed)> {
     let command = named(&String::from_utf8_lossy(&words.remove(at))).ok_or_else(invalid)?;
     let known: Vec<&'static Flag> = command.flags.iter().chain([&HELP]).collect();
     match flags::parse(&known, &words) {
+        Ok(parsed) if parsed.positionals.len() > 2 => {
+            Err(tokens::misquoted(&format!("a {} request has more than two arguments", command.name)))
+        }
         Ok(parsed) if !parsed.on("help") => Ok((command, parsed)),
         _ => {
             err_line(help::usage(&[&ROOT, command]));
@@ -230,7 +240,7 @@ mod tests {
             (r#"c("k") != "2""#, Compare::create_revision("k").not_equal(2)),
             (r#"create("k") < "2""#, Compare::create_revision("k").less(2)),
             (r#"m("k") = "3""#, Compare::mod_revision("k").equal(3)),
-            (r#"mod("k")   =   "3" and more"#, Compare::mod_revision("k").equal(3)),
+            (r#"mod("k")   =   "3" "#, Compare::mod_revision("k").equal(3)),
             (r#"val("a b\n") = "x \"y\"""#, Compare::value("a b\n").equal("x \"y\"")),
             ("value(`k\\`) = `v`", Compare::value("k\\").equal("v")),
             (r#"lease("k") = "694d81""#, Compare::lease("k").equal(LeaseId::new(0x69_4d81))),
@@ -273,6 +283,35 @@ mod tests {
         ];
         for (line, op) in cases {
             assert_eq!(read_request(line), Ok(op), "{line}");
+        }
+    }
+
+    /// Regression: the first part of such a value was stored or compared, and the status was 0.
+    #[test]
+    fn a_line_that_would_lose_a_part_is_refused() {
+        for line in [
+            r#"put k "{"port": 80}""#,
+            "put k 'it's here'",
+            "put k two words",
+            r#"put k "first line"#,
+            "put k 'open",
+            r#"put k "size 5"""#,
+            r#"del "a"b""#,
+            "get a b c",
+        ] {
+            let failure = read_request(line).unwrap_err();
+            assert!(failure.code == 3 && failure.message.unwrap().contains("double quotes"), "{line}");
+        }
+        for line in [r#"val("k") = "{"port": 80}""#, r#"mod("k") = "3" and more"#] {
+            assert!(read_compare(line).unwrap_err().contains("double quotes"), "{line}");
+        }
+        for (line, value) in [
+            (r#"put k "{\"port\": 80}""#, r#"{"port": 80}"#),
+            (r#"put k '{"port": 80}'"#, r#"{"port": 80}"#),
+            (r#"put k {"port":80}"#, r#"{"port":80}"#),
+            ("put k it's", "it's"),
+        ] {
+            assert_eq!(read_request(line), Ok(Put::new("k", value).into()), "{line}");
         }
     }
 

@@ -15,7 +15,7 @@ pub(super) static COMMAND: Command = Command::new(
 );
 
 const INTERACTIVE: Flag =
-    Flag::new("interactive", Kind::Bool, "true", "prompt for the password; false reads it from stdin");
+    Flag::new("interactive", Kind::Bool, "true", "prompt for the password; false reads a line of stdin");
 
 static ADD: Command = Command::new("add", "<user name or user:password> [options]", "Adds a user", run!(add))
     .flags(&[
@@ -68,6 +68,7 @@ fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)
     }
     match argument.split_once(':') {
         Some(("", _)) => Err(Failure::bad_args("empty user name is not allowed")),
+        Some((_, "")) => Err(prompt::empty_password()),
         Some((name, password)) => Ok((name.to_owned(), Some(password.to_owned()))),
         None => Ok((argument.to_owned(), Some(typed_password(argument, parsed)?))),
     }
@@ -75,7 +76,7 @@ fn new_user(argument: &str, parsed: &Parsed) -> Outcome<(String, Option<String>)
 
 fn typed_password(user: &str, parsed: &Parsed) -> Outcome<String> {
     match parsed.get("interactive").map(go::parse_bool) {
-        Some(Ok(false)) => prompt::word(),
+        Some(Ok(false)) => prompt::piped_password(),
         _ => prompt::new_password(user),
     }
 }

@@ -155,6 +155,12 @@ async fn passwords(member: Member) {
     assert_eq!(get("--user alice:four", "").error, denied);
     assert_eq!(get("--user bob:five", "").error, denied);
     assert_eq!(get("--user alice:one", "").error, text);
+
+    // Regression: only the first word of a piped password counted, and an empty one logged in.
+    let pipe = |stdin| ask("user passwd bob --interactive=false --user root:secret", stdin).code;
+    assert_eq!([pipe("six by seven\r\nmore\n"), pipe("\n"), pipe(" \n")], [Some(0), Some(128), Some(128)]);
+    assert_eq!(get("--user bob:six", "").error, text);
+    assert_eq!(get("--user bob", "six by seven\n").error, denied);
 }
 
 #[test]

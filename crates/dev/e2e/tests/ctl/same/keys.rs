@@ -16,7 +16,7 @@ const LINES: &[Line] = &[
     ("put 'with blanks' 'a \"value\" <&>'", Nothing),
     ("put empty ''", Nothing),
     ("put b --ignore-value", Nothing),
-    ("put b 5 surplus arguments", Nothing),
+    ("put b 5", Nothing),
     ("put -- -dash -1", Nothing),
     ("put nothing --ignore-value", Nothing),
     ("put nothing x --ignore-lease", Nothing),

@@ -21,6 +21,7 @@ use crate::flags::{Flag, Kind, Parsed};
 use crate::global;
 use crate::output::err_line;
 use crate::progress::Progress;
+use crate::secrets;
 
 use destination::Destination;
 
@@ -29,8 +30,7 @@ pub(super) static COMMAND: Command = Command {
     usage: "[options] <destination>",
     short: "Copies keys to another cluster and keeps them up to date",
     long: "Copies all keys with the prefix, then applies their changes to the destination, also after a lost connection.\n\
-           With --rev above 1, copies nothing and applies the changes from that revision on. The prefix is then removed\n\
-           from the keys, with a warning unless --dest-prefix or --no-dest-prefix is given.\n\
+           With --rev above 1, copies nothing and applies the changes from that revision on.\n\
            Prints the number of changes every 30 seconds.",
     flags: &[
         Flag::string("dest-cacert", "", "verify the destination's certificate with this CA bundle"),
@@ -94,13 +94,7 @@ async fn run(invocation: Invocation) -> Outcome {
     };
     let endpoint = String::from_utf8_lossy(endpoint).into_owned();
     let plan = MirrorPlan::new(&invocation.parsed)?;
-    if plan.drops_prefix_unasked(&invocation.parsed) {
-        err_line(format!(
-            "Warning: with --rev, the keys lose their prefix, and may overwrite other keys at the destination. \
-             Pass `--dest-prefix {}` to keep the prefix, or --no-dest-prefix to confirm.",
-            shell_word(&plan.prefix)
-        ));
-    }
+    secrets::refuse_logins(std::slice::from_ref(&endpoint), "--dest-user")?;
     let (session, parsed) = invocation.session()?;
     let client = destination(&session, &parsed, endpoint).await?;
     let source = session.connect().await?;
@@ -109,10 +103,13 @@ async fn run(invocation: Invocation) -> Outcome {
     let ended = shown(&tally, mirror(&source, &destination, &plan)).await;
     if tally.revision.get() > 0 {
         let (reached, to) = (tally.revision.get(), &plan.dest_prefix);
+        let renaming = match to.is_empty() {
+            true => "--no-dest-prefix".to_owned(),
+            false => format!("--dest-prefix {}", shell_word(to)),
+        };
         err_line(format!(
-            "mirrored up to revision {reached}; continue with `--rev {} --dest-prefix {}`",
-            reached + 1,
-            shell_word(to)
+            "mirrored up to revision {reached}; continue with `--rev {} {renaming}`",
+            reached + 1
         ));
     }
     ended
@@ -171,16 +168,12 @@ impl MirrorPlan {
         get::exclude(removed && !dest_prefix.is_empty(), "--dest-prefix", "--no-dest-prefix")?;
         // An empty store is at revision 1, so `--rev 1` means that all keys are copied.
         let revision = Some(parsed.int("rev")).filter(|revision| *revision > 1).unwrap_or(0);
-        if dest_prefix.is_empty() && !removed && revision == 0 {
+        if dest_prefix.is_empty() && !removed {
             dest_prefix.clone_from(&prefix);
         }
         let max = if parsed.is_set("max-txn-ops") { parsed.uint("max-txn-ops") } else { MAX_TXN_OPS };
         let max_txn_ops = usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
         Ok(Self { prefix, dest_prefix, revision, max_txn_ops })
-    }
-
-    fn drops_prefix_unasked(&self, parsed: &Parsed) -> bool {
-        self.dest_prefix != self.prefix && !parsed.is_set("dest-prefix") && !parsed.on("no-dest-prefix")
     }
 }
 
@@ -212,33 +205,18 @@ mod tests {
         Ok((plan.dest_prefix, plan.revision, plan.max_txn_ops))
     }
 
+    /// Regression: with `--rev` the keys lost their prefix, and overwrote other keys.
     #[test]
-    fn keys_keep_their_prefix_without_dest_prefix_no_dest_prefix_or_rev() {
+    fn keys_keep_their_prefix_without_dest_prefix_or_no_dest_prefix() {
         let expected = |dest_prefix: &str, revision| Ok((dest_prefix.to_owned(), revision, 128));
         assert_eq!(plan("d"), expected("", 0));
         assert_eq!(plan("d --prefix a"), expected("a", 0));
         assert_eq!(plan("d --prefix a --rev 1"), expected("a", 0));
         assert_eq!(plan("d --prefix a --dest-prefix b"), expected("b", 0));
         assert_eq!(plan("d --prefix a --no-dest-prefix"), expected("", 0));
-        assert_eq!(plan("d --prefix a --rev 7"), expected("", 7));
+        assert_eq!(plan("d --prefix a --rev 7"), expected("a", 7));
+        assert_eq!(plan("d --prefix a --rev 7 --no-dest-prefix"), expected("", 7));
         assert_eq!(plan("d --prefix a --rev 7 --dest-prefix b"), expected("b", 7));
-    }
-
-    #[test]
-    fn only_a_prefix_that_rev_removes_by_itself_causes_a_warning() {
-        for (line, warns) in [
-            ("d --prefix a --rev 7", true),
-            ("d --prefix a --rev 7 --no-dest-prefix=false", true),
-            ("d --prefix a --rev 7 --no-dest-prefix", false),
-            ("d --prefix a --rev 7 --dest-prefix b", false),
-            ("d --prefix a --rev 7 --dest-prefix=", false),
-            ("d --prefix a --rev 1", false),
-            ("d --prefix a", false),
-            ("d --rev 7", false),
-        ] {
-            let parsed = parse(line).unwrap();
-            assert_eq!(MirrorPlan::new(&parsed).unwrap().drops_prefix_unasked(&parsed), warns, "{line}");
-        }
     }
 
     /// Regression: a shell expanded the prefix of the hint, and the continued mirror wrote other keys.

@@ -186,8 +186,9 @@ fn changes_of_one_revision_stay_together_within_the_limit() {
     });
 }
 
+/// Regression: the keys lost their prefix, and overwrote other keys.
 #[test]
-fn with_rev_only_changes_are_mirrored_without_the_prefix() {
+fn with_rev_only_changes_are_mirrored() {
     e2e::programs();
     run_alone(async {
         let source = Member::start(Target::Real).await;
@@ -195,7 +196,7 @@ fn with_rev_only_changes_are_mirrored_without_the_prefix() {
         source.put("a/old", "1").await;
         let from = source.put("a/new", "1").await.header.unwrap().revision.to_string();
         let running = mirror(&source, &destination, &["--prefix", "a/", "--rev", &from]);
-        let arrived = async || destination.get("new").await.map(|kv| kv.value);
+        let arrived = async || destination.get("a/new").await.map(|kv| kv.value);
         assert_eq!(eventually("the mirrored key", arrived).await, "1");
         assert_eq!(destination.range(range("\0", "\0")).await.count, 1);
         drop(running);

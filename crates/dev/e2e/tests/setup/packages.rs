@@ -153,12 +153,6 @@ fn the_debian_package_leaves_room_for_the_data_of_etcd() {
     on_a_copy_of_the_host("deb_after_etcd.sh");
 }
 
-/// Regression: the package's member took the port of an etcd whose data was not in `/var/lib/etcd`.
-#[test]
-fn the_debian_package_starts_nothing_beside_any_etcd() {
-    on_a_copy_of_the_host("deb_beside_etcd.sh");
-}
-
 #[test]
 fn the_rpm_package_is_installed_upgraded_and_removed() {
     on_a_copy_of_the_host("rpm.sh");

@@ -20,6 +20,7 @@ const VOLUMES: usize = 16;
 pub(super) fn start() -> Result<Host, String> {
     let node = Host::create(NODE)?;
     node.run("apt-get install --yes /srv/new/etcd-rs.deb")?;
+    node.run("systemctl enable --now etcd-rs")?;
     node.run("cp /srv/kubernetes/containerd.toml /etc/containerd/config.toml")?;
     node.run("systemctl start containerd")?;
     node.write("/root/pause.tar", pause_image(&node)?)?;

@@ -29,11 +29,13 @@ pub(super) fn test() -> Result<(), String> {
 
 fn install_and_purge(host: &Host) -> Result<(), String> {
     install(host, "new")?;
-    eventually(|| expect_property(host, "ActiveState", "active"))?;
+    expect_property(host, "ActiveState", "inactive")?;
+    host.run("systemctl enable --now etcd-rs")?;
     host.run("etcd-rs-ctl put color red")?;
     host.run("apt-get purge --yes etcd-rs")?;
     expect_property(host, "ActiveState", "inactive")?;
-    host.run("test ! -e /var/lib/etcd-rs").map(drop)
+    host.run("test -d /var/lib/etcd-rs/node1/member/state")?;
+    host.run("rm --recursive /var/lib/etcd-rs").map(drop)
 }
 
 /// The cluster has TLS between its members, a password, and a backup on the first host.
@@ -44,6 +46,7 @@ fn found_cluster(hosts: &[Host; 3]) -> Result<(), String> {
     for host in hosts {
         install(host, "old")?;
         host.run("systemctl stop etcd-rs")?;
+        host.run("systemctl enable etcd-rs")?;
         run(&format!(
             "cp -r {}/{} {}",
             first.path("/root/certs"),

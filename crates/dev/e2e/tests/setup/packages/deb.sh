@@ -8,8 +8,9 @@ dpkg --install --path-include='/usr/share/doc/*' etcd-rs_*.deb
 bash common_files.sh /usr
 test "$(stat -c %U:%G:%a /var/lib/etcd-rs)" = etcd-rs:etcd-rs:700
 test -f /usr/lib/systemd/system/etcd-rs-backup.service
-test "$(enabled)" = etcd-rs.service
-test "$(orders)" = 'start etcd-rs.service'
+# Regression: the package started a member, whose empty store could serve the clients of another cluster.
+test -z "$(enabled)$(orders)"
+/usr/bin/systemctl --root=/ enable etcd-rs
 start
 etcd-rs-ctl put color green
 stop
@@ -49,4 +50,8 @@ useradd --system --user-group next
 test "$(stat -c %U:%G:%a /etc/etcd-rs/backup.key)" = root:etcd-rs:640
 rm /etc/etcd-rs/backup.key
 rmdir /etc/etcd-rs
+
+# Regression: the purge deleted the store.
+test -d /var/lib/etcd-rs/node1/member/state
+rm -r /var/lib/etcd-rs
 test "$(traces)" = "$before"

@@ -67,6 +67,8 @@ pub struct ClusterFacts {
     pub write_error: Option<String>,
     pub alarms: Option<Vec<AlarmMember>>,
     pub has_auth: Option<bool>,
+    /// Whether the store has keys of Kubernetes.
+    pub has_kubernetes: bool,
     /// The prefix that takes the most space, if the caller may see it.
     pub largest_prefix: Option<(String, f64)>,
 }

@@ -41,6 +41,7 @@ fn cluster(changes: &str) -> ClusterFacts {
         largest_prefix: None,
         alarms: Some(Vec::new()),
         has_auth: Some(false),
+        has_kubernetes: false,
     }
 }
 
@@ -210,6 +211,21 @@ fn rbac_ends_the_advice_on_clients() {
         assert!(findings(&cluster).contains("Advice auth b"), "{urls}");
         cluster.has_auth = Some(true);
         assert!(!findings(&cluster).contains("auth"), "{urls}");
+    }
+}
+
+/// Regression: the check advised `auth enable`, which locks out the API servers.
+#[test]
+fn client_certificates_suffice_for_kubernetes() {
+    for (urls, expected) in [
+        (r#"["https://a:1"] listeners/verifies_clients=true"#, ""),
+        (r#"["https://a:1"] listeners/verifies_clients=null"#, "Unchecked auth b"),
+        (r#"["https://a:1"]"#, "Advice auth b"),
+        (r#"["https://a:1","http://a:2"] listeners/verifies_clients=true"#, "Advice auth b; Advice tls b"),
+    ] {
+        let cluster =
+            ClusterFacts { has_kubernetes: true, ..cluster(&format!("listeners/client_urls={urls}")) };
+        assert_eq!(findings(&cluster), expected, "{urls}");
     }
 }
 

@@ -40,6 +40,9 @@ pub(super) fn auth(cluster: &ClusterFacts, member: &SurveyedMember) -> Found {
         (Some(Some(false)), _) => {
             Some(finding(Advice, "accepts clients beyond loopback without authentication", for_clients))
         }
+        // kube-apiserver needs full access, and logs in by its certificate alone.
+        (Some(Some(true)), _) if cluster.has_kubernetes => None,
+        (Some(None), _) if cluster.has_kubernetes => Some(unknown()),
         (Some(_), _) => Some(finding(Advice, "gives each client that connects full access", for_clients)),
     };
     let for_peers = "The peer port exposes all data. Use only https:// peer URLs with --peer-trusted-ca-file, unless a \

@@ -12,7 +12,7 @@ use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::Member;
 use bytes::Bytes;
 use diagnosis::{ClientRate, CpuTime, DiskSpace, History, Listeners, MemberFacts, Replication, Share};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use http::Method;
 use raftlog::Dial as _;
 use resources::cgroup;
@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::{GrpcServer, standby, top};
 use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
+use crate::maintenance::member_reports;
 use crate::net::serve;
 use crate::state::MemberState;
 
@@ -31,11 +32,11 @@ const KUBERNETES_DELAY_SECONDS: f64 = 900.0;
 
 pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (member, config) = (&server.member, &server.config);
-    let (recent, handshake_errors) = join(server.trends.facts(), Box::pin(handshake_errors(server))).await;
+    let (recent, handshake_errors, links) =
+        join3(server.trends.facts(), Box::pin(handshake_errors(server)), Box::pin(links(server))).await;
     let standby = standby::known_status(server);
     let is_standby = !matches!(standby.role(), Role::Primary | Role::Fenced);
     let (disk, memory) = (member.disk.last(), member.memory.last());
-    let peers = server.node.metrics().peers;
     let last_compaction = member.compactions.times.last.load(Ordering::Relaxed);
     let shared = Arc::clone(member);
     let counting = member.host.blocking(move || {
@@ -56,7 +57,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     MemberFacts {
         leader: Some(server.node.status().leader.unwrap_or(0)),
         is_stuck: server.node.is_stuck(),
-        links: peers.iter().map(|(id, peer)| (*id, peer.is_active)).collect(),
+        links,
         handshake_errors,
         cpu: recent.cpu.map(|cpu| CpuTime { cores, ..cpu }),
         clients,
@@ -82,8 +83,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
             keys: member.reader.keys() as f64,
             compacted_at: last_compaction as f64,
             is_automatic: is_standby || matches!(config.auto_compaction.retention(), Ok(Some(_))),
-            may_be_automatic: recent.uptime_seconds < KUBERNETES_DELAY_SECONDS
-                && member.reader.usage(b"/registry/", b"/registry0").keys > 0,
+            may_be_automatic: recent.uptime_seconds < KUBERNETES_DELAY_SECONDS && has_kubernetes(member),
         }),
         certificates: Some(server.security.certificates()),
         reload_errors: Some(server.security.reload_errors()),
@@ -101,6 +101,19 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
         limits: limits.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         ..recent
     }
+}
+
+pub(super) fn has_kubernetes(member: &MemberState) -> bool {
+    member.reader.usage(b"/registry/", b"/registry0").keys > 0
+}
+
+/// Whether this member reaches each peer. Followers call each other only once per election timeout, so the last failure may
+/// be from before the peer's start. Such a peer is called again.
+async fn links(server: &GrpcServer) -> BTreeMap<u64, bool> {
+    let links = server.node.metrics().peers.into_iter().map(|(id, peer)| async move {
+        (id, peer.is_active || member_reports::ask(&server.node, id, HANDSHAKE_TIMEOUT).await.is_some())
+    });
+    join_all(links).await.into_iter().collect()
 }
 
 /// Opens a new connection to each active peer, because existing connections survive a bad certificate renewal.

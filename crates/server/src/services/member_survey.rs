@@ -98,6 +98,7 @@ async fn survey(
         )),
         alarms: Some(server.standby.alarms()),
         has_auth: Some(server.member.users.enabled()),
+        has_kubernetes: super::member_facts::has_kubernetes(&server.member),
         largest_prefix: largest
             .map(|(prefix, bytes)| (String::from_utf8_lossy(&prefix).into_owned(), bytes as f64)),
         ..ClusterFacts::default()

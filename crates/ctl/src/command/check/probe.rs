@@ -9,7 +9,7 @@ use client::{Client, Code, Error};
 use diagnosis::{
     Certificate, Check, ClusterFacts, ELECTIONS_WINDOW, Listeners, Presence, Scrape, Share, SurveyedMember,
 };
-use futures_util::future::{join, join_all, join3, join4};
+use futures_util::future::{join, join_all, join3, join5};
 use tls::Validity;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -53,8 +53,9 @@ pub(super) async fn members(
     urls.extend(list.members.iter().flat_map(|member| member.client_ur_ls.clone()));
     let probing = join_all(urls.iter().map(|url| Probe::run(globals, Some(client), url.clone())));
     let comparing = Box::pin(agreement::compare(client, &urls, &list));
-    let (probes, read, has_auth, comparison) =
-        join4(probing, read(client, WINDOW), has_auth(client), comparing).await;
+    let (probes, read, has_auth, comparison, has_kubernetes) =
+        join5(probing, read(client, WINDOW), has_auth(client), comparing, Box::pin(has_kubernetes(client)))
+            .await;
     let has_certificate = globals.plain_http("")?.1.is_some_and(|tls| tls.cert_file.is_some());
     let of = |member: &Member| {
         let found = probes.iter().filter(|probe| probe.member_id() == Some(member.id));
@@ -107,6 +108,7 @@ pub(super) async fn members(
         read,
         alarms: (!statuses.is_empty()).then(|| alarms.collect()),
         has_auth: has_auth.clone().ok().flatten(),
+        has_kubernetes,
         write_error: has_auth.err(),
         largest_prefix: None,
     })
@@ -205,6 +207,11 @@ pub(super) async fn read(client: &Client, limit: Duration) -> Option<Result<(), 
         Err(error) if !is_denial(&error) => Some(Err(error.to_string())),
         _ => Some(Ok(())),
     }
+}
+
+async fn has_kubernetes(client: &Client) -> bool {
+    let counting = client.get("/registry/").prefix().count_only().serializable().into_future();
+    matches!(timeout(WINDOW, counting).await, Ok(Ok(found)) if found.count > 0)
 }
 
 /// etcd passes this question through its log, so an error means that writes fail. It is asked between the readings,

@@ -230,6 +230,19 @@ faults! {
 faults! {
     ours;
 
+    /// Regression: the other follower reported its last failed call until it made the next one.
+    async fn a_member_that_has_just_started_is_reached(cluster, Shape::calm()) {
+        let [leader, second, third] = roles(cluster).await;
+        report(&cluster[leader], |report| passes(report, "reachability")).await;
+        let losses = |member: &Member| fs::read_to_string(member.log()).unwrap().matches("peer became inactive").count();
+        let before = losses(&cluster[second]);
+        cluster[third].kill();
+        eventually("the failed call", async || (losses(&cluster[second]) > before).then_some(())).await;
+        cluster.launch(third).await;
+        let first = report(&cluster[leader], |_| true).await;
+        assert!(!first.to_string().contains("cannot reach"), "{first}");
+    }
+
     /// A member that gets no message at all is only unreachable.
     async fn a_link_that_drops_large_packets_is_told_from_a_dead_one(cluster, Shape::calm()) {
         let [leader, asked, third] = roles(cluster).await;

@@ -81,6 +81,13 @@ done
 for number in 8 9; do wait_until is_ready $number; done
 finds m8 'auth-token.*ES512'
 check m9
+
+# The advice on clients that lack a token needs authentication.
+names_clients() { [[ $(check m9) == *'Patroni up to 4.1.0 and RabbitMQ 4.2'*'use_proxies: true'* ]]; }
+if names_clients; then exit 1; fi
+"$REAL/etcdctl" --endpoints=127.0.0.19:2379 user add root:secret
+"$REAL/etcdctl" --endpoints=127.0.0.19:2379 auth enable
+wait_until names_clients
 kill -KILL "${process[8]}" "${process[9]}"
 
 # etcd's log takes half of this disk. The data directory may be a mount point.

@@ -99,12 +99,12 @@ pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: 
     if let Some(minor) = metrics.map(|metrics| metrics.minor).filter(|minor| contents.has_auth && *minor < 7)
     {
         let text = format!("etcd-rs checks permissions as etcd 3.7 does, which is stricter than 3.{minor}");
-        report.add(
-            Advice,
-            "auth",
-            text,
-            "Test old clients first. Patroni 3.0 asks for the status without a login.",
-        );
+        report.add(Advice, "auth", text, "Test old clients first.");
+    }
+    if contents.has_auth {
+        let text =
+            "Patroni up to 4.1.0 and RabbitMQ 4.2 call without a token and do not start, as on etcd 3.7.5";
+        report.add(Advice, "auth", text, "For such a Patroni, set `use_proxies: true` in its etcd3 section.");
     }
 }
 

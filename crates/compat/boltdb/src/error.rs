@@ -13,6 +13,11 @@ pub enum Error {
     Io(io::Error),
     /// The file is not a bbolt database: it has no valid meta page.
     Invalid,
+    /// The file is an archive or is compressed.
+    Packed {
+        /// The name of its format, such as `gzip`.
+        format: &'static str,
+    },
     /// The file is shorter than its meta page requires.
     Truncated {
         /// The file's length in bytes.
@@ -41,6 +46,9 @@ impl fmt::Display for Error {
         match self {
             Self::Io(error) => error.fmt(f),
             Self::Invalid => f.write_str("invalid database"),
+            Self::Packed { format } => {
+                write!(f, "the file is a {format} archive, not a database; unpack it first")
+            }
             Self::Truncated { len, needed } => {
                 write!(f, "the database is truncated: {len} bytes of {needed}")
             }

@@ -45,6 +45,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod meta;
+mod packing;
 mod page;
 mod page_sieve;
 mod reader;

@@ -88,6 +88,12 @@ impl Meta {
     /// No meta page is valid, or the file is shorter than the meta page requires.
     pub(crate) fn find(source: &impl Source) -> Result<Self> {
         let first = Self::read(source, 0)?;
+        // Before the search for a second page, which might find the first page of a database in a tar file.
+        if first.is_none()
+            && let Some(format) = crate::packing::format(source)
+        {
+            return Err(Error::Packed { format });
+        }
         let second = match first {
             Some(first) => Self::read(source, u64::from(first.page_size))?,
             // The position of the second page depends on the page size, which is unknown here.

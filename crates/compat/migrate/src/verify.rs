@@ -38,13 +38,26 @@ pub(crate) fn open(path: &Path) -> Result<(File, u64)> {
     Ok((file, len))
 }
 
-/// Like [`open`], but fails if the file has no hash.
+/// Like [`open`], but fails if the file has no hash. etcdutl then advises `--skip-hash-check`, which helps only with a
+/// complete database. So the error names any other cause.
 pub(crate) fn open_with_hash(path: &Path) -> Result<(File, u64)> {
     let (file, len) = open(path)?;
-    if !snapshot::has_hash(len) {
-        return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
-    }
-    Ok((file, len))
+    let has_hash = snapshot::has_hash(len);
+    let cause = match Reader::open(path) {
+        Err(error @ (boltdb::Error::Packed { .. } | boltdb::Error::Truncated { .. })) => error.to_string(),
+        _ if has_hash => return Ok((file, len)),
+        _ if len == 0 => "the file is empty".to_owned(),
+        Err(boltdb::Error::Invalid) => "the file is not a snapshot".to_owned(),
+        Err(error) => error.to_string(),
+        Ok(_) if len.is_multiple_of(SECTOR) => {
+            return Err(Error::DataDir("snapshot missing hash but --skip-hash-check=false".to_owned()));
+        }
+        Ok(reader) if len - reader.len_bytes() < snapshot::HASH_BYTES => {
+            "the hash at its end is truncated".to_owned()
+        }
+        Ok(_) => "other data follows the snapshot, such as the output of a script".to_owned(),
+    };
+    Err(Error::DataDir(format!("{}: {cause}", path.display())))
 }
 
 /// Compares the hash at the end of the file with the hash of its contents.

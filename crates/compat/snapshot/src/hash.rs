@@ -7,7 +7,8 @@ use ring::digest::{Context, SHA256};
 
 use crate::{Error, Result};
 
-const HASH_BYTES: u64 = 32;
+/// The length of the hash.
+pub const HASH_BYTES: u64 = 32;
 /// The length of a database file is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
 

@@ -16,6 +16,6 @@ pub use self::{
     export::{
         ClusterRecords, STORAGE_VERSION, SortedRecords, Written, each_in_table, write, write_with_hash,
     },
-    hash::{HashingSink, check_hash, has_hash},
+    hash::{HASH_BYTES, HashingSink, check_hash, has_hash},
     import::{compactions, each_in_bucket},
 };

@@ -54,8 +54,8 @@ fn invalid_arguments_report_etcdutls_messages_and_exit_codes() {
         ("snapshot status /nowhere -w xml", 4, "Error: unsupported output format"),
         ("migrate-from-etcd", 128, "Error: migrate-from-etcd requires exactly one argument"),
         ("snapshot restore", 128, "Error: snapshot restore requires exactly one argument"),
-        ("snapshot restore a --bump-revision 1", 128, bump),
-        ("snapshot restore a --mark-compacted", 128, bump),
+        ("snapshot restore a --bump-revision 1 --mark-compacted=false", 128, bump),
+        ("snapshot restore a --bump-revision 0 --mark-compacted", 128, bump),
     ];
     for (args, code, stderr) in cases {
         check(args, *code, stderr);
@@ -529,17 +529,16 @@ fn a_restored_member_has_the_hash_of_the_snapshot() {
     let (finished, scheduled) = (("finishedCompactRev", COMPACTED), ("scheduledCompactRev", COMPACTED));
     for meta in [&[][..], &[scheduled], &[finished, scheduled]] {
         let files = Files::new(meta);
-        let (code, said) =
-            files.log("snapshot restore DB --skip-hash-check --data-dir DIR/new --wal-dir DIR/wal");
+        let (code, said) = files.log(
+            "snapshot restore DB --skip-hash-check --data-dir DIR/new --wal-dir DIR/wal --bump-revision 0",
+        );
         let added = "added member\t{\"cluster-id\": \"cdf818194e3a8c32\", \"local-member-id\": \"0\", \
                      \"added-peer-id\": \"8e9e05c52164694d\", \"added-peer-peer-urls\": [\"http://localhost:2380\"], \
                      \"added-peer-is-learner\": false}";
         let restored = "restored snapshot\t{\"path\": \"DB\", \"data-dir\": \"DIR/new\", \"current-rev\": 6, \"keys\": 2}";
         let alone = "cannot read the log of etcd; changes of the v2 API in it are missing\t{\"error\": \
                      \"read DIR/member/wal: No such file or directory (os error 2)\"}";
-        let back = "clients that have seen a later revision than the snapshot's will miss changes in their watches; \
-                    restart them, or restore all members into new directories with --bump-revision 1000000000 --mark-compacted";
-        assert_eq!(said, format!("{added}\n{alone}\n{back}\n{restored}"), "{meta:?}");
+        assert_eq!(said, format!("{added}\n{alone}\n{restored}"), "{meta:?}");
         assert_eq!(code, 0);
         assert!(files.dir.path().join("wal").is_dir(), "--wal-dir is created");
         for revision in ["0", "2", "3", "4", "5", "6", "7"] {

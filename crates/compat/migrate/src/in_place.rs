@@ -6,13 +6,17 @@
 //! member.part/member ─rename───► member
 //! ```
 //!
+//! The conversion raises the revision like any restore, unless etcdutl has done so.
+//!
 //! All members of a restored cluster have the same state, so each can convert its own directory. That no longer holds
 //! after etcd has run: a member may lack committed entries, so the operator must choose the directory to convert.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 
 use api::{ClusterId, MemberId};
+use boltdb::Reader;
+use snapshot::buckets::KEY;
 
 use crate::error::{Error, Result};
 use crate::etcd_dir::EtcdDir;
@@ -52,6 +56,9 @@ pub async fn convert_restored(
         let mut options = RestoreOptions::new(member.join("snap/db"), part);
         // etcdutl has checked the hash and removed it.
         options.skip_hash_check = true;
+        if is_bumped(&source.database)? {
+            options.bump_revision = None;
+        }
         unfinished::remove(dir, None)?;
         let restored = restore(&options, &Founder::new(identity, origin, incarnation)).await.map_err(|error| {
             Error::DataDir(format!(
@@ -69,6 +76,16 @@ pub async fn convert_restored(
         unfinished::remove(dir, None)?;
     }
     Ok(())
+}
+
+/// Whether etcdutl had `--bump-revision`. It then appends an empty record, and schedules a compaction of that revision. The
+/// record of an earlier restore does not count, because its cluster has finished the compaction.
+fn is_bumped(database: &Reader<File>) -> Result<bool> {
+    let (scheduled, finished) = snapshot::compactions(database)?;
+    let last = database.bucket(KEY)?.ok_or(boltdb::Error::Invalid)?.last()?;
+    let is_scheduled = |revision: &[u8]| revision.starts_with(&scheduled.to_be_bytes());
+    Ok(finished < scheduled
+        && last.is_some_and(|(revision, value)| value.is_empty() && is_scheduled(&revision)))
 }
 
 fn open_restored(dir: &Path, wal_dir: Option<&Path>, name: &str) -> Result<EtcdDir> {

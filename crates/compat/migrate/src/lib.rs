@@ -77,7 +77,7 @@ pub use self::log_types::{log_position, state_entry};
 pub use self::member_record::MemberRecord;
 #[doc(hidden)]
 pub use self::provenance::Provenance;
-pub use self::restore::{RestoreOptions, Restored, restore};
+pub use self::restore::{DEFAULT_REVISION_BUMP, RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};
 pub use self::verify::verify_snapshot;
 

@@ -25,6 +25,10 @@ use crate::etcd_dir::{EtcdDir, ever_known};
 use crate::etcd_members::Members;
 use crate::{Founder, import, unfinished, v2_keys, verify};
 
+/// How far a restore raises the revision by default. Clients may have seen revisions after the snapshot's, and only a compacted
+/// revision makes them list again. All members must get the same revision, so this is a constant.
+pub const DEFAULT_REVISION_BUMP: i64 = 1_000_000_000;
+
 /// The source and the target of a restore.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -37,7 +41,7 @@ pub struct RestoreOptions {
     pub wal_dir: Option<PathBuf>,
     /// Whether to skip the hash check. A database file has no hash.
     pub skip_hash_check: bool,
-    /// The number by which the revision is increased. All earlier revisions are then compacted.
+    /// The number by which the revision is increased. All earlier revisions are then compacted. `None` keeps the history.
     pub bump_revision: Option<i64>,
     /// Unless this is empty, only the keys with these prefixes are restored, with their history and leases. The revision,
     /// users and roles are those of the whole snapshot.
@@ -45,7 +49,7 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Creates options that check the hash and keep the revision.
+    /// Creates options that check the hash, and raise the revision by [`DEFAULT_REVISION_BUMP`].
     #[must_use]
     pub const fn new(snapshot: PathBuf, data_dir: PathBuf) -> Self {
         Self {
@@ -53,7 +57,7 @@ impl RestoreOptions {
             data_dir,
             wal_dir: None,
             skip_hash_check: false,
-            bump_revision: None,
+            bump_revision: Some(DEFAULT_REVISION_BUMP),
             prefixes: Vec::new(),
         }
     }

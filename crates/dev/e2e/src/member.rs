@@ -139,7 +139,7 @@ impl Member {
     }
 
     /// Restores a snapshot with the command-line tool of the target, and returns the stopped member and the
-    /// output of the command. `flags` are added to the command line.
+    /// output of the command. `flags` are added to the command line. Without them, both tools keep the revision.
     ///
     /// # Panics
     /// If the command cannot be run.
@@ -158,6 +158,7 @@ impl Member {
             .arg(member.data_dir())
             .args(["--name", &place.name, "--initial-cluster", &place.initial_cluster])
             .args(["--initial-advertise-peer-urls", &place.peer_url])
+            .args((target != Target::Real).then_some("--bump-revision=0"))
             .args(flags)
             .output()
             .expect("the client can be run");

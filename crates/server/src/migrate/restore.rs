@@ -35,7 +35,8 @@ pub struct Restore {
     pub initial_advertise_peer_urls: Vec<String>,
     /// Whether to skip the hash check. A database file has no hash.
     pub skip_hash_check: bool,
-    /// The number by which the revision is increased. All earlier revisions are then compacted.
+    /// The number by which the revision is increased. All earlier revisions are then compacted. With `None`, a client that
+    /// has seen a later revision than the snapshot's misses changes in its watches.
     pub bump_revision: Option<i64>,
 }
 
@@ -54,6 +55,9 @@ pub struct Restored {
 }
 
 impl Restore {
+    /// The `bump_revision` of `snapshot restore` without flags.
+    pub const DEFAULT_REVISION_BUMP: i64 = ::migrate::DEFAULT_REVISION_BUMP;
+
     /// Returns the ID and the members of the new cluster.
     ///
     /// # Errors

@@ -25,10 +25,16 @@ pub(crate) static COMMAND: Command = Command {
     long: "The snapshot is of etcd-rs or etcd 3. With --skip-hash-check it can also be member/snap/db of a stopped etcd.\n\
            The keys of the v2 API are then restored from the other files of that data directory.\n\
            The data directory of a stopped etcd-rs is also accepted, as is its member/snap/db. It is not changed.\n\
-           With --prefix, the keys keep their revisions, history and leases. The store keeps its revision, users and roles.\n\
+           The revision is raised and the history is compacted, so that clients that have seen later writes list again.\n\
+           If you restore the same file again after clients have used the result, pass a larger --bump-revision.\n\
+           With --prefix, the keys keep their revisions and leases, and the store keeps its users and roles.\n\
            Run by root, the command gives the new files to the owner of the new directory, or of its parent.",
     flags: &[
-        Flag::uint("bump-revision", "0", "raise the latest revision by this number"),
+        Flag::uint(
+            "bump-revision",
+            "1000000000",
+            "raise the latest revision by this number; 0 keeps it, and the history",
+        ),
         Flag::string("data-dir", "", "data directory to create (default \"<name>.etcd\")"),
         Flag::string(
             "initial-advertise-peer-urls",
@@ -46,7 +52,7 @@ pub(crate) static COMMAND: Command = Command {
             "10737418240",
             "ignored; accepted for compatibility with etcdutl",
         ),
-        Flag::bool("mark-compacted", "mark all revisions as compacted; required with --bump-revision"),
+        Flag::bool("mark-compacted", "mark all revisions as compacted; implied unless --bump-revision is 0"),
         Flag::string("name", "default", "name of the member"),
         Flag::string("prefix", "", "restore only the keys with this prefix; may be repeated"),
         Flag::bool(
@@ -64,8 +70,6 @@ pub(crate) static COMMAND: Command = Command {
 
 /// The source in log lines.
 const PLACE: &str = "snapshot/restore";
-const REVISION_GOES_BACK: &str = "clients that have seen a later revision than the snapshot's will miss changes in their \
-    watches; restart them, or restore all members into new directories with --bump-revision 1000000000 --mark-compacted";
 
 async fn run(invocation: Invocation) -> Outcome {
     let [file] = invocation.args() else {
@@ -88,9 +92,6 @@ async fn run(invocation: Invocation) -> Outcome {
     let restored = watched(restore.clone(), parsed.all("prefix")).await?;
     log_members(cluster, members);
     log_v2_keys(&restored);
-    if restore.bump_revision.is_none() {
-        log::warn(PLACE, REVISION_GOES_BACK, &[]);
-    }
     let fields = [
         ("path", argument.display().to_string().as_str().into()),
         ("data-dir", restore.data_dir.display().to_string().as_str().into()),
@@ -161,11 +162,7 @@ fn size_of(directory: &Path) -> u64 {
 
 fn restore(snapshot: PathBuf, parsed: &Parsed) -> Outcome<Restore> {
     let value = |name: &str, default: &str| parsed.get(name).unwrap_or(default).to_owned();
-    let bump = parsed.uint("bump-revision");
-    if (bump > 0) != parsed.on("mark-compacted") {
-        return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
-    }
-    let bump = i64::try_from(bump).map_err(|_| Failure::bad_args("--bump-revision is too large"))?;
+    let bump_revision = bump_revision(parsed)?;
     let name = value("name", "default");
     let data_dir = match value("data-dir", "") {
         none if none.is_empty() => format!("{name}.etcd"),
@@ -181,6 +178,43 @@ fn restore(snapshot: PathBuf, parsed: &Parsed) -> Outcome<Restore> {
         initial_cluster_token: value("initial-cluster-token", "etcd-cluster"),
         initial_advertise_peer_urls: urls.split(',').map(str::to_owned).collect(),
         skip_hash_check: parsed.on("skip-hash-check"),
-        bump_revision: Some(bump).filter(|bump| *bump > 0),
+        bump_revision,
     })
+}
+
+/// Either flag implies the other. Unlike in etcdutl, the default is a bump.
+fn bump_revision(parsed: &Parsed) -> Outcome<Option<i64>> {
+    let marks = parsed.is_set("mark-compacted").then(|| parsed.on("mark-compacted"));
+    if !parsed.is_set("bump-revision") {
+        return Ok((marks != Some(false)).then_some(Restore::DEFAULT_REVISION_BUMP));
+    }
+    let bump = parsed.uint("bump-revision");
+    if marks.is_some_and(|marks| marks != (bump > 0)) {
+        return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
+    }
+    let bump = i64::try_from(bump).map_err(|_| Failure::bad_args("--bump-revision is too large"))?;
+    Ok((bump > 0).then_some(bump))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_revision_is_raised_unless_a_flag_says_otherwise() {
+        let flags = Vec::from_iter(COMMAND.flags);
+        let shown = flags.iter().find(|flag| flag.name == "bump-revision").unwrap().default.parse().ok();
+        for (line, expected) in [
+            ("", shown),
+            ("--mark-compacted", shown),
+            ("--bump-revision=5", Some(5)),
+            ("--bump-revision=5 --mark-compacted", Some(5)),
+            ("--bump-revision=0", None),
+            ("--mark-compacted=false", None),
+            ("--bump-revision=0 --mark-compacted=false", None),
+        ] {
+            let args = Vec::from_iter(line.split_whitespace().map(Vec::from));
+            assert_eq!(bump_revision(&crate::flags::parse(&flags, &args).unwrap()), Ok(expected), "{line}");
+        }
+    }
 }

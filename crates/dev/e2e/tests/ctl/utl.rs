@@ -142,7 +142,7 @@ fn hashkv_does_not_change_a_snapshot() {
             assert!(fs::read(&path).unwrap() == before);
             let restored = member.scratch().join("restored");
             let restored = restored.to_str().unwrap();
-            succeeded(&utl(&["snapshot", "restore", name, "--data-dir", restored]));
+            succeeded(&utl(&["snapshot", "restore", name, "--data-dir", restored, "--bump-revision=0"]));
             assert_eq!(succeeded(&utl(&["hashkv", restored])), expected);
             let migrate = utl(&["migrate", "--data-dir", restored, "--target-version", "3.6"]);
             assert_eq!(migrate.status.code(), Some(1));

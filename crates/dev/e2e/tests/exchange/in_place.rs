@@ -10,7 +10,7 @@ use e2e::{
     Cluster, Member, PowerFailures, Target, eventually, programs, real_is_before, real_utl, run_alone,
 };
 
-use crate::history::{admin, seen, write};
+use crate::history::{admin, write};
 use crate::killed::outline;
 use crate::migrate::state_of;
 use crate::{e2e, save, succeeded};
@@ -56,12 +56,16 @@ fn follow_advice(member: &mut Member, error: &str) {
 fn a_restored_directory_is_converted_once_and_the_original_is_kept() {
     run_alone(async {
         let (etcd, snapshot) = snapshot().await;
-        let expected = seen(&admin(&etcd).await).await;
+        let all = e2e::range("\0", "\0");
         let mut member = restored(&snapshot, &[]);
         let (dir, aside) = (member.data_dir(), member.scratch().to_owned());
         member.launch().await;
-        assert_eq!(seen(&admin(&member).await).await, expected);
-        let ours = member.put("kept", "changed").await.header.unwrap();
+        assert_eq!(member.range(all.clone()).await.kvs, etcd.range(all.clone()).await.kvs);
+        // Regression: the revision stayed, so a client that had seen later writes kept them.
+        let lost = api::etcdserverpb::RangeRequest { revision: etcd.revision().await + 1, ..all };
+        assert!(member.kv().range(lost).await.unwrap_err().message().ends_with("has been compacted"));
+        let mut ours = member.put("kept", "changed").await.header.unwrap();
+        ours.revision -= 1_000_000_000;
         member.kill();
         member.launch().await;
         assert_eq!(member.get("kept").await.unwrap().value, "changed");
@@ -87,6 +91,16 @@ fn a_bumped_revision_is_kept() {
         let mut member = restored(&snapshot, &["--bump-revision=1000", "--mark-compacted"]);
         member.launch().await;
         let next = async |member: &Member| member.put("a", "b").await.header.unwrap().revision;
+        // The snapshot of an etcd that has run since its bump needs another one.
+        let (mut bumped, _) =
+            Member::restored(Target::Real, &snapshot, &["--bump-revision=1000", "--mark-compacted"]);
+        bumped.launch().await;
+        let is_compacted =
+            || fs::read_to_string(bumped.log()).unwrap().contains("finished scheduled compaction");
+        eventually("the compaction", async || is_compacted().then_some(())).await;
+        let mut again = restored(&save(Target::Real, &bumped, "snapshot"), &[]);
+        again.launch().await;
+        assert_eq!(next(&again).await, next(&bumped).await + 1_000_000_000);
         assert_eq!(next(&member).await, next(&etcd).await + 1000);
         assert_eq!(member.get("kept").await.unwrap().value, "yes");
     });

@@ -156,7 +156,7 @@ fn a_history_with_users_and_alarms_can_be_moved_from_etcd_to_etcd_rs_and_back() 
 async fn restored(snapshot: &Path) -> e2e::Cluster {
     e2e::Cluster::start_on(Target::Binary, async |member, all| {
         let dir = member.data_dir();
-        let mut line = vec!["snapshot", "restore", snapshot.to_str().unwrap()];
+        let mut line = vec!["snapshot", "restore", snapshot.to_str().unwrap(), "--bump-revision=0"];
         line.extend(["--data-dir", dir.to_str().unwrap(), "--name", member.name()]);
         line.extend(["--initial-cluster", all, "--initial-advertise-peer-urls", member.peer_url()]);
         succeeded(&ctl(Target::Binary, None, &line));
@@ -270,25 +270,23 @@ each_target! {
         }
         let revision = member.revision().await;
         let snapshot = save(Target::Binary, &member, "bumped");
-        for flags in [&["--bump-revision", "1000"][..], &["--mark-compacted"]] {
-            let (code, error) = failure(&Member::restored(Target::Binary, &snapshot, flags).1);
-            assert_eq!(code, 128);
-            assert!(error.contains("--mark-compacted required if --revision-bump > 0"), "{error}");
+        // Regression: a restore without flags left such clients with the writes that it had taken back.
+        let mut plain = Member::stopped(Target::Binary);
+        let mut utl = programs().utl();
+        utl.args(["snapshot", "restore"]).arg(&snapshot).arg("--data-dir").arg(plain.data_dir());
+        utl.arg(format!("--initial-cluster=default={}", plain.peer_url()));
+        succeeded(&utl.args(["--initial-advertise-peer-urls", plain.peer_url()]).output().unwrap());
+        plain.launch().await;
+        let explicit = restore(Target::Binary, &snapshot, &["--bump-revision", "1000", "--mark-compacted"]).await;
+        for (restored, bump) in [(plain, 1_000_000_000), (explicit, 1000)] {
+            assert_eq!(restored.revision().await, revision + bump);
+            let kv = restored.get("k").await.unwrap();
+            assert_eq!((kv.mod_revision, kv.version), (revision, 10));
+            let lost = pb::RangeRequest { revision: revision + 1, ..get("k") };
+            let refused = restored.kv().range(lost).await.unwrap_err();
+            assert_eq!(refused.message(), "etcdserver: mvcc: required revision has been compacted");
+            assert_eq!(restored.put("k", "next").await.header.unwrap().revision, revision + bump + 1);
         }
-        let flags = ["--bump-revision", "1000", "--mark-compacted"];
-        for (flags, warns) in [(&[][..], true), (&flags, false)] {
-            let said = Member::restored(Target::Binary, &snapshot, flags).1.stderr;
-            assert_eq!(String::from_utf8_lossy(&said).contains("--bump-revision"), warns);
-        }
-        let restored = restore(Target::Binary, &snapshot, &flags).await;
-        assert_eq!(restored.revision().await, revision + 1000);
-        let kv = restored.get("k").await.unwrap();
-        assert_eq!((kv.mod_revision, kv.version), (revision, 10));
-        let mut old = get("k");
-        old.revision = revision;
-        let refused = restored.kv().range(old).await.unwrap_err();
-        assert_eq!(refused.message(), "etcdserver: mvcc: required revision has been compacted");
-        assert_eq!(restored.put("k", "next").await.header.unwrap().revision, revision + 1001);
     }
 }
 
@@ -312,10 +310,20 @@ fn invalid_snapshots_are_rejected() {
             failure(&ctl(Target::Binary, None, &["snapshot", "status", bad.to_str().unwrap()]));
         };
         let skip: &[&str] = &["--skip-hash-check"];
-        check(Vec::new(), &[], "snapshot missing hash but --skip-hash-check=false");
+        // Regression: each of these was blamed on a missing hash, with the advice to skip its check.
+        check(Vec::new(), &[], "the file is empty");
+        check(b"<html>".repeat(100), &[], "the file is not a snapshot");
+        check([&good[..], b"Snapshot saved"].concat(), &[], "other data follows the snapshot");
+        check(good[..4096 + 32].to_vec(), &[], "the database is truncated");
+        for (format, packer) in [("gzip", "gzip -c good"), ("tar", "tar -c good")] {
+            let mut shell = Command::new("sh");
+            let packed = shell.args(["-c", packer]).current_dir(member.scratch()).output().unwrap().stdout;
+            check(packed.clone(), &[], &format!("is a {format} archive"));
+            check(packed, skip, &format!("is a {format} archive"));
+        }
         check(Vec::new(), skip, "invalid database");
         check(b"something else altogether".repeat(100), skip, "invalid database");
-        check(good[..good.len() / 2].to_vec(), &[], "snapshot missing hash but --skip-hash-check=false");
+        check(good[..good.len() / 2].to_vec(), &[], "the database is truncated");
         check(good[..good.len() / 2].to_vec(), skip, "the database is truncated");
         let flipped = |at: usize| {
             let mut bytes = good.clone();
@@ -324,7 +332,7 @@ fn invalid_snapshots_are_rejected() {
         };
         check(flipped(good.len() / 2), &[], "expected sha256 [");
         check(flipped(good.len() - 1), &[], "expected sha256 [");
-        check(good[..good.len() - 1].to_vec(), &[], "snapshot missing hash but --skip-hash-check=false");
+        check(good[..good.len() - 1].to_vec(), &[], "the hash at its end is truncated");
         // The pages of a database file are intact, but a key of its history is no revision.
         let mut database = good[..good.len() - 32].to_vec();
         let revision = [&member.revision().await.to_be_bytes()[..], b"_"].concat();

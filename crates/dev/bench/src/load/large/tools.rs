@@ -66,7 +66,7 @@ impl LargeStore<'_> {
         let (run, member, step) = (self.run, Member::new("restored")?, format!("restore after {origin}"));
         run.bytes(origin, "file", fs::metadata(directory.join(FILE))?.len());
         let line = format!(
-            "snapshot restore {FILE} --name=restored --data-dir=restored --initial-cluster={} \
+            "snapshot restore {FILE} --name=restored --data-dir=restored --bump-revision=0 --initial-cluster={} \
              --initial-advertise-peer-urls=http://{}",
             member.cluster_entry(),
             member.advertised

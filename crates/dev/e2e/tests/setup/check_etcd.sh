@@ -72,6 +72,18 @@ wait_until is_ready 6
 "$REAL/etcdctl" --endpoints=127.0.0.16:2379 put a b && exit 1
 wait_until finds m6 'the alarm NOSPACE'
 
+# The findings name a variable, but show no secret.
+for finding in ETCD_ROOT_PW standby-of; do
+    url=http://127.0.0.16:2379
+    [ $finding = ETCD_ROOT_PW ] || url=htp://me:m4rk3r@127.0.0.16
+    ETCD_ROOT_PW=m4rk3r ETCD_DISCOVERY_PASSWORD=m4rk3r ETCD_STANDBY_USER=root:m4rk3r ETCD_STANDBY_OF=$url start 4
+    wait_until "$REAL/etcdctl" --endpoints=127.0.0.14:2379 endpoint status
+    said=$(check m4 2>&1 || true; check m4 -w json 2>&1 || true)
+    [[ $said == *"$finding"* && $said != *m4rk3r* ]]
+    kill -KILL "${process[4]}"
+    wait "${process[4]}" || true
+done
+
 # Regression: the check accepted a key for tokens with which etcd-rs does not start.
 for number in 8 9; do
     curve=$((number == 8 ? 521 : 256))

@@ -1,7 +1,7 @@
 //! Errors in TLS settings and files.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// An error in the settings or in a file that they name. Where etcd has the same error, the text is etcd's.
 #[derive(Debug, thiserror::Error)]
@@ -11,7 +11,7 @@ pub enum Error {
     #[error("{0}")]
     Settings(String),
     /// A file cannot be read or written.
-    #[error("open {}: {}", path.display(), plain(source))]
+    #[error("open {}: {}", shown_path(path), plain(source))]
     File {
         /// The file.
         path: PathBuf,
@@ -39,6 +39,17 @@ impl Error {
     pub(crate) fn settings(text: impl Into<String>) -> Self {
         Self::Settings(text.into())
     }
+}
+
+/// How PEM data begins in the secrets and the kubeconfig files of Kubernetes.
+pub(crate) const BASE64_OF_BEGIN: &str = "LS0tLS1CRUdJTi";
+
+/// A path for an error or the log. A setting may hold a key instead of the name of its file, and that is not shown.
+#[must_use]
+pub fn shown_path(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_pem = text.contains("-----BEGIN") || text.contains(BASE64_OF_BEGIN);
+    if is_pem { "<PEM data instead of a path>".to_owned() } else { text }
 }
 
 /// The text of the most common errors as Go prints them, for scripts that search for it.

@@ -39,7 +39,7 @@ mod words;
 #[cfg(feature = "server")]
 pub use crate::acceptor::{Acceptor, ServerStream, Side};
 pub use crate::connector::{ClientStream, Connector};
-pub use crate::error::{Error, Result};
+pub use crate::error::{Error, Result, shown_path};
 #[doc(hidden)]
 pub use crate::host::is_wrong_host;
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{Error as Rustls, InconsistentKeys};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
 
 use crate::compatible::Compatible;
-use crate::error::{Error, P521_HINT, Result};
+use crate::error::{BASE64_OF_BEGIN, Error, P521_HINT, Result};
 use crate::key_text::key_text;
 use crate::settings::Pair;
 
@@ -25,17 +25,17 @@ fn content(path: &Path, what: impl ToString) -> Error {
     Error::Content { path: path.to_owned(), what: what.to_string() }
 }
 
-/// The sections of one kind in the text of a PEM file.
+/// The sections of one kind in the text of a PEM file. The library's errors quote the text, which may be a private key.
 fn sections<T: PemObject>(path: &Path, text: &str) -> impl Iterator<Item = Result<T>> {
-    // The library would print these lines as lists of numbers.
-    let explain = |error| match error {
-        pem::Error::MissingSectionEnd { end_marker } => {
-            format!("section end {:?} missing", String::from_utf8_lossy(&end_marker))
+    let is_one_line = |line: &str| line.contains("-----BEGIN ") && line.contains("-----END ");
+    let explain = move |error| match error {
+        _ if text.lines().any(is_one_line) => "tls: the PEM data has lost its line ends",
+        pem::Error::MissingSectionEnd { .. } => {
+            "tls: a PEM section has no END line that matches its BEGIN line"
         }
-        pem::Error::IllegalSectionStart { line } => {
-            format!("illegal section start: {:?}", String::from_utf8_lossy(&line))
-        }
-        error => error.to_string(),
+        pem::Error::IllegalSectionStart { .. } => "tls: a BEGIN line of the PEM data is malformed",
+        pem::Error::Base64Decode(_) => "tls: a PEM section is not valid base64",
+        _ => "tls: the PEM data is malformed",
     };
     T::pem_reader_iter(text.as_bytes())
         .map(move |section| section.map_err(|error| content(path, explain(error))))
@@ -45,23 +45,43 @@ fn sections<T: PemObject>(path: &Path, text: &str) -> impl Iterator<Item = Resul
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let text = key_text(&read(path)?);
     let certificates = sections(path, &text).collect::<Result<Vec<_>>>()?;
-    match certificates.is_empty() {
-        true => Err(content(path, "tls: failed to find any PEM data in certificate input")),
-        false => Ok(certificates),
+    if certificates.is_empty() {
+        return Err(content(path, lack("certificate", &text)));
     }
+    Ok(certificates)
 }
 
 /// The first private key in a PEM file: PKCS #1, PKCS #8 or SEC1.
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
     let text = key_text(&read(path)?);
-    let key = sections(path, &text).next().transpose()?;
-    key.ok_or_else(|| {
-        let what = match text.contains(" ENCRYPTED") {
-            true => "tls: encrypted private keys are not supported",
-            false => "tls: failed to find any PEM data in key input",
-        };
-        content(path, what)
-    })
+    match sections(path, &text).next() {
+        Some(Ok(key)) => Ok(key),
+        _ if text.contains("BEGIN ENCRYPTED") || text.contains("Proc-Type: 4,ENCRYPTED") => {
+            Err(content(path, "tls: encrypted private keys are not supported; remove the passphrase"))
+        }
+        Some(Err(error)) => Err(error),
+        None => Err(content(path, lack("key", &text))),
+    }
+}
+
+/// Says that a text has no section with the wanted `input`, and what it has instead.
+fn lack(input: &str, text: &str) -> String {
+    let instead = [
+        ("BEGIN OPENSSH PRIVATE KEY-----", "a key in OpenSSH's format"),
+        ("BEGIN CERTIFICATE REQUEST-----", "a certificate request"),
+        ("PUBLIC KEY-----", "a public key"),
+        ("BEGIN X509 CRL-----", "a revocation list"),
+        (BASE64_OF_BEGIN, "PEM data that is encoded in base64 once more"),
+        if input == "key" {
+            ("BEGIN CERTIFICATE-----", "a certificate")
+        } else {
+            ("PRIVATE KEY-----", "a private key")
+        },
+        ("-----BEGIN ", "a BEGIN line that is indented, quoted or of an unknown kind"),
+    ];
+    let found = instead.into_iter().find(|(sign, _)| text.contains(sign));
+    let cause = found.map(|(_, what)| format!("; the file has {what}")).unwrap_or_default();
+    format!("tls: failed to find any PEM data in {input} input{cause}")
 }
 
 /// A certificate chain with its private key.
@@ -124,22 +144,4 @@ impl Revoked {
 pub(crate) fn trimmed(serial: &[u8]) -> Vec<u8> {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     serial[zeros..].to_vec()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_damaged_section_is_explained_in_words() {
-        for (text, expected) in [
-            ("-----BEGIN CERTIFICATE-----\nAAAA\n", "CERTIFICATE"),
-            ("-----BEGIN CERTIFICATE--\n", "illegal section start: \"-----BEGIN"),
-            ("-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----\n", "base64"),
-        ] {
-            let error =
-                sections::<CertificateDer<'_>>(Path::new("ca.crt"), text).next().unwrap().unwrap_err();
-            assert!(error.to_string().contains(expected), "{error}");
-        }
-    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio_rustls::rustls::{SupportedProtocolVersion, version};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, shown_path};
 use crate::suites::check_cipher_suites;
 
 /// The timeout of a handshake, as in etcd.
@@ -225,7 +225,7 @@ impl fmt::Display for Settings {
 }
 
 fn shown(path: Option<&PathBuf>) -> String {
-    path.map(|path| path.display().to_string()).unwrap_or_default()
+    path.map(|path| shown_path(path)).unwrap_or_default()
 }
 
 fn quoted(names: &[String]) -> String {

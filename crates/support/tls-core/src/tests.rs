@@ -1,5 +1,6 @@
 //! Handshakes between both sides over an in-memory pipe, with certificates created by the test.
 
+mod secrets;
 mod trust;
 
 use std::fs;
@@ -467,8 +468,6 @@ fn missing_and_invalid_files_are_named_in_the_error() {
     assert_eq!(refusal(Settings::default()), "KeyFile and CertFile must both be present[key: , cert: ]");
     let odd = Settings { key_file: Some(ours.issue("other", "x", &[]).key), ..ours.server() };
     assert!(refusal(odd).ends_with("other.key: tls: private key does not match public key"));
-    let empty = Settings { key_file: ours.ca(), ..ours.server() };
-    assert!(refusal(empty).ends_with("ca.pem: tls: failed to find any PEM data in key input"));
 }
 
 /// Regression: a byte order mark or a missing line end hid one certificate of a bundle, without a message.

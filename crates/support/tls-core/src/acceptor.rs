@@ -13,11 +13,12 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{Error as Rustls, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
-use crate::certificate::Names;
+use crate::certificate::{Names, Usage};
 use crate::error::{Error, Result};
 use crate::load;
 use crate::origin::{self, System};
 use crate::reload::Reloaded;
+use crate::revocation::{Revocable, Revocations};
 use crate::settings::Settings;
 use crate::suites;
 use crate::validity::Validity;
@@ -25,7 +26,7 @@ use crate::verify::ClientVerifier;
 use crate::words;
 
 /// An encrypted connection that a server accepted.
-pub type ServerStream<S> = TlsStream<S>;
+pub type ServerStream<S> = TlsStream<Revocable<S>>;
 
 /// The kind of connections that a listener accepts. The log names it when a connection is rejected.
 /// Connections from peers must also come from an address for which their certificate is valid.
@@ -44,6 +45,7 @@ pub enum Side {
 #[derive(Debug)]
 pub struct Acceptor {
     config: Reloaded<(Arc<ServerConfig>, Vec<Validity>)>,
+    revocations: Option<Arc<Revocations>>,
     side: Side,
     limit: Duration,
     /// Whether clients must present a certificate (`--client-cert-auth`).
@@ -61,12 +63,14 @@ impl Acceptor {
         settings.check()?;
         suites::warn_of_ignored(&settings.cipher_suites);
         let (limit, verifies) = (settings.handshake_limit, settings.client_cert_auth);
+        let revocations = Revocations::new(&settings, Usage::Client)?;
+        let list = revocations.clone();
         let config = Reloaded::new(files(&settings)?, move || {
             let validities =
                 Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref());
-            Ok((Arc::new(config(&settings)?), validities))
+            Ok((Arc::new(config(&settings, list.clone())?), validities))
         })?;
-        Ok(Self { config, side, limit, verifies, rejections: Mutex::default() })
+        Ok(Self { config, revocations, side, limit, verifies, rejections: Mutex::default() })
     }
 
     /// The certificates that the next handshake would use. They differ from the files if those are invalid.
@@ -79,7 +83,7 @@ impl Acceptor {
     #[doc(hidden)]
     #[must_use]
     pub fn reload_error(&self) -> Option<String> {
-        self.config.error()
+        self.config.error().or_else(|| self.revocations.as_ref()?.reload_error())
     }
 
     /// How many clients have presented a certificate that was rejected, and the last reason.
@@ -135,8 +139,12 @@ impl Acceptor {
     {
         let whole = async {
             let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().0));
-            let stream = acceptor.accept(stream).await.map_err(|error| self.reject(&error))?;
+            let mut stream =
+                acceptor.accept(Revocable::new(stream)).await.map_err(|error| self.reject(&error))?;
             self.check_origin(&stream, remote).await?;
+            if let (Some(revocations), (socket, session)) = (&self.revocations, stream.get_mut()) {
+                revocations.watch(socket, session.peer_certificates());
+            }
             Ok(stream)
         };
         tokio::time::timeout(self.limit, whole)
@@ -220,18 +228,17 @@ fn files(settings: &Settings) -> Result<Vec<PathBuf>> {
     let pair = settings.server_pair()?;
     let mut files = vec![pair.cert.to_owned(), pair.key.to_owned()];
     files.extend(settings.trusted_ca_file.clone());
-    files.extend(settings.crl_file.clone());
     Ok(files)
 }
 
-fn config(settings: &Settings) -> Result<ServerConfig> {
+fn config(settings: &Settings, revocations: Option<Arc<Revocations>>) -> Result<ServerConfig> {
     let provider = suites::provider(&settings.cipher_suites)?;
     let key = load::certified_key(settings.server_pair()?, &provider)?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&settings.versions())
         .map_err(|error| Error::settings(error.to_string()))?;
     let builder = if settings.verifies_clients() {
-        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(settings, &provider)?))
+        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(settings, &provider, revocations)?))
     } else {
         builder.with_no_client_auth()
     };

@@ -14,9 +14,11 @@ use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
+use crate::certificate::Usage;
 use crate::error::{Error, Result};
 use crate::load;
 use crate::reload::Reloaded;
+use crate::revocation::{Revocable, Revocations};
 use crate::settings::Settings;
 use crate::suites;
 use crate::validity::Validity;
@@ -24,12 +26,13 @@ use crate::verify::{AcceptAnyServer, ServerVerifier};
 use crate::words;
 
 /// An encrypted connection to a server.
-pub type ClientStream<S> = TlsStream<S>;
+pub type ClientStream<S> = TlsStream<Revocable<S>>;
 
 /// Does TLS handshakes on dialed connections, for HTTP/2 or HTTP/1.1.
 #[derive(Debug)]
 pub struct Connector {
     config: Reloaded<Loaded>,
+    revocations: Option<Arc<Revocations>>,
     server_name: Option<String>,
     limit: Duration,
 }
@@ -78,9 +81,11 @@ impl Connector {
             files.extend([pair.cert.to_owned(), pair.key.to_owned()]);
         }
         files.extend(settings.trusted_ca_file.clone());
-        files.extend(settings.revocation_list().cloned());
-        let config = Reloaded::new(files, move || load_config(protocol, &settings))?;
-        Ok(Self { config, server_name, limit })
+        let revocations =
+            if verifies_servers(&settings) { Revocations::new(&settings, Usage::Server)? } else { None };
+        let list = revocations.clone();
+        let config = Reloaded::new(files, move || load_config(protocol, &settings, list.clone()))?;
+        Ok(Self { config, revocations, server_name, limit })
     }
 
     /// The current configuration for a library that does its own handshakes, all with this `host`.
@@ -99,7 +104,7 @@ impl Connector {
     #[doc(hidden)]
     #[must_use]
     pub fn reload_error(&self) -> Option<String> {
-        self.config.error()
+        self.config.error().or_else(|| self.revocations.as_ref()?.reload_error())
     }
 
     /// Does the handshake with a server that was dialed as `host`, after reloading changed files.
@@ -118,17 +123,30 @@ impl Connector {
         // rustls cannot send a name such as `etcd.1` to the server. For an address it sends no name.
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
         let connector = TlsConnector::from(Arc::new(self.config.current().for_host(host)));
-        match tokio::time::timeout(self.limit, connector.connect(name, stream)).await {
-            Ok(connected) => connected.map_err(|error| io::Error::new(error.kind(), words::of(&error))),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "tls: handshake timed out")),
+        let mut stream = tokio::time::timeout(self.limit, connector.connect(name, Revocable::new(stream)))
+            .await
+            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "tls: handshake timed out"))?
+            .map_err(|error| io::Error::new(error.kind(), words::of(&error)))?;
+        if let (Some(revocations), (socket, session)) = (&self.revocations, stream.get_mut()) {
+            revocations.watch(socket, session.peer_certificates());
         }
+        Ok(stream)
     }
 }
 
-fn load_config(protocol: &[u8], settings: &Settings) -> Result<Loaded> {
+const fn verifies_servers(settings: &Settings) -> bool {
+    !settings.insecure_skip_verify && !settings.self_signed
+}
+
+fn load_config(
+    protocol: &[u8],
+    settings: &Settings,
+    revocations: Option<Arc<Revocations>>,
+) -> Result<Loaded> {
     let provider = suites::provider(&settings.cipher_suites)?;
-    let verifies = !settings.insecure_skip_verify && !settings.self_signed;
-    let verifier = verifies.then(|| ServerVerifier::new(settings, &provider)).transpose()?;
+    let verifier = verifies_servers(settings)
+        .then(|| ServerVerifier::new(settings, &provider, revocations))
+        .transpose()?;
     let without_host: Arc<dyn ServerCertVerifier> = match &verifier {
         Some(verifier) => Arc::new(verifier.for_host("")),
         None => Arc::new(AcceptAnyServer(Arc::clone(&provider))),

@@ -26,6 +26,7 @@ mod nist_p521;
 #[cfg(feature = "server")]
 mod origin;
 mod reload;
+mod revocation;
 #[cfg(feature = "server")]
 mod self_signed;
 mod settings;
@@ -44,6 +45,7 @@ pub use crate::error::{Error, Result, shown_path};
 pub use crate::host::is_wrong_host;
 #[doc(hidden)]
 pub use crate::key_text::key_text;
+pub use crate::revocation::Revocable;
 #[cfg(feature = "server")]
 pub use crate::self_signed::self_signed;
 pub use crate::settings::{Settings, Version};

@@ -367,6 +367,40 @@ async fn a_revoked_certificate_is_refused_at_the_next_handshake() {
     assert!(shake(&acceptor, &connector, "127.0.0.1").await.0.is_err());
 }
 
+/// Regression: a revoked certificate kept its connections until a restart.
+#[tokio::test(start_paused = true)]
+async fn a_changed_revocation_list_ends_only_the_connections_that_it_lists() {
+    for is_checked_by_server in [true, false] {
+        let ours = Authority::new();
+        let list = ours.path("crl");
+        write(&list, ours.revoke(&[9]).der());
+        let settings = |name, has_list: bool| Settings {
+            trusted_ca_file: ours.ca(),
+            crl_file: has_list.then(|| list.clone()),
+            ..ours.issue(name, name, &["127.0.0.1"]).settings()
+        };
+        let acceptor = Acceptor::new(settings("server", is_checked_by_server), Side::Client).unwrap();
+        let connector = Connector::new(settings("client", !is_checked_by_server)).unwrap();
+        let (near, far) = duplex(64 * 1024);
+        let (server, client) = tokio::join!(acceptor.accept(far, None), connector.connect("127.0.0.1", near));
+        let (mut server, mut client) = (server.unwrap(), client.unwrap());
+        for harmless in [ours.revoke(&[0x80, 7]).der().to_vec(), b"nonsense".to_vec()] {
+            write(&list, &harmless);
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            client.write_u8(7).await.unwrap();
+            client.flush().await.unwrap();
+            assert_eq!(server.read_u8().await.unwrap(), 7);
+        }
+        // A key that cannot be used does not keep the list from being reloaded.
+        ["server.key", "client.key"].into_iter().for_each(|key| write(&ours.path(key), b""));
+        write(&list, ours.revoke(&[0x80, 6]).der());
+        let read =
+            async { if is_checked_by_server { server.read_u8().await } else { client.read_u8().await } };
+        let error = tokio::time::timeout(Duration::from_secs(10), read).await.unwrap().unwrap_err();
+        assert_eq!(error.to_string(), "transport: certificate serial 8006 revoked");
+    }
+}
+
 #[tokio::test]
 async fn replaced_files_are_used_at_the_next_handshake_unless_invalid() {
     let (old, new) = (Authority::new(), Authority::new());

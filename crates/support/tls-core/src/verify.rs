@@ -14,11 +14,11 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error as Rustls, OtherError, SignatureScheme,
 };
 
-use crate::certificate::{self, Names, Usage};
+use crate::certificate::{Names, Usage};
 use crate::compatible::Compatible;
 use crate::error::Result;
 use crate::host;
-use crate::load::{Revoked, trimmed};
+use crate::revocation::Revocations;
 use crate::settings::Settings;
 use crate::trusted::Trusted;
 
@@ -53,27 +53,22 @@ pub(crate) fn reason() -> String {
 /// The checks after the chain.
 #[derive(Debug)]
 struct Rules {
-    usage: Usage,
-    revoked: Revoked,
+    revocations: Option<Arc<Revocations>>,
     cns: Vec<String>,
     hostnames: Vec<String>,
 }
 
 impl Rules {
-    fn new(settings: &Settings, usage: Usage) -> Result<Self> {
-        let revoked = match settings.revocation_list() {
-            Some(path) => Revoked::read(path)?,
-            None => Revoked::default(),
-        };
-        let (cns, hostnames) = (settings.allowed_cns.clone(), settings.allowed_hostnames.clone());
-        Ok(Self { usage, revoked, cns, hostnames })
+    fn new(settings: &Settings, revocations: Option<Arc<Revocations>>) -> Self {
+        Self { revocations, cns: settings.allowed_cns.clone(), hostnames: settings.allowed_hostnames.clone() }
     }
 
     fn check(&self, certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Rustls> {
         let names = Names::of(certificate)?;
-        self.check_serial(certificate)?;
-        for other in others {
-            self.check_serial(other)?;
+        if let Some(revocations) = &self.revocations
+            && let Some(reason) = revocations.refusal(std::iter::once(certificate).chain(others))?
+        {
+            return Err(refuse(CertificateError::Revoked, reason));
         }
         let allowed = if !self.cns.is_empty() {
             self.cns.contains(&names.common_name)
@@ -90,18 +85,6 @@ impl Rules {
             )),
         }
     }
-
-    fn check_serial(&self, certificate: &CertificateDer<'_>) -> Result<(), Rustls> {
-        let certificate = certificate::parse(certificate)?;
-        let serial = certificate.raw_serial();
-        // etcd compares only the serial number of a client. Servers may have another CA, which uses the same numbers.
-        let issuer = (self.usage == Usage::Server).then(|| certificate.issuer().to_string());
-        if !self.revoked.contains(issuer.as_deref(), serial) {
-            return Ok(());
-        }
-        let hex: String = trimmed(serial).iter().map(|byte| format!("{byte:02x}")).collect();
-        Err(refuse(CertificateError::Revoked, format!("transport: certificate serial {hex} revoked")))
-    }
 }
 
 /// Verifies the certificates of clients.
@@ -113,9 +96,13 @@ pub(crate) struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(settings: &Settings, provider: &CryptoProvider) -> Result<Self> {
+    pub(crate) fn new(
+        settings: &Settings,
+        provider: &CryptoProvider,
+        revocations: Option<Arc<Revocations>>,
+    ) -> Result<Self> {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
-        Ok(Self { hints: trusted.names(), trusted, rules: Rules::new(settings, Usage::Client)? })
+        Ok(Self { hints: trusted.names(), trusted, rules: Rules::new(settings, revocations) })
     }
 }
 
@@ -168,10 +155,14 @@ pub(crate) struct ServerVerifier {
 }
 
 impl ServerVerifier {
-    pub(crate) fn new(settings: &Settings, provider: &CryptoProvider) -> Result<Self> {
+    pub(crate) fn new(
+        settings: &Settings,
+        provider: &CryptoProvider,
+        revocations: Option<Arc<Revocations>>,
+    ) -> Result<Self> {
         let trusted = Trusted::read(settings.trusted_ca_file.as_deref(), provider)?;
         // etcd checks no server for revocation. But a member that is dialed gets the log, and can call back in a tunnel.
-        let rules = Rules::new(settings, Usage::Server)?;
+        let rules = Rules::new(settings, revocations);
         Ok(Self { trusted: Arc::new(trusted), rules: Arc::new(rules), host: String::new() })
     }
 

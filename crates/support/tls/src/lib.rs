@@ -3,7 +3,7 @@
 //! [`Settings`] cover etcd's TLS flags. An [`Acceptor`] does the server side of handshakes, a [`Connector`]
 //! the client side; a member uses both for its peers. Before each handshake the files are checked for changes
 //! and reloaded if necessary. So certificates, keys, trusted CAs and revocation lists can be replaced without
-//! a restart. Open connections are not affected.
+//! a restart. An open connection ends only if its certificate is revoked.
 //!
 //! ```no_run
 //! # async fn run(listener: tokio::net::TcpListener) -> Result<(), Box<dyn std::error::Error>> {

@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::server::{self, ClientHello, NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{Error as Rustls, ServerConfig};
+use tokio_rustls::rustls::{Error as Rustls, NamedGroup, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::{Names, Usage};
@@ -44,7 +46,7 @@ pub enum Side {
 /// Does TLS handshakes on accepted connections.
 #[derive(Debug)]
 pub struct Acceptor {
-    config: Reloaded<(Arc<ServerConfig>, Vec<Validity>)>,
+    config: Reloaded<Loaded>,
     revocations: Option<Arc<Revocations>>,
     side: Side,
     limit: Duration,
@@ -52,6 +54,26 @@ pub struct Acceptor {
     verifies: bool,
     /// How many certificates of clients were rejected, and the last reason.
     rejections: Mutex<(u64, String)>,
+}
+
+/// The groups of the key exchange for which clients send a key share. They take a quarter of the time of P-384.
+const FAST_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
+
+/// The configurations from the current files.
+#[derive(Debug)]
+struct Loaded {
+    /// rustls prefers P-384 whenever both sides support it, and asks for a second hello. So this one lacks it.
+    with_fast_groups: Arc<ServerConfig>,
+    with_all_groups: Arc<ServerConfig>,
+    validities: Vec<Validity>,
+}
+
+impl Loaded {
+    fn for_hello(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let is_fast =
+            hello.named_groups().unwrap_or_default().iter().any(|group| FAST_GROUPS.contains(group));
+        Arc::clone(if is_fast { &self.with_fast_groups } else { &self.with_all_groups })
+    }
 }
 
 impl Acceptor {
@@ -65,18 +87,14 @@ impl Acceptor {
         let (limit, verifies) = (settings.handshake_limit, settings.client_cert_auth);
         let revocations = Revocations::new(&settings, Usage::Client)?;
         let list = revocations.clone();
-        let config = Reloaded::new(files(&settings)?, move || {
-            let validities =
-                Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref());
-            Ok((Arc::new(config(&settings, list.clone())?), validities))
-        })?;
+        let config = Reloaded::new(files(&settings)?, move || load_configs(&settings, list.clone()))?;
         Ok(Self { config, revocations, side, limit, verifies, rejections: Mutex::default() })
     }
 
     /// The certificates that the next handshake would use. They differ from the files if those are invalid.
     #[must_use]
     pub fn validities(&self) -> Vec<Validity> {
-        self.config.current().1.clone()
+        self.config.current().validities.clone()
     }
 
     /// Why the files cannot be used, if they have changed for the worse. A new acceptor would fail.
@@ -138,9 +156,10 @@ impl Acceptor {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let whole = async {
-            let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().0));
-            let mut stream =
-                acceptor.accept(Revocable::new(stream)).await.map_err(|error| self.reject(&error))?;
+            let start = LazyConfigAcceptor::new(server::Acceptor::default(), Revocable::new(stream));
+            let start = start.await.map_err(|error| self.reject(&error))?;
+            let config = self.config.current().for_hello(&start.client_hello());
+            let mut stream = start.into_stream(config).await.map_err(|error| self.reject(&error))?;
             self.check_origin(&stream, remote).await?;
             if let (Some(revocations), (socket, session)) = (&self.revocations, stream.get_mut()) {
                 revocations.watch(socket, session.peer_certificates());
@@ -231,22 +250,31 @@ fn files(settings: &Settings) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn config(settings: &Settings, revocations: Option<Arc<Revocations>>) -> Result<ServerConfig> {
+fn load_configs(settings: &Settings, revocations: Option<Arc<Revocations>>) -> Result<Loaded> {
     let provider = suites::provider(&settings.cipher_suites)?;
-    let key = load::certified_key(settings.server_pair()?, &provider)?;
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&settings.versions())
-        .map_err(|error| Error::settings(error.to_string()))?;
-    let builder = if settings.verifies_clients() {
-        builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(settings, &provider, revocations)?))
-    } else {
-        builder.with_no_client_auth()
+    let key = Arc::new(SingleCertAndKey::from(load::certified_key(settings.server_pair()?, &provider)?));
+    let verifier: Arc<dyn ClientCertVerifier> = match settings.verifies_clients() {
+        true => Arc::new(ClientVerifier::new(settings, &provider, revocations)?),
+        false => WebPkiClientVerifier::no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // A resumed session would skip verification, even if its certificate has been revoked since. Go clients
-    // never request resumption.
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    Ok(config)
+    let config = |provider| -> Result<_> {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&settings.versions())
+            .map_err(|error| Error::settings(error.to_string()))?
+            .with_client_cert_verifier(Arc::clone(&verifier))
+            .with_cert_resolver(key.clone());
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        // A resumed session would skip verification, even if its certificate has been revoked since. Go clients
+        // never request resumption.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
+    };
+    let mut fast = CryptoProvider::clone(&provider);
+    fast.kx_groups.retain(|group| FAST_GROUPS.contains(&group.name()));
+    Ok(Loaded {
+        with_fast_groups: config(Arc::new(fast))?,
+        with_all_groups: config(provider)?,
+        validities: Validity::of_files(settings.cert_file.as_deref(), settings.trusted_ca_file.as_deref()),
+    })
 }

@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use tokio_rustls::rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, Tls12CipherSuite};
 
@@ -129,6 +130,8 @@ pub(crate) fn provider(names: &[String]) -> Result<Arc<CryptoProvider>> {
     #[cfg(not(feature = "p521"))]
     let mut provider = ring_provider();
     provider.cipher_suites.clone_from(&SUITES);
+    // A client sends a key share only for the first group.
+    provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
     let mut wanted = Vec::new();
     for name in names {
         if let Meaning::Offered(suite) = meaning(name)? {

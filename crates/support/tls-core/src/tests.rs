@@ -7,6 +7,7 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{
@@ -193,6 +194,38 @@ async fn both_tls_versions_work_and_can_be_excluded() {
         let (server, client) = meet(server, client).await;
         assert!(server.is_err(), "{version}");
         assert_eq!(client, refused("remote error: tls: protocol version not supported"), "{version}");
+    }
+}
+
+/// Regression: the server preferred P-384, for which no usual client sends a key share.
+#[tokio::test]
+async fn one_hello_suffices_and_p384_is_used_only_without_a_faster_group() {
+    use tokio_rustls::TlsConnector;
+    use tokio_rustls::rustls::crypto::CryptoProvider;
+    use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    use tokio_rustls::rustls::{ClientConfig, HandshakeKind};
+
+    let ours = Authority::new();
+    let acceptor = Acceptor::new(ours.server(), Side::Client).unwrap();
+    let offering = |kx_groups| {
+        let provider = Arc::new(CryptoProvider { kx_groups, ..crate::suites::ring_provider() });
+        let builder =
+            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+        let verifier = Arc::new(crate::verify::AcceptAnyServer(provider));
+        builder.unwrap().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+    };
+    for (config, group) in [
+        (Connector::new(ours.client()).unwrap().config_for("localhost"), X25519),
+        (offering(vec![X25519, SECP256R1, SECP384R1]), X25519),
+        (offering(vec![SECP256R1, SECP384R1, X25519]), SECP256R1),
+        (offering(vec![SECP384R1]), SECP384R1),
+    ] {
+        let (near, far) = duplex(64 * 1024);
+        let client = TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), near);
+        let (server, _client) = tokio::join!(acceptor.accept(far, None), client);
+        let (_, session) = server.unwrap().into_inner();
+        let chosen = session.negotiated_key_exchange_group().unwrap().name();
+        assert_eq!((session.handshake_kind(), chosen), (Some(HandshakeKind::Full), group.name()));
     }
 }
 

@@ -14,13 +14,16 @@
 //! next read.
 //!
 //! Only watchers that have lacked a value share cold reads, and only with those of the same [density](crate::density). A
-//! watcher that needs no more values leaves them again.
+//! watcher that needs no more values leaves them again. Replays that read their values apart still share the
+//! [scan](crate::scan) of a chunk.
 //!
 //! **Safety.** A result may arrive at any time. History never changes, each watcher is in one queue or one read at most, and it
-//! gets only the published revisions from its next one on. The store reports a compaction that has deleted from a read.
+//! gets only the published revisions from its next one on. A shared scan is like a late result: it covers only the revisions that
+//! were published before it began, or that it has found. The store reports a compaction that has deleted from a read.
 //!
 //! **Progress.** Each read takes its watchers past their next revision, cancels them, or moves them to a queue whose read
-//! does. No read waits for a client or for another read. A chunk is used twice at most, so each queue's round goes on.
+//! does. No read waits for a client, or for more of another read than its running scan. A kept chunk is used once, so each
+//! queue's round goes on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,11 +32,12 @@ use mvcc::{Changes, Error as StoreError};
 
 use crate::Result;
 use crate::batch::{Batch, PreviousValues};
-use crate::density::Density;
+use crate::density::{Density, are_alike};
 use crate::hub::Hub;
 use crate::interval_tree::End;
 use crate::read::{Audience, FinishedRead, Found, Limits, Read, Ticket};
 use crate::read_queue::{Need, Turn};
+use crate::scan::Scan;
 use crate::stream::{Stream, StreamId};
 use crate::watcher::{Span, State, Watcher};
 use crate::wire::Control;
@@ -157,17 +161,20 @@ impl Hub {
     fn start_read(&mut self, running_max: usize) -> Option<Read> {
         let mut needs = Need::ALL;
         needs.rotate_left(usize::try_from(self.next_read % Need::ALL.len() as u64).unwrap_or(0));
-        let span = |at: usize| self.watchers[at].as_ref().map(|watcher| &watcher.span);
-        let (need, Turn { watchers, history }) = needs.into_iter().find_map(|need| {
-            let revisions = self.options.history_revisions;
-            Some((
-                need,
-                self.queues.start(need, running_max, revisions, |one, other| span(one) == span(other))?,
-            ))
-        })?;
+        let revisions = self.options.history_revisions;
+        let watcher = |at: usize| self.watchers[at].as_ref().expect("a queued watcher exists");
+        let shares = |one, other| are_alike(watcher(one), watcher(other));
+        self.queues.forget_needless_scans();
+        let (need, Turn { watchers, history }) = needs
+            .into_iter()
+            .find_map(|need| Some((need, self.queues.start(need, running_max, revisions, shares)?)))?;
         let (from, first) = watchers[0];
-        let (id, is_scan, published) = (self.next_read, history.is_none(), self.revision);
-        let ticket = Ticket { id, need, from, is_scan, published };
+        let (id, is_scan) = (self.next_read, history.is_none());
+        let scan = match history {
+            None if need.is_replay => self.queues.scans.share(from, revisions, self.revision),
+            history => Scan::new(from, self.revision, history),
+        };
+        let ticket = Ticket { id, need, from, is_scan, published: scan.published };
         self.next_read += 1;
         for &(next, at) in &watchers {
             self.watcher_mut(at).state = State::Reading { next, read: id };
@@ -190,7 +197,7 @@ impl Hub {
             ticket,
             reader: self.reader.clone(),
             limits,
-            history,
+            scan,
             audiences,
             is_wanted: Arc::downgrade(&is_wanted),
         };
@@ -219,7 +226,10 @@ impl Hub {
         match read.found {
             Ok(Found::History(mut history, values)) => {
                 // Synced watchers get unpublished revisions from `publish`, so do not send those from here.
-                history.truncate(history.partition_point(|changes| changes.main <= self.revision));
+                let end = history.partition_point(|changes| changes.main <= self.revision);
+                if end < history.len() {
+                    Arc::make_mut(&mut history).truncate(end);
+                }
                 let last = history.last().map_or(published, |changes| changes.main).max(from - 1);
                 self.cancel_compacted();
                 let next = |at| self.watcher(at).state.next().expect("the watcher is reading");
@@ -302,7 +312,8 @@ impl Hub {
         match (unsent, held) {
             (Some((unsent, Need::VALUES)), _) => {
                 let watcher = self.watcher_mut(at);
-                let quiet_events = std::mem::take(&mut watcher.quiet_events);
+                let average = if density == Density::Dense { batch.len() / values } else { 0 };
+                let quiet_events = std::mem::replace(&mut watcher.quiet_events, average);
                 let is_rare = watcher.is_replaying && quiet_events > QUIET_EVENTS_MAX * chunk.crowd;
                 let density = if is_rare && density == Density::Sparse { Density::Rare } else { density };
                 self.make_ready(at, unsent, Need::values(density));

@@ -1,8 +1,10 @@
 //! The share of events that match a watcher. It decides which watchers share a read of previous values.
 //!
 //! A scan costs the same for one watcher as for a thousand, so watchers should share it. But those that share a read wait
-//! for each other's values. So a watcher with many events reads alone, which its values justify, and the others share
-//! their reads only with watchers that have about as few events.
+//! for each other's values. So a watcher with many events shares its read only with watchers that are likely to need the
+//! same values, and the others only with watchers that have about as few events.
+
+use crate::watcher::Watcher;
 
 /// Relative to the events of a chunk, a watcher has at least one in this many.
 const DENSE_PARTS: usize = 14;
@@ -16,7 +18,7 @@ pub(crate) enum Density {
     /// Also the density of a watcher that has had no chunk yet.
     Sparse,
     Medium,
-    /// The watcher shares its reads only with watchers of the same keys.
+    /// The watcher shares its reads only with watchers that are [alike](are_alike).
     Dense,
 }
 
@@ -31,4 +33,10 @@ impl Density {
             Self::Dense
         }
     }
+}
+
+/// Whether two dense watchers have keys in common, and neither has more than twice the previous values of the other.
+pub(crate) fn are_alike(one: &Watcher, other: &Watcher) -> bool {
+    let (mine, theirs) = (one.quiet_events, other.quiet_events);
+    one.span == other.span || (one.span.overlaps(&other.span) && mine.max(theirs) <= 2 * mine.min(theirs))
 }

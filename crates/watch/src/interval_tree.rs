@@ -28,7 +28,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    fn is_after(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < end.as_ref(),
             Self::Open => true,

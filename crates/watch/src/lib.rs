@@ -76,6 +76,7 @@ mod publish;
 mod read;
 mod read_queue;
 mod recent;
+mod scan;
 mod stream;
 mod watcher;
 mod wire;

@@ -1,13 +1,14 @@
 //! Reads of the store for unsynced watchers. A read owns all that it needs, so it can run on any thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use mvcc::{Changes, Reader};
+use mvcc::Reader;
 
 use crate::batch::{Batch, PreviousValues};
 use crate::large_revision::{self, LargeEvents};
 use crate::read_queue::Need;
+use crate::scan::{History, Scan};
 use crate::watcher::{Span, Variant, Watcher};
 
 /// A read of the store that the hub has [started](crate::Hub::start_reads).
@@ -17,8 +18,7 @@ pub struct Read {
     pub(crate) ticket: Ticket,
     pub(crate) reader: Reader,
     pub(crate) limits: Limits,
-    /// The chunk, if an earlier read has scanned it.
-    pub(crate) history: Option<Vec<Changes>>,
+    pub(crate) scan: Arc<Scan>,
     /// Empty if the read needs neither previous values nor parts.
     pub(crate) audiences: Vec<Audience>,
     /// Dangles once all its watchers are gone.
@@ -33,7 +33,7 @@ pub(crate) struct Ticket {
     /// The lowest next revision of its watchers. They all have that one if the read scans the history.
     pub(crate) from: i64,
     pub(crate) is_scan: bool,
-    /// The published revision at its start. The store had at least that one.
+    /// See [`Scan::published`].
     pub(crate) published: i64,
 }
 
@@ -82,7 +82,7 @@ pub struct FinishedRead {
 #[derive(Debug)]
 pub(crate) enum Found {
     /// A chunk of history, and the previous values of its watchers if the read was cold.
-    History(Vec<Changes>, PreviousValues),
+    History(History, PreviousValues),
     /// The first revision must be read in parts.
     TooLarge,
     /// The events of that revision.
@@ -103,13 +103,10 @@ impl Read {
         FinishedRead { ticket, found }
     }
 
-    fn chunk(mut self) -> mvcc::Result<Found> {
+    fn chunk(self) -> mvcc::Result<Found> {
         let Limits { revisions, chunk_bytes, part_bytes, .. } = self.limits;
-        let history = match self.history.take() {
-            None => self.reader.stored_changes(self.ticket.from, revisions, chunk_bytes, part_bytes)?,
-            scanned => scanned,
-        };
-        let Some(history) = history else { return Ok(Found::TooLarge) };
+        let scan = |from| self.reader.stored_changes(from, revisions, chunk_bytes, part_bytes);
+        let Some(history) = self.scan.history(self.ticket.from, scan)? else { return Ok(Found::TooLarge) };
         let mut values = PreviousValues::new();
         if self.ticket.need.is_cold {
             let batch = Batch::new(&history);

@@ -27,6 +27,7 @@ use std::ops::{Index, IndexMut, RangeInclusive};
 use mvcc::Changes;
 
 use crate::density::Density;
+use crate::scan::{History, RecentScans};
 
 /// The reads of the oldest watcher between two reads of a round.
 const LEAD_MAX: u8 = 2;
@@ -88,7 +89,7 @@ pub(crate) struct ReadQueue {
     /// The reads that the oldest watcher has got since the last read of a round.
     lead: u8,
     /// Chunks that finished reads have scanned, until the next read starts. Queued watchers lack previous values in them.
-    scanned: Vec<Vec<Changes>>,
+    scanned: Vec<History>,
 }
 
 /// A read that may start.
@@ -96,7 +97,7 @@ pub(crate) struct Turn {
     /// Its watchers with their next revisions, in order. There is at least one.
     pub(crate) watchers: Vec<(i64, usize)>,
     /// Their chunk, if it needs no scan.
-    pub(crate) history: Option<Vec<Changes>>,
+    pub(crate) history: Option<History>,
 }
 
 impl ReadQueue {
@@ -136,7 +137,7 @@ impl ReadQueue {
     }
 
     /// Keeps a chunk for the next read, if queued watchers need a revision of it.
-    pub(crate) fn keep(&mut self, history: Vec<Changes>) {
+    pub(crate) fn keep(&mut self, history: History) {
         if revisions_of(&history).is_some_and(|revisions| !self.within(revisions).is_empty()) {
             self.scanned.push(history);
         }
@@ -221,21 +222,32 @@ fn revisions_of(history: &[Changes]) -> Option<RangeInclusive<i64>> {
 
 /// The queue of each [`Need`].
 #[derive(Debug, Default)]
-pub(crate) struct ReadQueues([ReadQueue; Need::ALL.len()]);
+pub(crate) struct ReadQueues {
+    queues: [ReadQueue; Need::ALL.len()],
+    /// The scans of all replays.
+    pub(crate) scans: RecentScans,
+}
 
 impl ReadQueues {
     /// The number of watchers in all queues.
     pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(ReadQueue::len).sum()
+        self.queues.iter().map(ReadQueue::len).sum()
     }
 
-    /// Removes the watchers of the next read of a queue, if one may start. `have_same_keys` compares two watchers.
+    /// Frees the chunks once the last replay has ended.
+    pub(crate) fn forget_needless_scans(&mut self) {
+        if Need::ALL.into_iter().all(|need| !need.is_replay || self[need].is_idle()) {
+            self.scans = RecentScans::default();
+        }
+    }
+
+    /// Removes the watchers of the next read of a queue, if one may start. `are_alike` compares two dense watchers.
     pub(crate) fn start(
         &mut self,
         need: Need,
         running_max: usize,
         revisions: usize,
-        have_same_keys: impl Fn(usize, usize) -> bool,
+        are_alike: impl Fn(usize, usize) -> bool,
     ) -> Option<Turn> {
         let of_same_kind =
             Need::ALL.into_iter().filter(|other| Need { density: need.density, ..*other } == need);
@@ -245,8 +257,7 @@ impl ReadQueues {
             queue.scanned.clear();
             return None;
         }
-        queue
-            .start(need, revisions, |one, other| need.density != Density::Dense || have_same_keys(one, other))
+        queue.start(need, revisions, |one, other| need.density != Density::Dense || are_alike(one, other))
     }
 
     /// Removes the watchers that any chunk with these revisions can serve, and returns them in order.
@@ -263,12 +274,12 @@ impl Index<Need> for ReadQueues {
     type Output = ReadQueue;
 
     fn index(&self, need: Need) -> &ReadQueue {
-        &self.0[need.index()]
+        &self.queues[need.index()]
     }
 }
 
 impl IndexMut<Need> for ReadQueues {
     fn index_mut(&mut self, need: Need) -> &mut ReadQueue {
-        &mut self.0[need.index()]
+        &mut self.queues[need.index()]
     }
 }

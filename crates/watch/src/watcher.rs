@@ -32,6 +32,23 @@ impl Span {
         }
     }
 
+    /// Whether a key is in both spans.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.contains(other.start()) || other.contains(self.start())
+    }
+
+    const fn start(&self) -> &Bytes {
+        let (Self::Key(start) | Self::Range(start, _)) = self;
+        start
+    }
+
+    fn contains(&self, key: &Bytes) -> bool {
+        match self {
+            Self::Key(only) => only == key,
+            Self::Range(start, end) => start <= key && end.is_after(key),
+        }
+    }
+
     /// The key and the end of the range, as in a request.
     pub(crate) fn range(&self) -> (Bytes, Bytes) {
         match self {
@@ -139,7 +156,8 @@ pub(crate) struct Watcher {
     pub(crate) has_kept_up: bool,
     /// Whether the watcher has not kept up, and its last chunk of history did not reach the published revision.
     pub(crate) is_replaying: bool,
-    /// About how many events of others it has passed since it had a previous value.
+    /// About how many events of others it has passed since it had a previous value. For a dense watcher, it is the
+    /// average of its last chunk.
     pub(crate) quiet_events: usize,
     pub(crate) state: State,
 }

@@ -122,7 +122,7 @@ fn the_history_is_scanned_only_a_few_times_for_any_number_of_watchers() {
                     Start::Together if !prev_kv => 1,
                     Start::Spread if !prev_kv => 3,
                     Start::Live if gap == 0 => running_max + 3,
-                    // Each dense watcher has its own scans, and so has each other density.
+                    // Each density has its own scans.
                     Start::Live | Start::Together | Start::Spread => 20,
                 };
                 assert!(scans <= passes * EVENTS / CHUNK + 5, "{scans} scans for {shape:?}");
@@ -239,6 +239,49 @@ fn heavy_prefixes_read_their_values_in_parallel() {
     };
     let [one, two, four, eight] = [1, 2, 4, 8].map(time);
     assert!(two < one * 6 / 10 && four.max(eight) < one * 4 / 10, "{one}, {two}, {four}, {eight}");
+}
+
+/// Resumes a watcher for each range at the first update of 13 prefixes. Returns the passes over the history, and the
+/// reads of values as a percentage of all values.
+fn passes_and_values(ranges: &[(String, String)], running_max: usize) -> (usize, usize) {
+    let mut world = World::cold(Options { history_revisions: 520, ..Options::new(IDENTITY) }, 1);
+    let names = Vec::from_iter((0..5200).map(|number| format!("{:02}/{:03}", number % 13, number / 13)));
+    world.write(|txn| names.iter().for_each(|name| put(txn, name, "old")));
+    names.iter().for_each(|name| world.put(name, "new"));
+    let inboxes = Vec::from_iter(ranges.iter().map(|(start, end)| {
+        let (inbox, range_end) = (Inbox::endless(), end.clone().into());
+        let stream = world.hub.open(inbox.clone());
+        let request = WatchCreateRequest { range_end, start_revision: 3, prev_kv: true, ..request(start) };
+        world.hub.create(stream, &request);
+        inbox
+    }));
+    let (reads_before, scans_before, mut running) = (world.disk_reads(), world.scans(), VecDeque::new());
+    while step(&mut world, &mut running, running_max) {}
+    for (inbox, (start, end)) in inboxes.iter().zip(ranges) {
+        let events = inbox.read().into_iter().flat_map(|response| response.events);
+        let keys = Vec::from_iter(events.map(|event| event.prev_kv.unwrap().key));
+        assert_eq!(keys, Vec::from_iter(names.iter().filter(|name| (start..end).contains(name)).cloned()));
+    }
+    let scans = world.scans() - scans_before;
+    (scans / 10, (world.disk_reads() - reads_before - scans) * 100 / names.len())
+}
+
+/// Regression: each busy watcher with a range of its own scanned the history, and read its values again.
+#[test]
+fn busy_watchers_share_one_scan_and_those_with_overlapping_ranges_share_their_values() {
+    for (running_max, step) in [(4, 0), (1, 1), (4, 1)] {
+        let range =
+            |prefix: usize, n: usize| (format!("{prefix:02}/{:03}", n * step), format!("{prefix:02}0"));
+        let ranges = Vec::from_iter((0..130).map(|number| range(number % 13, number / 13)));
+        let cost = passes_and_values(&ranges, running_max);
+        assert!(cost.0 <= 2 && cost.1 < 200, "{cost:?} with {running_max} reads and step {step}");
+    }
+}
+
+#[test]
+fn a_busy_watcher_reads_its_values_apart_from_a_much_busier_one_around_it() {
+    let ranges = [("00/", "000"), ("00/", "99")].map(|(start, end)| (start.to_owned(), end.to_owned()));
+    assert_eq!(passes_and_values(&ranges, 4).1, 100 + 100 / 13);
 }
 
 /// Regression: the large revision was scanned again for each revision before it.

@@ -2,10 +2,10 @@
 
 import { call } from "./api.js";
 import { fromText } from "./bytes.js";
-import { ask } from "./dialog.js";
+import { confirmChange } from "./confirm.js";
 import { h } from "./dom.js";
+import { offerToRoot } from "./rights.js";
 import { link } from "./route.js";
-import { settings } from "./settings.js";
 
 /** @typedef {import("./cluster.js").Alarm} Alarm */
 
@@ -42,16 +42,15 @@ export function showAlarms(alarms) {
                 ),
             alarm.alarm === "NOSPACE" &&
                 h("a", { class: "button", href: link("space") }, "Find large history"),
-            settings.write &&
-                !isFence(alarm) &&
-                h("button", { type: "button", click: () => disarm(alarm) }, "Disarm"),
+            !isFence(alarm) &&
+                offerToRoot(h("button", { type: "button", click: () => disarm(alarm) }, "Disarm")),
         ),
     );
 }
 
 /** @param {Alarm} alarm */
 function disarm(alarm) {
-    return ask({
+    return confirmChange({
         title: `Disarm the alarm ${alarm.alarm}?`,
         action: "Disarm",
         content: [h("p", {}, "If its cause remains, it is raised again.")],

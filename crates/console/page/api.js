@@ -10,6 +10,18 @@ const session = { token: "", user: "" };
 const HEALTH_SECONDS = 3;
 const NO_LEADER = "RAFT NO LEADER";
 
+/** The gRPC codes on which the page acts. */
+export const UNKNOWN = 2;
+const DEADLINE_EXCEEDED = 4;
+export const PERMISSION_DENIED = 7;
+export const OUT_OF_RANGE = 11;
+export const UNAVAILABLE = 14;
+export const UNAUTHENTICATED = 16;
+
+/** The errors that a login cures, although they have another code. */
+const LOGIN_ERRORS = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
+const LOGIN_PATH = "/v3/auth/authenticate";
+
 /** An error of the API. */
 export class ApiError extends Error {
     /**
@@ -21,10 +33,23 @@ export class ApiError extends Error {
         this.code = code;
     }
 
-    /** Whether the call needs a user who has logged in. */
-    get needsLogin() {
-        return this.code === 16 || this.message === "etcdserver: user name is empty";
+    /** Whether the call got no result in time. It may succeed later, and a change may still take effect. */
+    get isUnavailable() {
+        return (
+            [DEADLINE_EXCEEDED, UNAVAILABLE].includes(this.code) ||
+            this.message === "context deadline exceeded"
+        );
     }
+}
+
+/**
+ * Whether a call has failed for lack of a valid login.
+ * @param {unknown} error
+ */
+export function needsLogin(error) {
+    return (
+        error instanceof ApiError && (error.code === UNAUTHENTICATED || LOGIN_ERRORS.includes(error.message))
+    );
 }
 
 /** The name of the user who has logged in with a password, or else with the certificate; empty without one. */
@@ -32,9 +57,9 @@ export function user() {
     return session.user || settings.user;
 }
 
-/** Whether the user has logged in with a password. */
-export function hasToken() {
-    return session.token !== "";
+/** Empty unless the user has logged in with a password. */
+export function token() {
+    return session.token;
 }
 
 /**
@@ -42,8 +67,7 @@ export function hasToken() {
  * @param {string} password
  */
 export async function login(name, password) {
-    session.token = "";
-    const answer = await call("/v3/auth/authenticate", { name, password });
+    const answer = await call(LOGIN_PATH, { name, password });
     session.token = answer.token;
     session.user = name;
 }
@@ -57,25 +81,44 @@ export function logout() {
  * @param {string} path
  * @param {string | null} body null for a file
  * @param {AbortSignal} [signal]
+ * @returns {Promise<Response>}
  */
-async function send(path, body, signal) {
+export async function send(path, body, signal) {
     /** The gateway refuses a client certificate without the second header. @type {Record<string, string>} */
     const headers = { "Content-Type": "application/json", "Etcd-Rs-Console": "1" };
-    if (session.token) {
-        headers.Authorization = session.token;
+    const { token, user } = session;
+    if (token && path !== LOGIN_PATH) {
+        headers.Authorization = token;
     }
-    let response;
+    const method = body === null ? "GET" : "POST";
+    const response = await received(
+        fetch(path, { method, headers, body, signal, cache: "no-store" }),
+        signal,
+    );
+    if (response.ok) {
+        return response;
+    }
+    const error = failure(await received(response.text(), signal), response.status);
+    // The user has logged in again in the meantime.
+    if (needsLogin(error) && session.token !== token && session.user === user) {
+        return send(path, body, signal);
+    }
+    throw await explained(error, signal);
+}
+
+/**
+ * Waits for something from the network.
+ * @template T
+ * @param {Promise<T>} transfer
+ * @param {AbortSignal} [signal]
+ */
+async function received(transfer, signal) {
     try {
-        const method = body === null ? "GET" : "POST";
-        response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
-    } catch (error) {
+        return await transfer;
+    } catch {
         signal?.throwIfAborted();
-        throw new ApiError("The member does not respond.", 14);
+        throw new ApiError("The member does not respond.", UNAVAILABLE);
     }
-    if (!response.ok) {
-        throw await explained(failure(await response.text()), signal);
-    }
-    return response;
 }
 
 /**
@@ -84,12 +127,11 @@ async function send(path, body, signal) {
  * @param {AbortSignal} [signal]
  */
 async function explained(error, signal) {
-    const isTimeout = [4, 14].includes(error.code) || error.message === "context deadline exceeded";
-    if (!isTimeout || (await unavailable(signal)) !== NO_LEADER) {
+    if (!error.isUnavailable || (await unavailable(signal)) !== NO_LEADER) {
         return error;
     }
     const cause = "This member has no leader: the cluster has no quorum, or the member is cut off from it.";
-    return new ApiError(`${cause} The request timed out; a change may still take effect.`, error.code);
+    return new ApiError(`${cause} The request timed out.`, UNAVAILABLE);
 }
 
 /**
@@ -107,14 +149,22 @@ export async function unavailable(signal) {
     }
 }
 
-/** @param {string} text */
-function failure(text) {
+/**
+ * The error in a response, or in a line of a stream.
+ * @param {string} text
+ * @param {number} [status] of HTTP
+ */
+export function failure(text, status = 200) {
     try {
         const answer = JSON.parse(text);
-        const error = answer.error ?? answer;
-        return new ApiError(error.message ?? text, error.code ?? 2);
+        // A stream nests its error. Otherwise this field repeats the message.
+        const error = typeof answer.error === "object" ? answer.error : answer;
+        return new ApiError(error.message ?? text, error.code ?? UNKNOWN);
     } catch {
-        return new ApiError(text, 2);
+        // A proxy responds in this way for a member that is down.
+        return [502, 503, 504].includes(status)
+            ? new ApiError(`The member does not respond (HTTP status ${status}).`, UNAVAILABLE)
+            : new ApiError(text.trim(), UNKNOWN);
     }
 }
 
@@ -126,7 +176,7 @@ function failure(text) {
  * @returns {Promise<any>}
  */
 export async function call(path, request = {}, signal) {
-    return (await send(path, JSON.stringify(request), signal)).json();
+    return received((await send(path, JSON.stringify(request), signal)).json(), signal);
 }
 
 /**
@@ -136,40 +186,7 @@ export async function call(path, request = {}, signal) {
  * @returns {Promise<any>}
  */
 export async function file(name, signal) {
-    return (await send(name, null, signal)).json();
-}
-
-/**
- * Calls a method that answers with a stream: one JSON object a line.
- * @param {string} path
- * @param {object} request
- * @param {AbortSignal} signal
- * @returns {AsyncGenerator<any>}
- */
-export async function* stream(path, request, signal) {
-    const response = await send(path, JSON.stringify(request), signal);
-    const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
-    const decoder = new TextDecoder();
-    /** @type {string[]} The parts of a line that has not ended; joined once, because a line can be long. */
-    let parts = [];
-    for (;;) {
-        const { done, value } = await reader.read();
-        if (done) {
-            return;
-        }
-        const pieces = decoder.decode(value, { stream: true }).split("\n");
-        const rest = pieces.pop() ?? "";
-        for (const piece of pieces) {
-            const line = parts.join("") + piece;
-            parts = [];
-            const answer = JSON.parse(line);
-            if (answer.error) {
-                throw new ApiError(answer.error.message, answer.error.code);
-            }
-            yield answer.result;
-        }
-        parts.push(rest);
-    }
+    return received((await send(name, null, signal)).json(), signal);
 }
 
 /**

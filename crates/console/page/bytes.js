@@ -124,6 +124,16 @@ export function equal(a, b) {
 }
 
 /**
+ * The order of keys: negative if `a` comes first.
+ * @param {Uint8Array} a
+ * @param {Uint8Array} b
+ */
+export function compare(a, b) {
+    const at = a.findIndex((byte, at) => byte !== b[at]);
+    return at < 0 || at >= b.length ? a.length - b.length : a[at] - b[at];
+}
+
+/**
  * @param {Uint8Array} bytes
  * @param {Uint8Array} prefix
  */

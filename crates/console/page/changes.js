@@ -1,15 +1,17 @@
-// Changes keys. Each change of a single key is a transaction that fails if the key is not what the page has
-// shown.
+// Changes keys. Each change is a transaction that fails if the keys are not what the dialog has shown. The dialog then
+// shows what they are now, and the user can confirm again.
 
-import { call } from "./api.js";
-import { fromText, range, shown, toBase64, toText } from "./bytes.js";
-import { ask, field, notify } from "./dialog.js";
+import { call, entry } from "./api.js";
+import { equal, fromText, range, shown, toBase64, toText } from "./bytes.js";
+import { confirmChange } from "./confirm.js";
+import { bytesField, field, notify, Outdated } from "./dialog.js";
 import { h, name } from "./dom.js";
 import { plural } from "./units.js";
+import { showDifference, showValue } from "./value.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
-/** The event after each change that this page has made. */
+/** The event after this page has changed keys, or has found them changed. */
 export const CHANGED = "changed";
 
 function tell() {
@@ -17,33 +19,56 @@ function tell() {
 }
 
 /**
- * @param {Uint8Array} key
- * @param {string} revision the last change of the key that the page knows; 0 for a key that does not exist
- * @param {object} operation
+ * Puts or deletes a key if its last change is the expected one. Otherwise returns the key as it is now.
+ * @param {Uint8Array} bytes
+ * @param {Entry | null} expected null for a key that does not exist
+ * @param {Uint8Array | null} value null deletes the key
+ * @returns {Promise<{isDone: boolean, now: Entry | null}>}
  */
-async function change(key, revision, operation) {
-    const compare = [{ key: toBase64(key), target: "MOD", result: "EQUAL", mod_revision: revision }];
-    const answer = await call("/v3/kv/txn", { compare, success: [operation] });
-    if (!answer.succeeded) {
-        throw new Error(
-            revision === "0"
-                ? "The key exists already. Nothing was written."
-                : "The key was changed in the meantime. Nothing was written.",
-        );
-    }
+async function change(bytes, expected, value) {
+    const key = toBase64(bytes);
+    // A key that exists keeps its lease.
+    const operation = value
+        ? { request_put: { key, value: toBase64(value), ignore_lease: expected !== null } }
+        : { request_delete_range: { key } };
+    const answer = await call("/v3/kv/txn", {
+        compare: [{ key, target: "MOD", result: "EQUAL", mod_revision: expected?.revision ?? "0" }],
+        success: [operation],
+        failure: [{ request_range: { key } }],
+    });
     tell();
+    const kv = answer.responses[0].response_range?.kvs?.[0];
+    return { isDone: answer.succeeded ?? false, now: kv ? entry(kv) : null };
 }
 
 /**
+ * Returns a function that puts a value, or deletes the key for null. After a conflict it expects what it has shown.
  * @param {Uint8Array} key
- * @param {Uint8Array} value
- * @param {string} revision
+ * @param {Entry | null} expected
  */
-function put(key, value, revision) {
-    // A key that exists keeps its lease.
-    return change(key, revision, {
-        request_put: { key: toBase64(key), value: toBase64(value), ignore_lease: revision !== "0" },
-    });
+function writer(key, expected) {
+    /** @param {Uint8Array | null} value */
+    return async (value) => {
+        const { isDone, now } = await change(key, expected, value);
+        // An earlier attempt without a response may have had this result.
+        if (isDone || (now && value ? equal(now.value, value) : !now && !value)) {
+            return;
+        }
+        expected = now;
+        const conflict = `The key was ${now ? "changed" : "deleted"} in the meantime. Nothing was written.`;
+        if (!now) {
+            throw new Outdated(`${conflict} Confirm again to create the key.`);
+        }
+        const details = h(
+            "div",
+            "part",
+            h("h3", {}, `${value ? "Your change to" : "The value of"} revision ${now.revision}`),
+            value ? showDifference(now.value, value, "before") : showValue(now.value),
+        );
+        throw new Outdated(`${conflict} Confirm again to ${value ? "replace" : "delete"} this value.`, {
+            details,
+        });
+    };
 }
 
 /** @param {string} value */
@@ -61,17 +86,18 @@ function valueField(value) {
  * @param {Uint8Array} prefix
  */
 export async function create(prefix) {
-    let key = prefix;
-    const isDone = await ask({
+    const key = bytesField("Key", prefix, { name: "key", required: true });
+    const isDone = await confirmChange({
         title: "New key",
         action: "Create",
-        content: [field("Key", { name: "key", value: toText(prefix) ?? "", required: true }), valueField("")],
-        work: (form) => {
-            key = fromText(String(form.get("key")));
-            return put(key, fromText(unix(form)), "0");
+        content: [key.element, valueField("")],
+        work: async (form) => {
+            if (!(await change(key.read(), null, fromText(unix(form)))).isDone) {
+                throw new Error("The key exists already. Nothing was written.");
+            }
         },
     });
-    return isDone ? key : null;
+    return isDone ? key.read() : null;
 }
 
 /**
@@ -96,25 +122,27 @@ export function notEditable(value) {
 
 /** @param {Entry} entry */
 export function edit(entry) {
-    return ask({
+    const write = writer(entry.key, entry);
+    return confirmChange({
         title: "Edit the value",
         action: "Save",
         content: [h("p", {}, name(entry.key)), valueField(toText(entry.value) ?? "")],
-        work: (form) => put(entry.key, fromText(unix(form)), entry.revision),
+        work: (form) => write(fromText(unix(form))),
     });
 }
 
 /**
  * Writes an old value back.
  * @param {Entry} old
- * @param {string} revision
+ * @param {Entry | null} now
  */
-export async function restore(old, revision) {
-    const isDone = await ask({
+export async function restore(old, now) {
+    const write = writer(old.key, now);
+    const isDone = await confirmChange({
         title: `Restore the value of revision ${old.revision}?`,
         action: "Restore",
         content: [h("p", {}, name(old.key))],
-        work: () => put(old.key, old.value, revision),
+        work: () => write(old.value),
     });
     if (isDone) {
         notify(`Restored the value of revision ${old.revision}.`);
@@ -123,12 +151,13 @@ export async function restore(old, revision) {
 
 /** @param {Entry} entry */
 export function remove(entry) {
-    return ask({
+    const write = writer(entry.key, entry);
+    return confirmChange({
         title: "Delete this key?",
         action: "Delete",
         danger: true,
         content: [h("p", {}, name(entry.key))],
-        work: () => change(entry.key, entry.revision, { request_delete_range: { key: toBase64(entry.key) } }),
+        work: () => write(null),
     });
 }
 
@@ -137,11 +166,26 @@ export function remove(entry) {
  * @param {Uint8Array} prefix
  */
 export async function removePrefix(prefix) {
-    const { count } = await call("/v3/kv/range", { ...range(prefix), count_only: true });
+    const keys = range(prefix);
+    const counting = { ...keys, count_only: true };
+    const { count, header } = await call("/v3/kv/range", counting);
     if (!count) {
         return notify("There are no keys to delete.");
     }
-    const keys = plural(count, "key");
+    /** The revision of the number that the dialog shows. */
+    let counted = BigInt(header.revision);
+    /** @param {string} count */
+    const labels = (count) => ({
+        title: `Delete ${plural(count, "key")}?`,
+        action: `Delete ${plural(count, "key")}`,
+    });
+    // Without this choice, a client that keeps adding keys would prevent the deletion for ever.
+    const details = h(
+        "label",
+        {},
+        h("input", { type: "checkbox", name: "later" }),
+        " Also delete keys that are added from now on",
+    );
     const which =
         prefix.length === 0
             ? ["These are all keys of the cluster."]
@@ -150,15 +194,31 @@ export async function removePrefix(prefix) {
     const expected = prefix.length === 0 ? "all keys" : shown(prefix);
     const label = prefix.length === 0 ? "Type “all keys” to confirm" : "Type the prefix to confirm";
     let deleted = "0";
-    const isDone = await ask({
-        title: `Delete ${keys}?`,
-        action: `Delete ${keys}`,
+    const isDone = await confirmChange({
+        ...labels(count),
         danger: true,
         content: [h("p", {}, ...which), field(label, { name: "typed", autocapitalize: "off" })],
         isReady: (form) => form.get("typed") === expected,
-        work: async () => {
-            deleted = (await call("/v3/kv/deleterange", range(prefix))).deleted ?? "0";
+        work: async (form) => {
+            const noneIsNew = {
+                ...keys,
+                target: "CREATE",
+                result: "LESS",
+                create_revision: String(counted + 1n),
+            };
+            const answer = await call("/v3/kv/txn", {
+                compare: form.has("later") ? [] : [noneIsNew],
+                success: [{ request_delete_range: keys }],
+                failure: [{ request_range: counting }],
+            });
             tell();
+            const [response] = answer.responses;
+            if (!answer.succeeded) {
+                counted = BigInt(answer.header.revision);
+                const now = { ...labels(response.response_range.count), details };
+                throw new Outdated("Keys were added in the meantime. Nothing was deleted.", now);
+            }
+            deleted = response.response_delete_range.deleted ?? "0";
         },
     });
     if (isDone) {

@@ -1,45 +1,80 @@
 // Asks before something is changed. The dialog element keeps the focus inside, and Escape closes it.
 
-import { h, present, problem } from "./dom.js";
+import { fromText, shown } from "./bytes.js";
+import { h, isSecondClick, present, problem } from "./dom.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
 /**
+ * `action` names the button that confirms. The signal of `work` is aborted when the dialog closes.
+ * @typedef {{title: string, action: string, danger?: boolean, content: Child[], isReady?: (form: FormData) => boolean,
+ *     work: (form: FormData, closed: AbortSignal) => Promise<unknown>}} Question
+ */
+
+/** The work has changed nothing, because the dialog was out of date. The user decides again. */
+export class Outdated extends Error {
+    /**
+     * @param {string} message
+     * @param {{title?: string, action?: string, details?: Child}} [now] what the dialog shows from now on
+     */
+    constructor(message, now = {}) {
+        super(message);
+        this.now = now;
+    }
+}
+
+/**
  * Shows a form in a dialog. `work` runs when it is confirmed; if it fails, the dialog stays and shows why.
  * It can be confirmed only while `isReady` accepts the form. Resolves to whether the work was done.
- * @param {{title: string, action: string, danger?: boolean, content: Child[], isReady?: (form: FormData) => boolean, work: (form: FormData) => Promise<unknown>}} options
+ * @param {Question} question
  * @returns {Promise<boolean>}
  */
 export function ask({ title, action, danger = false, content, isReady = () => true, work }) {
-    const outcome = h("div", {});
+    const id = `dialog-title-${document.querySelectorAll("dialog").length}`;
+    const heading = h("h2", { id }, title);
+    const [outcome, details] = [h("div", "part"), h("div", "part")];
     const confirm = h("button", { type: "submit", class: danger ? "danger" : "primary" }, action);
+    confirm.addEventListener("click", (event) => isSecondClick(event) && event.preventDefault());
     /** @type {HTMLFormElement} */
     const form = h(
         "form",
         {},
-        h("h2", { id: "dialog-title" }, title),
+        heading,
         ...present(content),
         outcome,
+        details,
         h("div", "buttons", h("button", { type: "button", click: () => dialog.close() }, "Cancel"), confirm),
     );
     /** @type {HTMLDialogElement} */
-    const dialog = h("dialog", { "aria-labelledby": "dialog-title" }, form);
+    const dialog = h("dialog", { "aria-labelledby": id }, form);
+    const closed = new AbortController();
     let done = false;
     let isWorking = false;
     // Enter does not submit a form whose button is disabled.
     const update = () => (confirm.disabled = isWorking || !isReady(new FormData(form)));
     update();
     form.addEventListener("input", update);
+    // A key that is held down must not confirm a second time.
+    form.addEventListener("keydown", (event) => {
+        if (event.repeat && event.key === "Enter" && !(event.target instanceof HTMLTextAreaElement)) {
+            event.preventDefault();
+        }
+    });
     form.addEventListener("submit", async (event) => {
         event.preventDefault();
         isWorking = true;
         update();
         try {
-            await work(new FormData(form));
+            await work(new FormData(form), closed.signal);
             done = true;
             dialog.close();
         } catch (error) {
             outcome.replaceChildren(problem(error));
+            if (error instanceof Outdated) {
+                heading.textContent = error.now.title ?? title;
+                confirm.textContent = error.now.action ?? action;
+                details.replaceChildren(...present([error.now.details]));
+            }
             isWorking = false;
             update();
         }
@@ -49,9 +84,22 @@ export function ask({ title, action, danger = false, content, isReady = () => tr
     return new Promise((resolve) =>
         dialog.addEventListener("close", () => {
             dialog.remove();
+            closed.abort();
             resolve(done);
         }),
     );
+}
+
+export function hasDialog() {
+    return document.querySelector("dialog[open]") !== null;
+}
+
+/** Closes the dialogs of a view that is left, unless that would discard a value that the user has typed. */
+export function closeDialogs() {
+    const values = Array.from(document.querySelectorAll("textarea"));
+    if (values.every(({ value, defaultValue }) => value === defaultValue)) {
+        document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
+    }
 }
 
 /**
@@ -69,13 +117,49 @@ export function field(label, properties) {
 }
 
 /**
- * A short message at the bottom of the page, which screen readers announce.
+ * A field for a key or a prefix. It shows bytes that are not text as escapes, and keeps those bytes for as long as the
+ * text begins as it did.
+ * @param {string} label
+ * @param {Uint8Array} bytes
+ * @param {import("./dom.js").Properties} properties
+ */
+export function bytesField(label, bytes, properties) {
+    const text = shown(bytes);
+    const element = field(label, { ...properties, value: text });
+    const read = () => {
+        const { value } = /** @type {HTMLInputElement} */ (element.control);
+        return value.startsWith(text)
+            ? new Uint8Array([...bytes, ...fromText(value.slice(text.length))])
+            : fromText(value);
+    };
+    return { element, read };
+}
+
+/**
+ * A message at the bottom of the page, which screen readers announce. The caller removes it.
+ * @param {(Node | string)[]} content
+ */
+export function notice(...content) {
+    const message = h("p", { class: "notice", role: "status" });
+    document.querySelector(".notices")?.append(message);
+    // The element must exist before its text, or it is not announced.
+    requestAnimationFrame(() => message.append(...content));
+    return message;
+}
+
+/**
+ * Shows a message for a few seconds, or until the user dismisses it.
  * @param {string} text
  */
-export function notify(text) {
-    const message = h("p", { class: "notice", role: "status" });
-    document.body.append(message);
-    // The element must exist before its text, or it is not announced.
-    requestAnimationFrame(() => message.append(text));
-    setTimeout(() => message.remove(), 6000);
+export function notify(text, { stays = false } = {}) {
+    if (stays) {
+        /** @type {HTMLElement} */
+        const message = notice(
+            text,
+            h("button", { type: "button", click: () => message.remove() }, "Dismiss"),
+        );
+    } else {
+        const message = notice(text);
+        setTimeout(() => message.remove(), 6000);
+    }
 }

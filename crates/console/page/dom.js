@@ -98,11 +98,20 @@ export function table(heads, rows, label) {
  * @param {unknown} error
  */
 export function problem(error) {
-    return h(
-        "p",
-        { class: "problem", role: "alert" },
-        error instanceof Error ? error.message : String(error),
-    );
+    return h("p", { class: "problem", role: "alert" }, messageOf(error));
+}
+
+/** @param {unknown} error */
+export function messageOf(error) {
+    return error instanceof Error ? error.message : String(error);
+}
+
+/**
+ * Whether a click is the second of a double click. It would act on what the first click has only just shown.
+ * @param {Event} event
+ */
+export function isSecondClick(event) {
+    return event instanceof MouseEvent && event.detail > 1;
 }
 
 /**

@@ -1,10 +1,9 @@
 // The history of a key: a line for each revision, which opens to what it has changed.
 
-import { diff } from "./diff.js";
-import { h } from "./dom.js";
-import { settings } from "./settings.js";
+import { h, present } from "./dom.js";
+import { offerToWriter, span } from "./rights.js";
 import { plural, size } from "./units.js";
-import { readable, showValue } from "./value.js";
+import { showDifference, showValue } from "./value.js";
 
 /** @typedef {import("./events.js").Change} Change */
 
@@ -71,38 +70,28 @@ function revision(change, before, restore) {
         ),
     );
     // Most revisions are never opened.
-    element.addEventListener(
-        "toggle",
-        () => {
-            element.append(
-                ...(change.isDelete
-                    ? [h("p", "quiet", "The key was deleted.")]
-                    : [difference(change, before)]),
-                ...(settings.write && !change.isDelete
-                    ? [h("button", { type: "button", click: () => restore(change) }, "Restore this value")]
-                    : []),
-            );
-        },
-        { once: true },
-    );
+    element.addEventListener("toggle", () => element.append(...present(content(change, before, restore))), {
+        once: true,
+    });
     return element;
 }
 
 /**
  * @param {Change} change
  * @param {Change | undefined} before
+ * @param {(change: Change) => unknown} restore
  */
-function difference(change, before) {
-    const [old, now] = [before && !before.isDelete ? readable(before.value) : null, readable(change.value)];
-    if (!before || before.isDelete || old === null || now === null) {
-        return showValue(change.value);
+function content(change, before, restore) {
+    if (change.isDelete) {
+        return [h("p", "quiet", "The key was deleted.")];
     }
-    if (old === now) {
-        return h("p", "quiet", "The value is the same as before.");
-    }
-    const names = { "+": "added", "-": "removed", " ": "same", "…": "gap" };
-    const lines = diff(old, now).map(({ mark, text }) =>
-        h("div", { class: names[mark] }, h("span", "sign", mark), h("bdi", {}, text)),
-    );
-    return h("div", { class: "diff", tabindex: 0, role: "group", "aria-label": "Changed lines" }, ...lines);
+    return [
+        before && !before.isDelete
+            ? showDifference(before.value, change.value, "after")
+            : showValue(change.value),
+        offerToWriter(
+            span(change.key),
+            h("button", { type: "button", click: () => restore(change) }, "Restore this value"),
+        ),
+    ];
 }

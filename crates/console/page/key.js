@@ -3,14 +3,14 @@
 import { get } from "./api.js";
 import { edit, notEditable, remove, restore } from "./changes.js";
 import { h, name, present } from "./dom.js";
-import { history } from "./events.js";
+import { KeyHistory, Rewound } from "./events.js";
 import { historyList } from "./history.js";
+import { offerToWriter, span } from "./rights.js";
 import { link } from "./route.js";
 import { fromText } from "./bytes.js";
-import { settings } from "./settings.js";
 import { size } from "./units.js";
 import { showValue } from "./value.js";
-import { fill } from "./view.js";
+import { fillWhenAvailable } from "./view.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 
@@ -19,26 +19,28 @@ import { fill } from "./view.js";
  * @param {Uint8Array} key
  * @param {AbortSignal} signal
  */
-export async function showKey(place, key, signal) {
+export function showKey(place, key, signal) {
     /** @type {Entry | null} */
     let now = null;
+    const trouble = h("div", "part");
     const current = h("div", "current");
-    const past = h("div", {});
     const title = h("h2", { tabindex: -1 }, name(key));
-    place.replaceChildren(title, current, past);
+    place.replaceChildren(title, trouble, current);
     title.focus({ preventScroll: true });
 
-    await fill(current, signal, async () => {
-        now = await get(key, signal);
-        return state(now);
-    });
-    const list = historyList((old) => restore(old, now?.revision ?? "0"));
-    past.replaceChildren(list.element);
-    await fill(past, signal, async () => {
-        for await (const { changes, compacted } of history(key, signal)) {
+    const list = historyList((old) => restore(old, now));
+    const history = new KeyHistory(key);
+    const follow = async () => {
+        if (!current.hasChildNodes()) {
+            now = await get(key, signal);
+            current.append(...present(state(now)));
+            place.append(list.element);
+        }
+        for await (const changes of history.changes(signal)) {
+            trouble.replaceChildren();
             // The watch begins before it sends the history, and a key that exists has one.
-            if (changes.length > 0 || !now) {
-                list.add(changes, compacted);
+            if (history.last || !now) {
+                list.add(changes, history.compacted);
             }
             const latest = changes.at(-1);
             if (latest && BigInt(latest.revision) > BigInt(now?.revision ?? 0)) {
@@ -46,6 +48,14 @@ export async function showKey(place, key, signal) {
                 current.replaceChildren(...present(state(now)));
             }
         }
+    };
+    fillWhenAvailable(trouble, signal, async () => {
+        await follow().catch((error) => {
+            if (!(error instanceof Rewound)) {
+                throw error;
+            }
+            showKey(place, key, signal);
+        });
         return null;
     });
 }
@@ -68,7 +78,7 @@ function state(entry) {
     }
     return [
         h("dl", "facts", ...facts.map(([term, fact]) => h("div", {}, h("dt", {}, term), h("dd", {}, fact)))),
-        settings.write && actions(entry),
+        offerToWriter(span(entry.key), actions(entry)),
         showValue(entry.value),
     ];
 }

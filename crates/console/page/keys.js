@@ -1,17 +1,18 @@
 // The keys below a prefix, and a chosen key beside them.
 
-import { user } from "./api.js";
+import { ApiError, PERMISSION_DENIED } from "./api.js";
 import { equal, fromText, parent, toText } from "./bytes.js";
 import { CHANGED, create, removePrefix } from "./changes.js";
-import { field } from "./dialog.js";
+import { bytesField } from "./dialog.js";
 import { h, name } from "./dom.js";
 import { showKey } from "./key.js";
+import { permitted } from "./permitted.js";
+import { ifPermitted, offer, offerToRoot, offerToWriter, prefixSpan } from "./rights.js";
 import { link } from "./route.js";
-import { settings } from "./settings.js";
 import { markChosen, tree } from "./tree.js";
-import { permissions } from "./users.js";
-import { fill } from "./view.js";
+import { fillWhenAvailable } from "./view.js";
 
+/** @typedef {import("./tree.js").Address} Address */
 /** @typedef {import("./route.js").Parameters} Parameters */
 /** @typedef {import("./tree.js").Listing} Listing */
 
@@ -81,7 +82,8 @@ export function keys(root, parameters, signal) {
  * @returns {Listing}
  */
 function listing(parameters) {
-    const separator = parameters.get("by") ?? SLASH;
+    const by = parameters.get("by");
+    const separator = by?.length ? by : SLASH;
     const prefix = parameters.get("in") ?? parent(parameters.get("key") ?? NONE, separator);
     return { prefix, separator, largestFirst: toText(parameters.get("sort") ?? NONE) === "size" };
 }
@@ -105,20 +107,37 @@ function showList(root, listing, signal) {
     /** @param {Partial<Listing>} other @param {Uint8Array} [key] */
     const to = (other, key) => address({ ...listing, ...other }, key);
     const content = h("div", "part", h("p", "quiet", "Reading…"));
-    const load = () =>
-        fill(content, signal, () => readable(prefix, () => tree(listing, to, signal), to, signal));
+    const extent = { rows: 0 };
+    let reading = new AbortController();
+    const load = () => {
+        // The response to an earlier read must not replace this one.
+        reading.abort();
+        reading = new AbortController();
+        const open = AbortSignal.any([signal, reading.signal]);
+        return fillWhenAvailable(content, open, () =>
+            tree(listing, extent, to, open).catch(async (error) => {
+                const isDenied = error instanceof ApiError && error.code === PERMISSION_DENIED;
+                return (isDenied && (await permitted(prefix, to, open))) || Promise.reject(error);
+            }),
+        );
+    };
+    const prefixField = bytesField("Prefix", prefix, { name: "in", placeholder: "all keys" });
+    const separatorField = bytesField("Separator", separator, { name: "by", size: 2, required: true });
     const search = h(
         "form",
         { class: "row search", role: "search" },
-        field("Prefix", { name: "in", value: toText(prefix) ?? "", placeholder: "all keys" }),
-        field("Separator", { name: "by", value: toText(separator) ?? "", size: 2, required: true }),
+        prefixField.element,
+        separatorField.element,
         h("button", { type: "submit" }, "Open"),
     );
     search.addEventListener("submit", (event) => {
         event.preventDefault();
-        const form = new FormData(search);
-        const [prefix, separator] = ["in", "by"].map((name) => fromText(String(form.get(name))));
-        location.hash = to({ prefix, separator });
+        const next = to({ prefix: prefixField.read(), separator: separatorField.read() });
+        if (next === to({})) {
+            load();
+        } else {
+            location.hash = next;
+        }
     });
     root.replaceChildren(
         h("div", "row title", h("h1", {}, "Keys"), actions(prefix, to)),
@@ -132,14 +151,14 @@ function showList(root, listing, signal) {
 
 /**
  * @param {Uint8Array} prefix
- * @param {(other: Partial<Listing>, key?: Uint8Array) => string} address
+ * @param {Address} address
  */
 function actions(prefix, address) {
-    const watch = h("a", { class: "button", href: link("watch", { in: prefix }) }, "Watch");
-    const space = h("a", { class: "button", href: link("space", { in: prefix }) }, "History size");
-    if (!settings.write) {
-        return h("div", "buttons", watch, space);
-    }
+    const keys = prefixSpan(prefix);
+    /** @param {string} text @param {string} href */
+    const button = (text, href) => h("a", { class: "button", href }, text);
+    /** @param {import("./rights.js").Rights} rights */
+    const mayRead = (rights) => rights.covers("READ", keys);
     const createHere = async () => {
         const key = await create(prefix);
         if (key) {
@@ -149,39 +168,18 @@ function actions(prefix, address) {
     return h(
         "div",
         "buttons",
-        watch,
-        space,
-        h("button", { type: "button", click: createHere }, "New key"),
-        prefix.length > 0 && h("a", { class: "button", href: link("quotas", { for: prefix }) }, "Limit"),
-        h("button", { type: "button", class: "danger", click: () => removePrefix(prefix) }, "Delete all"),
+        ifPermitted(mayRead, button("Watch", link("watch", { in: prefix }))),
+        ifPermitted(mayRead, button("History size", link("space", { in: prefix }))),
+        offer(
+            (rights) => rights.isRoot || rights.within("WRITE", keys).length > 0,
+            h("button", { type: "button", click: createHere }, "New key"),
+        ),
+        prefix.length > 0 && offerToRoot(button("Limit", link("quotas", { for: prefix }))),
+        offerToWriter(
+            keys,
+            h("button", { type: "button", class: "danger", click: () => removePrefix(prefix) }, "Delete all"),
+        ),
     );
-}
-
-/**
- * Reads the keys below a prefix. If the user may not read all keys, returns what the user may read.
- * @template T
- * @param {Uint8Array} prefix
- * @param {() => Promise<T>} read
- * @param {(other: Partial<Listing>) => string} address
- * @param {AbortSignal} signal
- */
-async function readable(prefix, read, address, signal) {
-    try {
-        return await read();
-    } catch (error) {
-        const known = user() && prefix.length === 0 ? await permissions(user(), signal) : [];
-        if (known.length === 0) {
-            throw error;
-        }
-        return [
-            h("p", {}, `${user()} may not read all keys, but these:`),
-            h(
-                "ul",
-                "plain",
-                ...known.map((one) => h("li", {}, h("a", { href: address({ prefix: one }) }, name(one)))),
-            ),
-        ];
-    }
 }
 
 /**

@@ -8,15 +8,12 @@ import { gauge, h } from "./dom.js";
 import { showFindings } from "./findings.js";
 import { health } from "./health.js";
 import { showMembers } from "./members.js";
-import { largest } from "./space.js";
+import { spaceSummary } from "./space.js";
 import { showStandby } from "./standby.js";
 import { plural, size } from "./units.js";
 import { follow, part } from "./view.js";
 
 /** @typedef {import("./cluster.js").Cluster} Cluster */
-
-/** The start page must be cheap, so it measures the history only in a small store. */
-const SPACE = { depth: 2, limit: 10, bytesMax: 64 * 1024 * 1024 };
 
 /**
  * @param {HTMLElement} root
@@ -30,7 +27,7 @@ export function overview(root, _, signal) {
         state,
         h("section", {}, h("h2", {}, "This member in the last hour"), activity(signal)),
         h("section", {}, ...busiest(signal)),
-        h("section", {}, h("h2", {}, "Space"), ...largest(new Uint8Array(), SPACE, signal)),
+        h("section", {}, h("h2", {}, "Space"), ...spaceSummary(signal)),
     );
     const [alarms, trouble, members] = [part(showAlarms), part(showTrouble), part(showMembers)];
     const [summary, standby, findings] = [h("div"), part(showStandby), part(showFindings)];

@@ -1,16 +1,25 @@
 // Limits for the keys, bytes and history below a prefix.
 
 import { call } from "./api.js";
-import { fromBase64, fromText, shown, toBase64, toText } from "./bytes.js";
-import { ask, field } from "./dialog.js";
+import { equal, fromBase64, fromText, shown, toBase64 } from "./bytes.js";
+import { confirmChange } from "./confirm.js";
+import { field, Outdated } from "./dialog.js";
 import { gauge, h, name, table } from "./dom.js";
+import { offerToRoot } from "./rights.js";
 import { link } from "./route.js";
 import { settings } from "./settings.js";
-import { count, exactSize, parseSize, size } from "./units.js";
+import { count, exactSize, parseSize, plural, size } from "./units.js";
 import { follow } from "./view.js";
 
 /** @typedef {{prefix?: string, bytes?: string, keys?: string, bytes_used?: string, keys_used?: string,
  *     history_bytes?: string, history_bytes_used?: string}} Quota */
+
+/** The limits of a quota, each with its field in the form. */
+const LIMITS = /** @type {const} */ ([
+    { name: "bytes", label: "Size, such as 100 MiB", isSize: true },
+    { name: "keys", label: "Number of keys", isSize: false },
+    { name: "history_bytes", label: "Size of the history", isSize: true },
+]);
 
 /**
  * @param {HTMLElement} root
@@ -24,7 +33,7 @@ export function quotas(root, parameters, signal) {
             "div",
             "row title",
             h("h1", {}, "Quotas"),
-            settings.write && h("button", { type: "button", click: () => set({}) }, "Set a quota"),
+            offerToRoot(h("button", { type: "button", click: () => set(null, {}) }, "Set a quota")),
         ),
         h(
             "p",
@@ -33,27 +42,45 @@ export function quotas(root, parameters, signal) {
         ),
         content,
     );
-    const prefix = parameters.get("for");
-    if (settings.write && prefix) {
-        set({ prefix: toBase64(prefix) });
-    }
-    follow(
-        content,
-        signal,
-        2,
-        async () => {
-            const { limits = [] } = await call("/etcdrs/v1/limits/list", {}, signal);
-            return limits.map((/** @type {any} */ { quota, ...history }) => ({ ...quota, ...history }));
-        },
-        (/** @type {Quota[]} */ quotas) =>
-            quotas.length === 0
-                ? h("p", "quiet", "There are no quotas.")
-                : table(
-                      ["Prefix", "#Size", "", "#Keys", "", "#History", "", ...(settings.write ? [""] : [])],
-                      quotas.map(row),
-                      "Quotas",
-                  ),
+    let wanted = settings.write && parameters.get("for");
+    const read = async () => {
+        const quotas = await list(signal);
+        if (wanted && !signal.aborted) {
+            // The Back and Forward buttons must not open the dialog again.
+            history.replaceState(null, "", link("quotas"));
+            set(wanted, find(quotas, wanted));
+            wanted = false;
+        }
+        return quotas;
+    };
+    follow(content, signal, 2, read, (/** @type {Quota[]} */ quotas) =>
+        quotas.length === 0
+            ? h("p", "quiet", "There are no quotas.")
+            : table(
+                  ["Prefix", "#Size", "", "#Keys", "", "#History", "", ...(settings.write ? [""] : [])],
+                  quotas.map(row),
+                  "Quotas",
+              ),
     );
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<Quota[]>}
+ */
+async function list(signal) {
+    const { limits = [] } = await call("/etcdrs/v1/limits/list", {}, signal);
+    return limits.map((/** @type {any} */ { quota, ...history }) => ({ ...quota, ...history }));
+}
+
+/**
+ * The quota of a prefix; it has no limits if there is none.
+ * @param {Quota[]} quotas
+ * @param {Uint8Array} prefix
+ * @returns {Quota}
+ */
+function find(quotas, prefix) {
+    return quotas.find((quota) => equal(fromBase64(quota.prefix), prefix)) ?? {};
 }
 
 /** @param {Quota} quota */
@@ -73,24 +100,28 @@ function row(quota) {
             h(
                 "td",
                 "buttons",
-                h(
-                    "button",
-                    {
-                        type: "button",
-                        "aria-label": `Change the quota of ${shown(prefix)}`,
-                        click: () => set(quota),
-                    },
-                    "Change",
+                offerToRoot(
+                    h(
+                        "button",
+                        {
+                            type: "button",
+                            "aria-label": `Change the quota of ${shown(prefix)}`,
+                            click: () => set(prefix, quota),
+                        },
+                        "Change",
+                    ),
                 ),
-                h(
-                    "button",
-                    {
-                        type: "button",
-                        class: "danger",
-                        "aria-label": `Remove the quota of ${shown(prefix)}`,
-                        click: () => remove(prefix),
-                    },
-                    "Remove",
+                offerToRoot(
+                    h(
+                        "button",
+                        {
+                            type: "button",
+                            class: "danger",
+                            "aria-label": `Remove the quota of ${shown(prefix)}`,
+                            click: () => remove(prefix),
+                        },
+                        "Remove",
+                    ),
                 ),
             ),
     );
@@ -108,61 +139,72 @@ function limit(used, limit, format) {
     ];
 }
 
-/** @param {Quota} quota */
-function set(quota) {
-    const isNew = !quota.bytes && !quota.keys && !quota.history_bytes;
-    return ask({
-        title: isNew ? "Set a quota" : "Change a quota",
+/**
+ * Asks for the limits of a prefix. The member replaces all of them at once, so the form must have shown the present ones.
+ * @param {Uint8Array | null} known null if the user types the prefix
+ * @param {Quota} quota the limits that the form shows
+ */
+function set(known, quota) {
+    const fields = LIMITS.map((limit) => {
+        const digits = limit.isSize ? {} : { inputmode: "numeric", pattern: "[0-9]*" };
+        const element = field(limit.label, { name: limit.name, placeholder: "no limit", ...digits });
+        const input = /** @type {HTMLInputElement} */ (element.control);
+        // A field that the user has not edited follows its default.
+        const show = () => {
+            const value = quota[limit.name] ?? "";
+            input.defaultValue = value && limit.isSize ? exactSize(value) : value;
+        };
+        const read = () => {
+            if (input.value === input.defaultValue) {
+                return quota[limit.name] ?? "0";
+            }
+            const text = input.value.trim() || "0";
+            const value = limit.isSize ? parseSize(text) : text;
+            if (value === null) {
+                throw new Error("Write the size as a number with a unit, such as 100 MiB.");
+            }
+            return String(value);
+        };
+        show();
+        return { element, show, read };
+    });
+    return confirmChange({
+        title: quota.prefix ? "Change a quota" : "Set a quota",
         action: "Set",
         content: [
-            isNew
-                ? field("Prefix", {
-                      name: "prefix",
-                      value: toText(fromBase64(quota.prefix)) ?? "",
-                      required: true,
-                  })
-                : h("p", {}, name(fromBase64(quota.prefix))),
-            field("Size, such as 100 MiB", {
-                name: "bytes",
-                value: quota.bytes ? exactSize(quota.bytes) : "",
-                placeholder: "no limit",
-            }),
-            field("Number of keys", {
-                name: "keys",
-                value: quota.keys ?? "",
-                inputmode: "numeric",
-                pattern: "[0-9]*",
-                placeholder: "no limit",
-            }),
-            field("Size of the history", {
-                name: "history",
-                value: quota.history_bytes ? exactSize(quota.history_bytes) : "",
-                placeholder: "no limit",
-            }),
+            known ? h("p", {}, name(known)) : field("Prefix", { name: "prefix", required: true }),
+            ...fields.map(({ element }) => element),
         ],
-        work: (form) => {
-            const [bytes, history] = ["bytes", "history"].map((name) => {
-                const bytes = parseSize(String(form.get(name)).trim() || "0");
-                if (bytes === null) {
-                    throw new Error("Write the size as a number with a unit, such as 100 MiB.");
-                }
-                return String(bytes);
-            });
-            // The prefix of a quota that exists may be binary.
-            const prefix = isNew ? toBase64(fromText(String(form.get("prefix")))) : quota.prefix;
-            return call("/etcdrs/v1/limits/set", {
-                limits: {
-                    quota: { prefix, bytes, keys: String(form.get("keys") || 0) },
-                    history_bytes: history,
-                },
-            });
+        work: async (form, closed) => {
+            const prefix = known ?? fromText(String(form.get("prefix")));
+            const now = find(await list(closed), prefix);
+            if (LIMITS.some(({ name }) => now[name] !== quota[name])) {
+                quota = now;
+                fields.forEach(({ show }) => show());
+                throw new Outdated(
+                    `Nothing was set, because the prefix now has ${described(now)}. Check the form, and confirm again.`,
+                );
+            }
+            const [bytes, keys, history_bytes] = fields.map(({ read }) => read());
+            const limits = { quota: { prefix: toBase64(prefix), bytes, keys }, history_bytes };
+            await call("/etcdrs/v1/limits/set", { limits });
         },
     });
 }
 
+/** @param {Quota} quota */
+function described({ bytes, keys, history_bytes: history }) {
+    const limits = [
+        bytes && size(bytes),
+        keys && plural(keys, "key"),
+        history && `${size(history)} of history`,
+    ];
+    return limits.some(Boolean) ? `a quota of ${limits.filter(Boolean).join(", ")}` : "no quota";
+}
+
 /** @param {Uint8Array} prefix */
 function remove(prefix) {
-    return ask({
+    return confirmChange({
         title: "Remove this quota?",
         action: "Remove",
         danger: true,

@@ -10,6 +10,15 @@ export async function visible() {
 }
 
 /**
+ * Waits for some time, and then until the page is visible.
+ * @param {number} seconds
+ */
+export async function pause(seconds) {
+    await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
+    await visible();
+}
+
+/**
  * Repeats work while its view is open.
  * @param {number} seconds
  * @param {AbortSignal} signal
@@ -18,7 +27,6 @@ export async function visible() {
 export async function repeat(seconds, signal, work) {
     while (!signal.aborted) {
         await work();
-        await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
-        await visible();
+        await pause(seconds);
     }
 }

@@ -1,19 +1,29 @@
 // What fills the store, now and in the history, and the cures: compaction and defragmentation.
 
 import { call } from "./api.js";
-import { fromBase64, fromText, parent, toBase64 } from "./bytes.js";
-import { ask, notify } from "./dialog.js";
-import { bar, h, name, table } from "./dom.js";
+import { fromBase64, fromText, parent, startsWith, toBase64 } from "./bytes.js";
+import { confirmChange } from "./confirm.js";
+import { notify } from "./dialog.js";
+import { bar, h, isSecondClick, name, present, table } from "./dom.js";
+import { offerToRoot } from "./rights.js";
 import { link } from "./route.js";
-import { settings } from "./settings.js";
-import { count, size } from "./units.js";
-import { fill } from "./view.js";
+import { count, plural, size } from "./units.js";
+import { fillWhenAvailable, follow } from "./view.js";
 
 /** @typedef {{prefix?: string, is_key?: boolean, keys?: string, bytes?: string, history_bytes?: string}} Space */
+
+/** @typedef {{header: {revision: string}, total?: Space, children?: Space[]}} Measurement */
 
 const SLASH = fromText("/");
 /** As `etcd-rs-ctl du`, the page advises a compaction if the history has this size and is a quarter of all. */
 const ADVICE_BYTES = 64_000;
+/** How many entries the view shows at first, how many a click adds, and how many the member returns at most. */
+const ROWS = { first: 100, more: 500, max: 10_000 };
+/** How many prefixes the overview shows, and how many below each of them. */
+const SUMMARY_ROWS = { top: 10, below: 5 };
+/** The start page must be cheap, so it measures only a small store, and for only this part of the time. */
+const SUMMARY_BYTES_MAX = 64 * 1024 * 1024;
+const SUMMARY_DUTY = 1 / 20;
 
 /**
  * @param {HTMLElement} root
@@ -24,6 +34,32 @@ export function space(root, parameters, signal) {
     const prefix = parameters.get("in") ?? new Uint8Array();
     /** @param {string} text @param {string} href */
     const button = (text, href) => h("a", { class: "button", href }, text);
+    const place = h("div", "part", h("p", "quiet", "Reading…"));
+    let limit = ROWS.first;
+    let reading = new AbortController();
+    // The member visits every revision for this, so it is asked only on request.
+    const load = () => {
+        reading.abort();
+        reading = new AbortController();
+        const open = AbortSignal.any([signal, reading.signal]);
+        fillWhenAvailable(place, open, async () => {
+            const measurement = await measure(prefix, 1, limit, open);
+            const shown = measurement.children?.length ?? 0;
+            /** @param {Event} event */
+            const loadMore = (event) => {
+                if (!isSecondClick(event)) {
+                    limit = Math.min(shown + ROWS.more, ROWS.max);
+                    load();
+                }
+            };
+            const more =
+                shown === limit &&
+                shown < ROWS.max &&
+                h("button", { type: "button", click: loadMore }, "Load more");
+            return show(measurement, [], more);
+        });
+    };
+    load();
     root.replaceChildren(
         h(
             "div",
@@ -34,47 +70,88 @@ export function space(root, parameters, signal) {
                 "buttons",
                 prefix.length > 0 && button("Up", link("space", { in: parent(prefix, SLASH) })),
                 button("Show the keys", link("keys", { in: prefix })),
-                prefix.length > 0 && settings.write && button("Limit", link("quotas", { for: prefix })),
+                h("button", { type: "button", click: load }, "Measure again"),
+                prefix.length > 0 && offerToRoot(button("Limit", link("quotas", { for: prefix }))),
             ),
         ),
-        ...largest(prefix, { depth: 1, limit: 100 }, signal),
+        place,
+        ...present([cures(load)]),
     );
 }
 
 /**
- * The largest prefixes below a prefix. The member visits every revision for this, so it is not asked repeatedly.
- * @param {Uint8Array} prefix
- * @param {{depth: number, limit: number, bytesMax?: number}} options a store above `bytesMax` gets only a link
+ * The largest prefixes of the store in two levels, as `etcd-rs-ctl du` shows them. They follow the store's changes.
  * @param {AbortSignal} signal
  */
-export function largest(prefix, { bytesMax, ...extent }, signal) {
+export function spaceSummary(signal) {
     const place = h("div", "part", h("p", "quiet", "Reading…"));
+    let reading = new AbortController();
+    const start = () => {
+        reading.abort();
+        reading = new AbortController();
+        const open = AbortSignal.any([signal, reading.signal]);
+        /** @type {Measurement[]} */
+        let levels = [];
+        let [measured, due] = ["", 0];
+        const read = async () => {
+            const { header, dbSizeInUse = 0 } = await call("/v3/maintenance/status", {}, open);
+            if (Number(dbSizeInUse) > SUMMARY_BYTES_MAX) {
+                return null;
+            }
+            const [state, began] = [`${header.revision} ${dbSizeInUse}`, performance.now()];
+            if (state !== measured && began >= due) {
+                const all = new Uint8Array();
+                levels = [
+                    await measure(all, 1, SUMMARY_ROWS.top, open),
+                    await measure(all, 2, ROWS.more, open),
+                ];
+                [measured, due] = [state, began + (performance.now() - began) / SUMMARY_DUTY];
+            }
+            return levels;
+        };
+        /** @param {string} text */
+        const toView = (text) => h("a", { href: link("space") }, text);
+        follow(place, open, 5, read, (levels) =>
+            levels
+                ? show(levels[0], levels[1].children ?? [], toView("Show more"))
+                : h("p", {}, toView("Measure the history of each prefix")),
+        );
+    };
+    start();
+    return [place, cures(start)];
+}
+
+/**
+ * The largest entries at some depth below a prefix.
+ * @param {Uint8Array} prefix
+ * @param {number} depth
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ * @returns {Promise<Measurement>}
+ */
+function measure(prefix, depth, limit, signal) {
     const request = {
-        ...extent,
+        depth,
+        limit,
         prefix: toBase64(prefix),
         separator: toBase64(SLASH),
         largest_first: true,
         // It needs no quorum.
         serializable: true,
     };
-    const load = () =>
-        fill(place, signal, async () => {
-            if (
-                bytesMax &&
-                Number((await call("/v3/maintenance/status", {}, signal)).dbSizeInUse) > bytesMax
-            ) {
-                return h("p", {}, h("a", { href: link("space") }, "Measure the history of each prefix"));
-            }
-            return show(await call("/etcdrs/v1/space", request, signal));
-        });
-    load();
-    const buttons = h(
-        "div",
-        "buttons",
-        h("button", { type: "button", click: () => compact().then(load) }, "Compact the history"),
-        h("button", { type: "button", click: defragment }, "Defragment this member"),
+    return call("/etcdrs/v1/space", request, signal);
+}
+
+/** @param {() => void} measureAgain */
+function cures(measureAgain) {
+    return offerToRoot(
+        h(
+            "div",
+            "buttons",
+            h("button", { type: "button", click: () => compact().then(measureAgain) }, "Compact the history"),
+            h("button", { type: "button", click: defragment }, "Defragment this member"),
+        ),
     );
-    return settings.write ? [place, buttons] : [place];
 }
 
 /** @param {Space} space */
@@ -82,8 +159,29 @@ function whole(space) {
     return Number(space.bytes ?? 0) + Number(space.history_bytes ?? 0);
 }
 
-/** @param {{header: {revision: string}, total?: Space, children?: Space[]}} response */
-function show({ header, total = {}, children = [] }) {
+/**
+ * @param {Measurement} measurement
+ * @param {Space[]} deeper the largest entries of the next level; its prefixes are shown below their parents
+ * @param {import("./dom.js").Child} more leads to the entries that are left out
+ */
+function show({ header, total = {}, children = [] }, deeper, more) {
+    /** @param {Space} child */
+    const rows = (child) => {
+        const prefix = fromBase64(child.prefix);
+        const below = deeper.filter(
+            (one) => !child.is_key && !one.is_key && startsWith(fromBase64(one.prefix), prefix),
+        );
+        return [
+            row(child, total, ""),
+            ...below.slice(0, SUMMARY_ROWS.below).map((one) => row(one, total, "below")),
+        ];
+    };
+    /** @param {(space: Space) => number} amount */
+    const leftOut = (amount) => children.reduce((left, child) => left - amount(child), amount(total));
+    const others = `${plural(
+        leftOut(({ keys }) => Number(keys ?? 0)),
+        "key",
+    )} and take ${size(leftOut(whole))}`;
     const history = Number(total.history_bytes ?? 0);
     const isCure = history >= ADVICE_BYTES && history * 4 >= whole(total);
     const heads = ["Name", "#Keys", "#Current", "#History", ""];
@@ -107,23 +205,25 @@ function show({ header, total = {}, children = [] }) {
                     " the members compact regularly.",
                 ),
             ),
-        children.length > 0 &&
-            table(
-                heads,
-                children.map((child) => row(child, total)),
-                "Largest prefixes",
+        children.length > 0 && table(heads, children.flatMap(rows), "Largest prefixes"),
+        leftOut(whole) > 0 &&
+            h(
+                "p",
+                "row",
+                h("span", {}, `The ${count(children.length)} largest are shown. The others have ${others}.`),
+                more,
             ),
     ];
 }
 
-/** @param {Space} child @param {Space} total */
-function row(child, total) {
+/** @param {Space} child @param {Space} total @param {string} kind the class of the name */
+function row(child, total, kind) {
     const prefix = fromBase64(child.prefix);
     const href = child.is_key ? link("keys", { key: prefix }) : link("space", { in: prefix });
     return h(
         "tr",
         {},
-        h("th", { scope: "row" }, h("a", { href }, name(prefix))),
+        h("th", { scope: "row" }, h("a", { href, class: kind }, name(prefix))),
         h("td", "number", count(child.keys)),
         h("td", "number", size(child.bytes)),
         h("td", "number", size(child.history_bytes)),
@@ -133,7 +233,7 @@ function row(child, total) {
 
 async function compact() {
     const revision = (await call("/v3/maintenance/status")).header.revision;
-    const isDone = await ask({
+    const isDone = await confirmChange({
         title: `Compact the history up to revision ${revision}?`,
         action: "Compact",
         danger: true,
@@ -152,7 +252,7 @@ async function compact() {
 }
 
 async function defragment() {
-    const isDone = await ask({
+    const isDone = await confirmChange({
         title: "Defragment this member?",
         action: "Defragment",
         content: [

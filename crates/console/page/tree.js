@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { equal, fromBase64, startsWith, toBase64 } from "./bytes.js";
-import { bar, h, name } from "./dom.js";
+import { bar, h, isSecondClick, name } from "./dom.js";
 import { parse } from "./route.js";
 import { count, plural, size } from "./units.js";
 import { fill } from "./view.js";
@@ -17,6 +17,11 @@ const PAGE = 500;
  * @typedef {{prefix: Uint8Array, separator: Uint8Array, largestFirst: boolean}} Listing
  */
 
+/**
+ * Returns the address of another list, or of a key beside a list.
+ * @typedef {(other: Partial<Listing>, key?: Uint8Array) => string} Address
+ */
+
 /** @param {any} usage @returns {Usage} */
 function usage(usage) {
     return {
@@ -29,10 +34,11 @@ function usage(usage) {
 
 /**
  * @param {Listing} listing
- * @param {(other: Partial<Listing>, key?: Uint8Array) => string} address
+ * @param {{rows: number}} extent how many rows the user has loaded; a list that is read again keeps its length
+ * @param {Address} address
  * @param {AbortSignal} signal
  */
-export async function tree({ prefix, separator, largestFirst }, address, signal) {
+export async function tree({ prefix, separator, largestFirst }, extent, address, signal) {
     /** @type {Usage[]} */
     const loaded = [];
     let next = "";
@@ -50,7 +56,9 @@ export async function tree({ prefix, separator, largestFirst }, address, signal)
         total = usage(answer.total);
         loaded.push(...(answer.children ?? []).map(usage));
     };
-    await read();
+    do {
+        await read();
+    } while (next && loaded.length < extent.rows);
 
     const body = h("tbody", {});
     /** @param {Event} event */
@@ -63,11 +71,22 @@ export async function tree({ prefix, separator, largestFirst }, address, signal)
         h("option", { value: "name" }, "by name"),
         h("option", { value: "size", selected: largestFirst }, "largest first"),
     );
-    const more = h(
-        "button",
-        { type: "button", click: () => fill(rest, signal, async () => (await read(), draw(), null)) },
-        "Load more",
-    );
+    let isReading = false;
+    /** @param {Event} event */
+    const loadMore = async (event) => {
+        if (isReading || isSecondClick(event)) {
+            return;
+        }
+        isReading = true;
+        await fill(rest, signal, async () => {
+            await read();
+            extent.rows = loaded.length;
+            draw();
+            return null;
+        });
+        isReading = false;
+    };
+    const more = h("button", { type: "button", click: loadMore }, "Load more");
     const rest = h("span", { role: "status" });
     const draw = () => {
         body.replaceChildren(...loaded.map((child) => row(child, total, prefix, address)));
@@ -121,7 +140,7 @@ export async function tree({ prefix, separator, largestFirst }, address, signal)
  * @param {Usage} child
  * @param {Usage} total
  * @param {Uint8Array} prefix
- * @param {(other: Partial<Listing>, key?: Uint8Array) => string} address
+ * @param {Address} address
  */
 function row(child, total, prefix, address) {
     const href = child.isKey ? address({}, child.prefix) : address({ prefix: child.prefix });

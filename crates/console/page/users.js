@@ -1,12 +1,13 @@
 // Users with their roles, and roles with their permissions, as far as the user may read them.
 
-import { ApiError, call, user } from "./api.js";
-import { equal, fromBase64, prefixEnd } from "./bytes.js";
+import { ApiError, call, PERMISSION_DENIED, user } from "./api.js";
+import { equal, prefixEnd } from "./bytes.js";
 import { h, name, problem, table } from "./dom.js";
+import { isAuthEnabled, permissionsOfRole, rolesOfUser } from "./rights.js";
 import { link } from "./route.js";
-import { fill } from "./view.js";
+import { fillWhenAvailable } from "./view.js";
 
-/** @typedef {{access: string, key: Uint8Array, end: Uint8Array}} Permission */
+/** @typedef {import("./rights.js").Permission} Permission */
 
 /**
  * @param {HTMLElement} root
@@ -16,7 +17,8 @@ import { fill } from "./view.js";
 export function users(root, _, signal) {
     const content = h("div", "part", h("p", "quiet", "Reading…"));
     root.replaceChildren(h("h1", {}, "Users and roles"), content);
-    fill(content, signal, async () => {
+    fillWhenAvailable(content, signal, async () => {
+        const isEnabled = await isAuthEnabled(signal);
         /** @type {HTMLElement | null} */
         let refused = null;
         let [names, roles] = [[user()], /** @type {string[] | null} */ (null)];
@@ -25,7 +27,7 @@ export function users(root, _, signal) {
             roles = (await call("/v3/auth/role/list", {}, signal)).roles ?? [];
         } catch (error) {
             // Everybody may read their own user and roles.
-            if (!user() || (error instanceof ApiError && error.needsLogin)) {
+            if (!user() || !(error instanceof ApiError && error.code === PERMISSION_DENIED)) {
                 throw error;
             }
             refused = problem(error);
@@ -34,9 +36,10 @@ export function users(root, _, signal) {
         const shown = roles ?? rolesOf[0] ?? [];
         const permissions = await Promise.all(shown.map((role) => permissionsOfRole(role, signal)));
         return [
+            !isEnabled && authIsOff(),
             refused,
             names.length === 0
-                ? h("p", "quiet", "There are no users. Every client may read and write everything.")
+                ? h("p", "quiet", "There are no users.")
                 : table(
                       ["User", "Roles"],
                       names.map((known, at) =>
@@ -66,38 +69,18 @@ export function users(root, _, signal) {
     });
 }
 
-/**
- * The prefixes and keys that a user may read.
- * @param {string} user
- * @param {AbortSignal} signal
- */
-export async function permissions(user, signal) {
-    const roles = await rolesOfUser(user, signal);
-    const all = (await Promise.all(roles.map((role) => permissionsOfRole(role, signal)))).flat();
-    return all.filter((permission) => permission.access !== "WRITE").map((permission) => permission.key);
-}
-
-/**
- * @param {string} user
- * @param {AbortSignal} signal
- * @returns {Promise<string[]>}
- */
-async function rolesOfUser(user, signal) {
-    return (await call("/v3/auth/user/get", { name: user }, signal)).roles ?? [];
-}
-
-/**
- * @param {string} role
- * @param {AbortSignal} signal
- * @returns {Promise<Permission[]>}
- */
-async function permissionsOfRole(role, signal) {
-    const answer = await call("/v3/auth/role/get", { role }, signal);
-    return (answer.perm ?? []).map((/** @type {any} */ known) => ({
-        access: known.permType ?? "READ",
-        key: fromBase64(known.key),
-        end: fromBase64(known.range_end),
-    }));
+function authIsOff() {
+    return h(
+        "div",
+        "alarm warning",
+        h(
+            "p",
+            {},
+            "Authentication is off, so users and roles have no effect. Every client that can connect may read and write everything. ",
+            h("code", {}, "etcd-rs-ctl auth enable"),
+            " turns it on.",
+        ),
+    );
 }
 
 /**

@@ -1,6 +1,7 @@
-// Shows a value as text, indented JSON, a tree of fields or bytes.
+// Shows a value as text, indented JSON, a tree of fields or bytes, or how it differs from another value.
 
-import { hex, toText } from "./bytes.js";
+import { equal, hex, toText } from "./bytes.js";
+import { diff } from "./diff.js";
 import { h } from "./dom.js";
 import { indented } from "./json.js";
 import { kubernetes } from "./kubernetes.js";
@@ -8,6 +9,9 @@ import { size } from "./units.js";
 
 /** How many characters are shown at first. A browser needs long to lay out a megabyte. */
 const FIRST = 20_000;
+
+/** Each value on the page needs its own group of radio buttons. */
+let groups = 0;
 
 /**
  * The forms in which a value can be shown; the best one comes first.
@@ -30,7 +34,7 @@ function forms(value) {
  * The value as text whose lines can be compared. Returns null for binary values.
  * @param {Uint8Array} value
  */
-export function readable(value) {
+function readable(value) {
     const text = toText(value);
     return kubernetes(value)?.tree() ?? (text === null ? null : (indented(text) ?? text));
 }
@@ -60,11 +64,12 @@ export function showValue(value) {
         text.focus();
     });
     choose(names[0]);
+    const group = `form-${groups++}`;
     const choices = names.map((name, number) =>
         h(
             "label",
             {},
-            h("input", { type: "radio", name: "form", checked: number === 0, change: () => choose(name) }),
+            h("input", { type: "radio", name: group, checked: number === 0, change: () => choose(name) }),
             name,
         ),
     );
@@ -85,6 +90,43 @@ export function showValue(value) {
         text,
         more,
     );
+}
+
+/**
+ * The lines that a change has touched, and a button that shows the whole value from before or after it.
+ * @param {Uint8Array} before
+ * @param {Uint8Array} after
+ * @param {"before" | "after"} whole
+ */
+export function showDifference(before, after, whole) {
+    const value = whole === "before" ? before : after;
+    const [old, now] = [before, after].map(readable);
+    if (old === null || now === null) {
+        return showValue(value);
+    }
+    const showWhole = () => {
+        const shown = showValue(value);
+        button.replaceWith(shown);
+        shown.querySelector("pre")?.focus();
+    };
+    const label = whole === "before" ? "Show the stored value" : "Show the whole value";
+    const button = h("button", { type: "button", click: showWhole }, label);
+    if (old === now) {
+        const text = equal(before, after)
+            ? "The value is the same as before."
+            : "Only the formatting has changed.";
+        return h("div", "part", h("p", "quiet", text), button);
+    }
+    const names = { "+": "added", "-": "removed", " ": "same", "…": "gap" };
+    const lines = diff(old, now).map(({ mark, text }) =>
+        h("div", { class: names[mark] }, h("span", "sign", mark), h("bdi", {}, text)),
+    );
+    const changed = h(
+        "div",
+        { class: "diff", tabindex: 0, role: "group", "aria-label": "Changed lines" },
+        ...lines,
+    );
+    return h("div", "part", changed, button);
 }
 
 /**

@@ -1,14 +1,16 @@
 // Fills parts of the page with what the member answers, or with the text of its error.
 
-import { ApiError, unavailable } from "./api.js";
+import { ApiError, needsLogin, unavailable } from "./api.js";
 import { h, present, problem } from "./dom.js";
-import { repeat } from "./repeat.js";
+import { pause, repeat } from "./repeat.js";
 import { timeOfDay } from "./units.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
 /** How late a refresh may be. By default, a member that runs reports its own timeout sooner. */
 const LATE_SECONDS = 10;
+/** How long the page waits before it calls an unavailable member again. */
+const RETRY_SECONDS = 1;
 
 /**
  * Shows the result of some work, unless it is null. If it fails for lack of a login, the page asks for one.
@@ -26,11 +28,37 @@ export async function fill(place, signal, work) {
         if (signal.aborted) {
             return;
         }
-        if (error instanceof ApiError && error.needsLogin) {
+        if (needsLogin(error)) {
             document.dispatchEvent(new Event("login"));
         }
         place.replaceChildren(problem(error));
     }
+}
+
+/**
+ * As `fill`, but repeats the work for as long as the member is unavailable.
+ * @param {Element} place
+ * @param {AbortSignal} signal
+ * @param {() => Promise<Node | string | Child[] | null>} work
+ */
+export function fillWhenAvailable(place, signal, work) {
+    return fill(place, signal, async () => {
+        for (;;) {
+            try {
+                return await work();
+            } catch (error) {
+                if (signal.aborted || !(error instanceof ApiError && error.isUnavailable)) {
+                    throw error;
+                }
+                const warning = problem(`${error.message.replace(/\.?$/, ".")} The page keeps trying.`);
+                // A screen reader announces each new alert.
+                if (place.textContent !== warning.textContent) {
+                    place.replaceChildren(warning);
+                }
+            }
+            await pause(RETRY_SECONDS);
+        }
+    });
 }
 
 /**

@@ -1,13 +1,13 @@
 // Shows changes below a prefix as they happen.
 
-import { fromText, range, shown, start, toText } from "./bytes.js";
-import { field } from "./dialog.js";
+import { equal, range, shown, start, toBase64 } from "./bytes.js";
+import { bytesField } from "./dialog.js";
 import { h, name } from "./dom.js";
-import { watch as events } from "./events.js";
+import { Compacted, watch as events, Rewound } from "./events.js";
 import { kubernetes } from "./kubernetes.js";
 import { link } from "./route.js";
 import { plural, size, timeOfDay } from "./units.js";
-import { fill } from "./view.js";
+import { fillWhenAvailable } from "./view.js";
 
 /** @typedef {import("./events.js").Change} Change */
 
@@ -15,6 +15,32 @@ import { fill } from "./view.js";
 const KEPT = 200;
 /** How many bytes of a value are shown. */
 const PREVIEW = 120;
+/** For how many prefixes the changes are kept after their view is left. */
+const LOGS = 5;
+const HEADS = ["Received", "Revision", "Change", "Key", "Value"];
+
+/**
+ * The changes that a watch has shown, their number, and the revision at which it resumes.
+ * @typedef {{rows: HTMLElement, known: number, next: bigint}} Log
+ */
+
+/** @type {Map<string, Log>} By prefix, the most recent last. */
+const logs = new Map();
+
+/** Drops the changes that were shown, which the next user may not be permitted to read. */
+export function forgetWatches() {
+    logs.clear();
+}
+
+/** @param {Uint8Array} prefix */
+function logOf(prefix) {
+    const key = toBase64(prefix);
+    const log = logs.get(key) ?? { rows: h("tbody", {}), known: 0, next: 0n };
+    logs.delete(key);
+    logs.set(key, log);
+    [...logs.keys()].slice(0, -LOGS).forEach((old) => logs.delete(old));
+    return log;
+}
 
 /**
  * @param {HTMLElement} root
@@ -23,24 +49,23 @@ const PREVIEW = 120;
  */
 export function watch(root, parameters, signal) {
     const prefix = parameters.get("in");
+    const input = bytesField("Prefix", prefix ?? new Uint8Array(), { name: "in", placeholder: "all keys" });
     const form = h(
         "form",
         "row",
-        field("Prefix", {
-            name: "in",
-            value: toText(prefix ?? new Uint8Array()) ?? "",
-            placeholder: "all keys",
-        }),
+        input.element,
         h("button", { type: "submit", class: "primary" }, prefix ? "Watch again" : "Watch"),
         prefix && h("a", { class: "button", href: link("watch") }, "Stop"),
     );
     form.addEventListener("submit", (event) => {
         event.preventDefault();
-        const next = link("watch", { in: fromText(String(new FormData(form).get("in"))) });
-        if (next === location.hash) {
+        const next = input.read();
+        if (prefix && equal(next, prefix)) {
             window.dispatchEvent(new HashChangeEvent("hashchange"));
+        } else {
+            logs.delete(toBase64(next));
+            location.hash = link("watch", { in: next });
         }
-        location.hash = next;
     });
     root.replaceChildren(h("h1", {}, "Watch"), form);
     if (prefix) {
@@ -55,11 +80,12 @@ export function watch(root, parameters, signal) {
  */
 function show(root, prefix, signal) {
     const status = h("p", { class: "quiet", role: "status" }, "Connecting…");
-    const rows = h("tbody", {});
-    const head = ["Time", "Change", "Key", "Value"].map((title) => h("th", { scope: "col" }, title));
+    const log = logOf(prefix);
+    const { rows } = log;
+    const head = HEADS.map((title) => h("th", { scope: "col" }, title));
     const table = h(
         "div",
-        { class: "scroll", hidden: true },
+        { class: "scroll", hidden: !rows.hasChildNodes() },
         h(
             "table",
             { class: "events stack", "aria-label": "Changes" },
@@ -68,22 +94,40 @@ function show(root, prefix, signal) {
         ),
     );
     root.append(status, table);
-    let known = 0;
-    fill(status, signal, async () => {
-        for await (const changes of events(range(prefix), signal)) {
-            // More rows than are kept need not be made.
-            rows.prepend(...changes.slice(-KEPT).reverse().map(row));
-            while (rows.childElementCount > KEPT) {
-                rows.lastElementChild?.remove();
-            }
-            known += changes.length;
-            table.hidden = known === 0;
-            status.textContent =
-                known === 0
-                    ? "Waiting for changes."
-                    : `${plural(known, "change")}${known > KEPT ? `; the latest ${KEPT} are shown` : ""}.`;
+    /** @param {Element[]} added newest first */
+    const add = (added) => {
+        rows.prepend(...added);
+        while (rows.childElementCount > KEPT) {
+            rows.lastElementChild?.remove();
         }
-        return null;
+        table.hidden = !rows.hasChildNodes();
+    };
+    /** @param {string} text */
+    const gap = (text) => add([h("tr", {}, h("td", { class: "warning", colspan: HEADS.length }, text))]);
+    fillWhenAvailable(status, signal, async () => {
+        for (;;) {
+            try {
+                for await (const changes of events(range(prefix), log, signal)) {
+                    // More rows than are kept need not be made.
+                    add(changes.slice(-KEPT).reverse().map(row));
+                    log.known += changes.length;
+                    status.textContent =
+                        log.known === 0
+                            ? "Waiting for changes."
+                            : `${plural(log.known, "change")}${log.known > KEPT ? `; the latest ${KEPT} are shown` : ""}.`;
+                }
+            } catch (error) {
+                if (error instanceof Compacted) {
+                    gap(`Changes may be missing here. ${error.message}`);
+                    log.next = error.revision;
+                } else if (error instanceof Rewound) {
+                    gap("The cluster has returned to an older revision. It may have lost the changes below.");
+                    log.next = 0n;
+                } else {
+                    throw error;
+                }
+            }
+        }
     });
 }
 
@@ -96,6 +140,7 @@ function row(change) {
         "tr",
         {},
         h("td", "time", timeOfDay(Date.now())),
+        h("td", "revision", change.revision),
         h("td", {}, h("span", { class: `mark ${what}` }, what)),
         h("td", {}, h("a", { href: link("keys", { key: change.key }) }, name(change.key))),
         h(

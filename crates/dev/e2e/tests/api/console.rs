@@ -2,8 +2,11 @@
 
 mod browser;
 mod certificate;
+mod changes;
 mod diagnosis;
 mod lasting_faults;
+mod recovery;
+mod rights;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -24,6 +27,20 @@ async fn start(flags: &'static [&'static str]) -> Member {
     Member::start_with(Target::Binary, Settings { flags, ..Settings::default() }).await
 }
 
+/// The value of a key, as text.
+async fn value(member: &Member, key: &str) -> Option<String> {
+    member.get(key).await.map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
+}
+
+/// Waits until the member has this number of watchers.
+async fn has_watchers(member: &Member, expected: u64) {
+    e2e::eventually(&format!("{expected} watchers"), async || {
+        let metrics = Http::send(member, "GET", "/metrics", &[], "").await.body().await;
+        metrics.contains(&format!("\netcd_debugging_mvcc_watcher_total {expected}\n")).then_some(())
+    })
+    .await;
+}
+
 /// Only `--console` serves the page. It is protected against scripts and frames of others.
 #[test]
 fn the_console_is_served_on_request_with_a_strict_policy() {
@@ -42,6 +59,8 @@ fn the_console_is_served_on_request_with_a_strict_policy() {
             assert!(page.headers.contains(expected), "{expected}: {}", page.headers);
         }
         assert!(!page.headers.contains("unsafe"), "{}", page.headers);
+        // The scripts of a foreign origin are refused, so the page itself names the remedy.
+        assert!(page.body().await.contains("--cors"));
     });
 }
 
@@ -101,6 +120,23 @@ fn a_key_is_found_and_stays_up_to_date() {
         page.click("3\nchanged\n44 B").await;
         page.sees("-\n  \"level\": \"info\",\n+\n  \"level\": \"warn\",").await;
         assert!(!page.has("Edit").await && !page.has("Restore this value").await, "the console is read-only");
+
+        // Regression: of a revision in the middle, only the changed lines could be read.
+        page.click("Show the whole value").await;
+        page.sees("\"level\": \"warn\",\n  \"port\": 12345678901234567890").await;
+        // Regression: other white space counted as the same value.
+        for (line, text) in
+            [("5", "Only the formatting has changed."), ("6", "The value is the same as before.")]
+        {
+            member.put("app/config/server", r#"{"level": "debug", "port": 1}"#).await;
+            page.click(&format!("{line}\nchanged\n29 B")).await;
+            page.sees(text).await;
+        }
+
+        // Regression: Open did not read the list again.
+        member.put("app/config/client", "").await;
+        page.click("Open").await;
+        page.sees("2 keys").await;
 
         member.delete("app/config/server").await;
         page.sees("The key does not exist.").await;
@@ -170,7 +206,7 @@ async fn many_keys(member: &Member) {
 #[test]
 fn a_long_list_is_loaded_page_by_page() {
     run_alone(async {
-        let member = start(&["--console"]).await;
+        let member = start(&["--console-write"]).await;
         many_keys(&member).await;
         let page = Browser::open(&member, "#keys").await;
         page.sees("1,200 keys").await;
@@ -178,7 +214,8 @@ fn a_long_list_is_loaded_page_by_page() {
         for known in ["500", "1000", "1200"] {
             page.becomes("more rows", rows, known).await;
             if known != "1200" {
-                page.click("Load more").await;
+                // Regression: a double click loaded the same rows twice.
+                page.double_click("Load more").await;
             }
         }
         assert!(!page.has("Load more").await);
@@ -193,6 +230,18 @@ fn a_long_list_is_loaded_page_by_page() {
         };
         page.click("key1150").await;
         page.becomes("the name above its value", &in_sight("h2"), "key1150").await;
+        // Regression: a change made the list shrink to its first page.
+        page.click("Edit").await;
+        page.fill("Value", &"x".repeat(92)).await;
+        page.click("Save").await;
+        page.becomes(
+            "the new size",
+            "return document.querySelector('.tree').innerText.includes(arguments[0])",
+            "99 B",
+        )
+        .await;
+        page.becomes("all rows", rows, "1200").await;
+        page.becomes("the same place of the list", &in_sight("a.key"), "key1150").await;
         page.resize(360, 740).await;
         page.visit("#keys").await;
         page.click("key0450").await;
@@ -223,31 +272,25 @@ fn the_largest_keys_are_found() {
     });
 }
 
-/// A page that is hidden or left keeps no connection: a browser has only six to a member, so that the seventh page
-/// could not be loaded.
+/// Without a WebSocket, a page that is hidden or left keeps no connection: a browser has only six to a member, so that
+/// the seventh page could not be loaded.
 #[test]
 fn a_page_out_of_sight_needs_no_connection() {
     run_alone(async {
         let member = start(&["--console"]).await;
         member.put("key", "one").await;
-        let watchers = async |expected: u64| {
-            e2e::eventually(&format!("{expected} watchers"), async || {
-                let metrics = Http::send(&member, "GET", "/metrics", &[], "").await.body().await;
-                let line = format!("\netcd_debugging_mvcc_watcher_total {expected}\n");
-                metrics.contains(&line).then_some(())
-            })
-            .await;
-        };
-        let page = Browser::open(&member, "#keys?key=key").await;
+        let watchers = async |expected| has_watchers(&member, expected).await;
+        let page = Browser::open(&member, "#keys").await;
+        // The member refuses this path, as a proxy may refuse all WebSockets.
+        let refuse = "WebSocket = class extends WebSocket { constructor(url) { super(`${url}/none`) } }";
+        page.run(refuse, json!([])).await.unwrap();
+        page.click("key").await;
         page.sees("one").await;
         watchers(1).await;
-        let is_hidden = "
-            Object.defineProperty(document, 'hidden', { value: arguments[0], configurable: true });
-            document.dispatchEvent(new Event('visibilitychange'));";
-        page.run(is_hidden, json!([true])).await.unwrap();
+        page.set_hidden(true).await;
         watchers(0).await;
         member.put("key", "two").await;
-        page.run(is_hidden, json!([false])).await.unwrap();
+        page.set_hidden(false).await;
         page.sees("two").await;
 
         let event = "window.dispatchEvent(new PageTransitionEvent(arguments[0], { persisted: true }))";
@@ -311,7 +354,7 @@ fn a_user_logs_in_and_sees_what_the_user_may_read() {
 fn keys_are_changed_unless_they_have_changed() {
     run_alone(async {
         let member = start(&["--console-write"]).await;
-        let value = async |key| member.get(key).await.map(|kv| String::from_utf8(kv.value.to_vec()).unwrap());
+        let value = async |key| value(&member, key).await;
         let page = Browser::open(&member, "#keys").await;
         page.click("New key").await;
         page.fill("Key", "a/1").await;
@@ -401,7 +444,7 @@ fn a_full_store_is_cleaned_up() {
         page.sees("Defragmented this member.").await;
         page.click("Disarm").await;
         page.click("Disarm").await;
-        page.becomes("no alarm", "return !document.body.innerText.includes(arguments[0])", "NOSPACE").await;
+        page.lacks("NOSPACE").await;
 
         put(0).await.unwrap();
         put(1).await.unwrap();
@@ -435,6 +478,16 @@ fn a_key_is_read_with_the_keyboard() {
         }
         page.press(enter).await;
         page.sees("the value").await;
+
+        // Regression: the link that skips the header opened the overview.
+        page.run("document.querySelector('.skip').focus()", json!([])).await.unwrap();
+        page.press(enter).await;
+        let skipped = "return document.activeElement.id === 'main' && location.hash.endsWith(arguments[0])";
+        page.becomes("the focus on the same view", skipped, "a/b/key").await;
+        // Regression: the name of a property of all objects was taken for a view.
+        page.navigate("#constructor").await;
+        page.sees("Cluster version").await;
+        page.has_no_errors().await;
     });
 }
 

@@ -31,15 +31,15 @@ const FLAGS: &[&str] = &[
     "--no-first-run",
 ];
 
-/// Finds the visible link, button or label with a text; in a dialog, if one is open.
+/// Finds the visible, enabled link, button or label with a text; in the topmost dialog, if one is open.
 const FIND: &str = "
-    const root = document.querySelector('dialog[open]') ?? document;
-    const isMeant = (element) => element.checkVisibility() && element.innerText.trim() === arguments[0];
+    const root = Array.from(document.querySelectorAll('dialog[open]')).at(-1) ?? document;
+    const isMeant = (element) => element.checkVisibility() && !element.disabled && element.innerText.trim() === arguments[0];
     return Array.from(root.querySelectorAll(arguments[1])).find(isMeant) ?? null;";
 
 /// Finds the form field with a label.
 const FIND_FIELD: &str = "
-    const root = document.querySelector('dialog[open]') ?? document;
+    const root = Array.from(document.querySelectorAll('dialog[open]')).at(-1) ?? document;
     const labels = Array.from(root.querySelectorAll('label.field'));
     return labels.find((label) => label.firstChild.innerText.trim() === arguments[0])?.control ?? null;";
 
@@ -124,6 +124,33 @@ impl Browser {
         self.go_to(&format!("{}{view}", self.url)).await;
     }
 
+    /// Goes to another view as a link does, and waits until the page has noticed. The login stays.
+    pub(super) async fn navigate(&self, view: &str) {
+        let script = "location.hash = arguments[0];
+                      return new Promise((resolve) => addEventListener('hashchange', () => resolve(true)))";
+        self.run(script, json!([view])).await.unwrap();
+    }
+
+    /// Presses the Back button.
+    pub(super) async fn back(&self) {
+        self.call("POST", "/back", json!({})).await.unwrap();
+    }
+
+    /// Opens a view in another window, in which all further steps take place.
+    pub(super) async fn open_window(&self, view: &str) {
+        let window = self.call("POST", "/window/new", json!({ "type": "window" })).await.unwrap();
+        self.call("POST", "/window", json!({ "handle": window["handle"] })).await.unwrap();
+        self.go_to(&format!("{}{view}", self.url)).await;
+    }
+
+    /// Makes the page take itself for a hidden or a visible tab.
+    pub(super) async fn set_hidden(&self, is_hidden: bool) {
+        let script = "
+            Object.defineProperty(document, 'hidden', { value: arguments[0], configurable: true });
+            document.dispatchEvent(new Event('visibilitychange'));";
+        self.run(script, json!([is_hidden])).await.unwrap();
+    }
+
     /// Opens any address.
     pub(super) async fn go_to(&self, url: &str) {
         self.call("POST", "/url", json!({ "url": url })).await.unwrap();
@@ -150,6 +177,23 @@ impl Browser {
         .await;
     }
 
+    /// Waits until the page does not show a text.
+    pub(super) async fn lacks(&self, text: &str) {
+        let script = "return !document.body.innerText.includes(arguments[0])";
+        self.becomes(&format!("no text {text:?}"), script, text).await;
+    }
+
+    /// Waits until all dialogs are closed.
+    pub(super) async fn has_no_dialog(&self) {
+        self.becomes("no dialog", "return document.querySelector('dialog') === null", "").await;
+    }
+
+    /// Waits until the form field with this label has a text.
+    pub(super) async fn holds(&self, label: &str, text: &str) {
+        let script = format!("return (() => {{ {FIND_FIELD} }})()?.value === {}", json!(text));
+        self.becomes(&format!("{text:?} in {label:?}"), &script, label).await;
+    }
+
     /// Waits until a script returns true.
     pub(super) async fn becomes(&self, what: &str, script: &str, argument: &str) {
         eventually(what, async || {
@@ -167,6 +211,22 @@ impl Browser {
     /// Clicks the link, button or line with this text.
     pub(super) async fn click(&self, text: &str) {
         self.with_element(FIND, json!([text, "a, button, label, summary"]), "click", &json!({})).await;
+    }
+
+    /// Clicks a button, and gives it the second click of a double click as soon as it is enabled.
+    pub(super) async fn double_click(&self, text: &str) {
+        let script = format!(
+            "const button = (() => {{ {FIND} }})();
+             if (!button) return false;
+             const click = (detail) => button.dispatchEvent(new MouseEvent('click', {{ detail, cancelable: true }}));
+             const second = (resolve) => button.disabled ? setTimeout(second, 10, resolve) : resolve((click(2), true));
+             click(1);
+             return new Promise(second);"
+        );
+        eventually(&format!("a double click on {text:?}"), async || {
+            self.run(&script, json!([text, "button"])).await.unwrap().as_bool()?.then_some(())
+        })
+        .await;
     }
 
     /// Chooses the option of a list.
@@ -211,7 +271,9 @@ impl Browser {
     pub(super) async fn has_no_errors(&self) {
         let log = self.call("POST", "/se/log", json!({ "type": "browser" })).await.unwrap();
         let lines = log.as_array().unwrap().iter().map(|line| line["message"].to_string());
-        let errors: Vec<String> = lines.filter(|line| !line.contains("Failed to load resource")).collect();
+        let is_refusal =
+            |line: &str| line.contains("Failed to load resource") || line.contains("WebSocket connection to");
+        let errors: Vec<String> = lines.filter(|line| !is_refusal(line)).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }
 

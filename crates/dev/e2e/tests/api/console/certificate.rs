@@ -84,6 +84,9 @@ fn the_certificate_logs_its_user_in_but_not_for_other_sites() {
         page.click("app/").await;
         page.click("name").await;
         page.sees("visible").await;
+        // The certificate also logs in a watch.
+        ctl("put app/name renamed").unwrap();
+        page.sees("renamed").await;
         page.has_no_errors().await;
 
         // The same member under another name is another site.

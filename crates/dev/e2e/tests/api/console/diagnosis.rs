@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use api::etcdserverpb::PutRequest;
-use e2e::{Running, Shell, eventually, free_port, programs, run_alone};
+use e2e::{IntoOp as _, Running, Shell, eventually, free_port, programs, run_alone};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -117,7 +117,36 @@ fn history_is_found_limited_and_compacted() {
     });
 }
 
-/// The console and `history` have their own decoders, which must write the same tree.
+/// Regression: the overview never refreshed its prefixes, and had no row for one whose keys are directly below it.
+/// Space left out entries without saying so.
+#[test]
+fn the_largest_prefixes_are_ranked_as_by_du() {
+    const NAMES: &str = r#"
+        const links = document.querySelectorAll('[aria-label="Largest prefixes"] tbody a');
+        return Array.from(links, (link) => link.innerText).join(' ') === arguments[0];"#;
+    run_alone(async {
+        let member = start(&["--console"]).await;
+        member.put("/app/users/ann", &"x".repeat(1000)).await;
+        let page = Browser::open(&member, "").await;
+        page.becomes("both levels", NAMES, "/app/ /app/users/").await;
+        for ten in 0..12 {
+            let puts = (0..10).map(|one| e2e::put(&format!("/big/{ten:02}{one}"), &"x".repeat(42)).op());
+            member.txn(vec![], puts.collect(), vec![]).await;
+        }
+        page.becomes("the new prefix first", NAMES, "/big/ /app/ /app/users/").await;
+        page.lacks("largest are shown").await;
+
+        page.navigate("#space?in=/big/").await;
+        page.sees("The 100 largest are shown. The others have 20 keys and take 1,000 B.").await;
+        page.click("Load more").await;
+        page.sees("/big/119").await;
+        page.lacks("largest are shown").await;
+        page.has_no_errors().await;
+    });
+}
+
+/// The console and `history` have their own decoders, which must write the same tree. kube-apiserver 1.34 has
+/// stored the objects whose names begin with `apiserver`.
 #[test]
 fn kubernetes_objects_are_shown_as_by_the_command_line() {
     run_alone(async {
@@ -131,22 +160,34 @@ fn kubernetes_objects_are_shown_as_by_the_command_line() {
             std::fs::read(format!("{seeds}/{name}")).unwrap()
         };
         let page = Browser::open(&member, "#keys").await;
-        for name in ["deep", "deployment", "config_map"] {
+        for (name, text) in [
+            ("deep", "apiVersion: "),
+            ("deployment", "apiVersion: "),
+            ("config_map", "apiVersion: "),
+            ("apiserver_pod", "note: \"<b>größer</b>\""),
+            ("apiserver_secret", "greeting: \"hello\""),
+            ("apiserver_lease", "Lease coordination.k8s.io/v1 default/leader"),
+            ("apiserver_deployment", "Deployment apps/v1 default/web"),
+        ] {
             put(name, seed(name)).await;
             let history = Shell::ours(&member).says(&["history", name]);
             let (_, tree) = history.trim_end().split_once('\n').unwrap();
-            page.visit(&format!("#keys?key={name}")).await;
-            page.sees("apiVersion: ").await;
+            page.navigate(&format!("#keys?key={name}")).await;
+            page.sees(text).await;
             let shown = page.run("return document.querySelector('pre').textContent", json!([])).await;
             assert_eq!(shown, Ok(json!(tree)));
         }
+        put("apiserver_deployment", seed("apiserver_deployment_updated")).await;
+        page.click("9\nchanged\n988 B").await;
+        page.sees("2: \"nginx:1.27\"\n+\n        2: \"nginx:1.28\"").await;
 
+        page.navigate("#keys?key=config_map").await;
         let mut changed = seed("config_map");
         let at = changed.windows(4).position(|part| part == b"info").unwrap();
         changed[at..at + 4].copy_from_slice(b"warn");
         let length = changed.len();
         put("config_map", changed).await;
-        page.click(&format!("5\nchanged\n{length} B")).await;
+        page.click(&format!("10\nchanged\n{length} B")).await;
         page.sees("-\n    level = info\n+\n    level = warn").await;
         page.has_no_errors().await;
     });

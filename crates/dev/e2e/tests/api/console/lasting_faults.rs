@@ -30,7 +30,6 @@ fn each_view_that_refreshes_warns_while_its_member_hangs() {
         let member = start(&["--console"]).await;
         member.put("key", "its value").await;
         let page = Browser::open(&member, "").await;
-        let lacks = "return !document.body.innerText.includes(arguments[0])";
         for (view, data, warning) in [
             ("#overview", "Health\nhealthy", LATE),
             ("#leases", "There are no leases.", LATE),
@@ -47,10 +46,10 @@ fn each_view_that_refreshes_warns_while_its_member_hangs() {
             }
             page.sees(warning).await;
             if warning == LATE {
-                page.becomes("no old data", lacks, data).await;
+                page.lacks(data).await;
             }
             member.signal("CONT");
-            page.becomes("no warning", lacks, warning).await;
+            page.lacks(warning).await;
             page.sees(data).await;
         }
         page.has_no_errors().await;

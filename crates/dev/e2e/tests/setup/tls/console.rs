@@ -19,7 +19,9 @@ async fn only_the_page_of_the_console_logs_in_with_the_certificate() {
     let certificates = Certificates::make();
     let root = certificates.named("root");
     for has_console in [true, false] {
-        let flags = [certificates.client_side(), vec![format!("--console={has_console}")]].concat();
+        let flags =
+            [certificates.client_side(), vec![format!("--console={has_console}"), "--cors=*".to_owned()]]
+                .concat();
         let server = Server::start(Target::Binary, &flags).await;
         for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
             server.says(&ours(), &root, line);
@@ -61,7 +63,7 @@ async fn only_the_page_of_the_console_logs_in_with_the_certificate() {
         assert!(survey(&format!("{CONSOLE}{token}")).contains("voters"));
         assert!(list_users(&token).contains(REFUSED));
 
-        // A browser sends the header for a page of another origin only if this response allows it.
+        // A browser sends the header for a page of another origin only if this response allows it. Not even `--cors=*` does.
         let asks = "Origin: https://other.example\r\nAccess-Control-Request-Headers: etcd-rs-console\r\n";
         let preflight = send("OPTIONS", "auth/authenticate", asks, "").to_lowercase();
         let allowed = "access-control-allow-headers: accept, content-type, authorization\r\n";

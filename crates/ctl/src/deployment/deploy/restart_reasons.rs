@@ -8,12 +8,12 @@ use crate::deployment::hosts::{BACKUP, ETC, Process, REQUEST, Service};
 const READ_BEFORE_READY: [&str; 2] = ["ETCD_INITIAL_CLUSTER", REQUEST];
 /// A process that has such a variable got it from its settings, and not from systemd.
 const PREFIXES: [&str; 6] = ["ETCD_", "ETCDCTL_", "BACKUP_", "AWS_", "AZURE_", "GOOGLE_"];
-/// A process reads the files of variables with these ends again when it needs them. It reloads revocation lists, too, but
-/// only a restart closes the connections of a revoked client.
-const RELOADED: [&str; 7] = [
+/// A process reads the files of variables with these ends again when it needs them.
+const RELOADED: [&str; 8] = [
     "_CERT_FILE",
     "_KEY_FILE",
     "_CA_FILE",
+    "_CRL_FILE",
     "_ROOT_PASSWORD_FILE",
     "ETCDCTL_CACERT",
     "ETCDCTL_CERT",

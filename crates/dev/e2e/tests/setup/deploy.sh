@@ -53,12 +53,20 @@ printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_
 revoke() { openssl ca -config ca.cnf -cert prod/authorities/ca.crt -keyfile prod/authorities/ca.key "$@"; }
 revoke -gencrl -out prod/cluster-files/crl.pem
 echo ETCD_CLIENT_CRL_FILE=/etc/etcd-rs/crl.pem >>prod/cluster.env
+openssl rand -hex 32 >prod/cluster-files/jwt.key
+echo ETCD_AUTH_TOKEN=jwt,sign-method=HS256,priv-key=/etc/etcd-rs/jwt.key >>prod/cluster.env
 interrupt 1 'enable etcd-rs$' deploy prod
 deploy
 all_run_with ETCD_CLIENT_CRL_FILE=/etc/etcd-rs/crl.pem
-etcd-rs-utl init prod --client leaked=root
-revoke -revoke prod/leaked/client.crt
-revoke -gencrl -out prod/cluster-files/crl.pem
+openssl rand -hex 32 >prod/cluster-files/jwt.key
 interrupt 2 'enable etcd-rs$' deploy prod
 deploy
 [ "$(restarted | tr ' ' '\n' | sort | xargs)" = "${addresses[*]}" ]
+
+# A changed revocation list needs no restart.
+etcd-rs-utl init prod --client leaked=root
+revoke -revoke prod/leaked/client.crt
+revoke -gencrl -out prod/cluster-files/crl.pem
+deploy
+cmp prod/cluster-files/crl.pem hosts/127.0.0.13/etc/etcd-rs/crl.pem
+[ -z "$(restarted)" ]

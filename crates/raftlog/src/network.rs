@@ -146,7 +146,7 @@ impl Network {
             silence: Arc::clone(&self.silence),
             pauses: Arc::clone(&self.pauses),
             slow_votes: Arc::clone(&self.slow_votes),
-            heartbeats: Heartbeats::new(),
+            heartbeats: Heartbeats::new(target),
             late_heartbeats: LateHeartbeats::new(self.heartbeat),
         }
     }

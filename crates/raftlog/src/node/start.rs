@@ -265,7 +265,7 @@ impl NodeContext {
         let lag = Arc::new(Lag::new(config, log.durable(), log.metrics()));
         let state_machine = StateMachine::new(queue, log.clone(), failure, dir.clone(), Arc::clone(&lag));
         let snapshots_installed = state_machine.installed();
-        let silence = Arc::new(Silence::new(config, Arc::clone(&self.pauses)));
+        let silence = Arc::new(Silence::new(config, Arc::clone(&self.pauses), Arc::clone(&self.links)));
         let network = Network {
             log: log.clone(),
             next_snapshot: Arc::default(),

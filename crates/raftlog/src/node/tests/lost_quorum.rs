@@ -1,5 +1,7 @@
 //! The [silence](crate::network::silence) of a leader without a quorum.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
@@ -87,6 +89,58 @@ async fn a_leader_under_load_keeps_leading_if_its_quorum_responds_late() {
         assert_eq!(members.settled().await, (leader, term), "{case}");
         members.close().await;
     }
+}
+
+/// Regression: only a commit ended the silence, so an idle leader was replaced after each short loss of its quorum.
+///
+/// The followers stand for paused ones: they have long timeouts, so they do not campaign while they are cut off.
+#[tokio::test(start_paused = true)]
+async fn an_idle_leader_keeps_leading_if_its_quorum_returns() {
+    for (count, is_dead) in [(2, false), (2, true), (3, false), (5, false)] {
+        let patience = |id| if id == 1 { 1 } else { 100 };
+        let members = Members::open_of(count, |config| config.election_timeout *= patience(config.id)).await;
+        let (leader, term) = members.settled().await;
+        assert_eq!(leader, 1);
+        // With five members, the second is never away, and the fifth does not return.
+        members.pipes.hold(5, 1, true);
+        let away = |is_away| {
+            members.pipes.cut(if is_away && is_dead { Cuts::kill(2) } else { Cuts::default() });
+            (if count == 5 { 3 } else { 2 }..=4).for_each(|id| members.pipes.hold(1, id, is_away));
+        };
+        for tenths in [12, 14, 18, 25, 42] {
+            sleep(ELECTION).await;
+            away(true);
+            sleep(ELECTION * tenths / 10).await;
+            assert!(!members.nodes[&1].status().is_leader);
+            away(false);
+            let returned = Instant::now();
+            members.write(1).await;
+            let case = format!("{count} members, {tenths} tenths");
+            assert!(returned.elapsed() < ELECTION / 3, "{:?} with {case}", returned.elapsed());
+            assert_eq!(members.nodes[&1].status().term, term, "{case}");
+        }
+        members.close().await;
+    }
+}
+
+/// The leader, the member whose disk hangs and one more respond to pings. The other two are not heard, and need that third
+/// member for an election.
+#[tokio::test(start_paused = true)]
+async fn a_leader_is_replaced_if_its_quorum_responds_only_to_pings() {
+    let members = Members::open_of(5, |_| {}).await;
+    let (leader, _) = members.settled().await;
+    let [hanging, unheard @ ..] = [0, 1, 2].map(|step| (leader + step) % 5 + 1);
+    *members.machines[&hanging].sync.lock().unwrap() = 30 * ELECTION;
+    members.write(leader).await;
+    sleep(7 * ELECTION).await;
+    *members.machines[&hanging].sync.lock().unwrap() = Duration::ZERO;
+    for id in unheard {
+        members.pipes.hold(id, leader, true);
+    }
+    let held = Instant::now();
+    members.leader_but(leader).await;
+    assert!(held.elapsed() < 4 * ELECTION, "{:?}", held.elapsed());
+    members.close().await;
 }
 
 #[tokio::test(start_paused = true)]

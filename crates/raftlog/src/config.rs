@@ -40,8 +40,8 @@ pub struct Config {
     /// Whether a member checks that it could win before it starts an election (pre-vote). This prevents a
     /// member that was disconnected from disturbing a working leader. After a failed election it always checks.
     pub pre_vote: bool,
-    /// Whether the last leader campaigns within one election timeout after its restart. Otherwise it waits for one to two,
-    /// which gives a distant successor time to respond. A restarted follower always waits that long, and a sole voter never.
+    /// Whether a restarted voter campaigns within one election timeout. Otherwise it waits for one to two, which gives a
+    /// distant leader time to reach it. A sole voter never waits.
     pub early_election: bool,
     /// Whether a leader is replaced at once when a majority of the voters finds its port closed. Otherwise its
     /// followers wait for an election timeout.

@@ -166,6 +166,23 @@ impl LogStore {
         self.vote().filter(|_| !self.shared.durable.is_closed() && self.shared.failure.get().is_none())
     }
 
+    /// Makes the starting follower `id` forget, in memory, that its candidate has won. openraft would otherwise renew the
+    /// lease of that leader, and refuse to vote or to campaign for an election timeout.
+    ///
+    /// Term and candidate stay, so this member votes for no other candidate of that term. It must have an entry of the term,
+    /// so it also refuses a leader that has lost its log and campaigns in that term again. No guarantee rests on a lease.
+    /// The next heartbeat restores the lease without a sync, and until then a campaign begins with a pre-vote.
+    pub(crate) fn forget_leader(&self, id: u64) {
+        let mut log = self.shared.log();
+        let last_term = log.last.map(|last| last.term);
+        if let Some(vote) = &mut log.vote
+            && vote.leader_id.voted_for != id
+            && last_term == Some(vote.leader_id.term)
+        {
+            vote.committed = false;
+        }
+    }
+
     /// The number of bytes of entries in memory, and of bytes that are not written yet.
     pub(crate) fn memory(&self) -> (usize, usize) {
         (self.shared.log().recent_bytes(), self.shared.queue.bytes())

@@ -283,6 +283,7 @@ impl NodeContext {
             slow_votes: Arc::default(),
             pauses: Arc::clone(&self.pauses),
         };
+        log.forget_leader(config.id);
         let raft = Box::pin(Raft::new(config.id, openraft, network, log, state_machine));
         let raft = raft.await.map_err(|error| Error::Core(error.to_string()))?;
         silence.follow(&raft);

@@ -31,7 +31,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "election-timeout", Kind::Number("MILLISECONDS"), "1000", [election_timeout: millis],
         "Time without a heartbeat after which a follower starts an election; at least five heartbeat intervals.";
     "initial-election-tick-advance", Kind::Switch, "true", [initial_election_tick_advance: boolean],
-        "Let the last leader campaign within one election timeout after its restart. A restarted follower always waits for one to two election timeouts.";
+        "Let a restarted member campaign within one election timeout. Otherwise it waits for one to two, which gives a distant leader time to reach it.";
     "immediate-failover", Kind::Switch, "true", [immediate_failover: boolean],
         "Replace a leader at once when its peer port refuses connections, not after an election timeout (only in etcd-rs).";
     "snapshot-count", Kind::Number("ENTRIES"), "10000", [snapshot_count: |v| unless_zero(number(v), 10_000)],

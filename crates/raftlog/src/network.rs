@@ -396,6 +396,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if *request.to_node_id() != self.target {
+            // This member would give up its lease, and could campaign while the target syncs its vote. The request of the
+            // target overrides that lease anyway.
+            return Ok(Ok(()));
+        }
         let message = TransferRequest {
             vote: Some(VoteRecord::new(request.from_leader())),
             to: *request.to_node_id(),

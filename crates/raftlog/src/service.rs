@@ -17,6 +17,7 @@ use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use openraft::Snapshot;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tonic::body::Body;
@@ -335,14 +336,20 @@ impl PeerHandler {
         }
     }
 
+    /// Records the contact with a leader whose request was not refused. Waits while the disk hangs: openraft responds to
+    /// some requests without a sync, and a member that cannot write must neither confirm a leader nor report one.
+    async fn confirm(&self, leader: u64) {
+        self.outwait_write(self.confirm_timeout).await;
+        self.contact.heard(leader);
+    }
+
     async fn append(
-        &self,
+        self: Arc<Self>,
         requests: Streaming<AppendRequest>,
     ) -> Result<BoxStream<'static, Result<AppendResponse, Status>>, Status> {
         self.outwait_hanging_disk().await;
         let sender = Arc::new(Sender { leader: AtomicU64::new(0), failover: Arc::clone(&self.failover) });
-        let (seen, contact, log) = (Arc::clone(&sender), Arc::clone(&self.contact), self.log.clone());
-        let clock = Arc::clone(&self.clock);
+        let (seen, log, clock) = (Arc::clone(&sender), self.log.clone(), Arc::clone(&self.clock));
         // An invalid request ends the stream. The leader then asks how far this log goes.
         let requests = requests.map(move |request| {
             let time = request.as_ref().map_or(0, |request| request.time);
@@ -359,12 +366,15 @@ impl PeerHandler {
         let requests = requests.filter_map(std::future::ready);
         let responses =
             pipeline::append(self.log.host(), self.raft.clone(), requests.boxed(), self.received_bytes_max);
-        let responses = responses.map(move |appended| {
-            let appended = appended.map_err(internal)?;
-            if !is_refused(&appended) {
-                contact.heard(sender.leader.load(Ordering::Relaxed));
+        let responses = responses.then(move |appended| {
+            let (handler, leader) = (Arc::clone(&self), sender.leader.load(Ordering::Relaxed));
+            async move {
+                let appended = appended.map_err(internal)?;
+                if !is_refused(&appended) {
+                    handler.confirm(leader).await;
+                }
+                Ok(AppendResponse::new(&appended))
             }
-            Ok(AppendResponse::new(&appended))
         });
         Ok(responses.boxed())
     }
@@ -381,12 +391,8 @@ impl PeerHandler {
             appended = self.raft.append_entries(request) => appended.map_err(internal)?,
             () = self.follows_during_slow_write(vote), if is_empty => Ok(previous),
         };
-        if appended.is_ok() {
-            // openraft responds without a sync. A disk that hangs must not confirm a leader that cannot commit.
-            self.outwait_write(self.confirm_timeout).await;
-        }
         if !is_refused(&appended) {
-            self.contact.heard(leader);
+            self.confirm(leader).await;
             self.clock.heard(leader, time);
             self.reach.is_stuck.store(is_stuck, Ordering::Relaxed);
             self.drop_outdated_snapshot();
@@ -448,10 +454,18 @@ impl PeerHandler {
         Ok(VoteMessage::response(&response))
     }
 
+    /// openraft would wait a fifth of an election timeout for the sync of the leader's last entry, and then refuse. The
+    /// target only needs to hold that entry, because it syncs its vote after its entries and before it requests votes.
     async fn transfer(&self, message: TransferRequest) -> Result<TransferResponse, Status> {
         let vote = message.vote.ok_or_else(|| wire::malformed("vote"))?.into_vote();
-        let last = message.last.map(LogIdRecord::into_raft);
-        let request = TransferLeaderRequest::<TypeConfig>::new(vote, message.to, last);
+        let (last, mut metrics) = (message.last.map(LogIdRecord::into_raft), self.raft.data_metrics());
+        let held = async { metrics.wait_until(|metrics| metrics.last_log >= last).await.is_ok() };
+        if message.to == self.member
+            && tokio::time::timeout(self.failover.election_timeout, held).await != Ok(true)
+        {
+            return Ok(TransferResponse { refused: "the target lacks the leader's last entry".to_owned() });
+        }
+        let request = TransferLeaderRequest::<TypeConfig>::new(vote, message.to, None);
         let response = self.raft.handle_transfer_leader(request).await.map_err(internal)?;
         Ok(TransferResponse { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
     }

@@ -6,7 +6,11 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::members::{Attempts, Cuts, ELECTION, Members};
-use crate::{Change, Member};
+use crate::network::links::Purpose;
+use crate::network::wire::{self, TransferRequest, TransferResponse};
+use crate::types::Vote;
+use crate::types::record::{LogIdRecord, VoteRecord};
+use crate::{Change, LogId, Member};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -203,6 +207,66 @@ async fn a_transfer_waits_for_the_slow_disk_of_its_target() {
         assert_eq!(members.nodes[&target].status().term, term + 1);
         members.close().await;
     }
+}
+
+/// Regression: the target refused if it needed a fifth of an election timeout to sync the last entry. The other followers
+/// gave up their leases, and elected one of themselves while the target synced its vote.
+#[tokio::test(start_paused = true)]
+async fn a_transfer_under_load_waits_for_the_slow_disk_of_its_target() {
+    for (count, sync) in [3, 5].into_iter().flat_map(|count| [250, 300, 450].map(|sync| (count, sync))) {
+        let members = Members::open_of(count, |_| {}).await;
+        let (leader, term) = members.settled().await;
+        let target = leader % count + 1;
+        sleep(ELECTION).await;
+        *members.machines[&target].sync.lock().unwrap() = sync * MILLISECOND;
+        for _ in 0..3 {
+            drop(members.nodes[&leader].propose("write".into()));
+            sleep(10 * MILLISECOND).await;
+        }
+        let moved = members.nodes[&leader].transfer_leadership(target).await;
+        assert_eq!(moved, Ok(()), "{count} members, syncs of {sync} ms");
+        assert_eq!(members.nodes[&target].status().term, term + 1);
+        members.close().await;
+    }
+}
+
+/// A campaign with a shorter log would end the term, and lose.
+#[tokio::test(start_paused = true)]
+async fn the_target_of_a_transfer_campaigns_only_with_the_last_entry() {
+    let (members, [leader, target, _]) = with_syncs([0; 3]).await;
+    let (old, status) = (&members.nodes[&leader], members.nodes[&leader].status());
+    let last = status.last.map(|last| LogIdRecord::new(LogId { index: last.index + 1, ..last }));
+    let vote = Some(VoteRecord::new(&Vote::new_committed(status.term, leader)));
+    let request = TransferRequest { vote, to: target, last };
+    let transfer = async || {
+        let response = old.inner.links.unary(target, Purpose::Control, wire::TRANSFER, request.clone());
+        let response: TransferResponse = response.await.unwrap();
+        response.refused
+    };
+    assert_eq!(transfer().await, "the target lacks the leader's last entry");
+    assert_eq!(members.settled().await, (leader, status.term));
+    let write = async {
+        sleep(ELECTION / 2).await;
+        drop(old.propose("last".into()));
+    };
+    assert_eq!(tokio::join!(transfer(), write).0, "");
+    assert_eq!(members.leader_but(leader).await, (target, status.term + 1));
+    members.close().await;
+}
+
+/// Regression: the first request of each new stream of entries needs no sync, and counted as contact with the leader.
+#[tokio::test(start_paused = true)]
+async fn a_follower_has_no_leader_while_its_disk_hangs() {
+    let (members, [leader, hanging, _]) = with_syncs([0, 30_000, 0]).await;
+    for tenth in 0..280 {
+        members.write(leader).await;
+        sleep(ELECTION / 10).await;
+        let has_leader = members.nodes[&hanging].status().leader.is_some();
+        assert!((50..70).contains(&tenth) || has_leader == (tenth < 50), "after {tenth} tenths");
+    }
+    *members.machines[&hanging].sync.lock().unwrap() = Duration::ZERO;
+    members.write(hanging).await;
+    members.close().await;
 }
 
 /// The member is alone once the removal is appended, but commits alone only after it has applied the removal.

@@ -19,6 +19,10 @@
 //! process must be silent, and the new one must have the entries that its member [has had](super::held_entries). This member
 //! calls it through [tunnels](super::tunnels), and keeps searching: a process at the URLs always wins.
 //!
+//! Under packet loss the search may fail although older connections lead to the new process. That process then responds
+//! in place of the earlier one, and acknowledges entries that are newer than its greeting. So this member asks on each
+//! connection which process responds. If only the caller does, it was reached at the URLs, and its log is not compared.
+//!
 //! **Safety.** A refused call is a lost message, and a call that waits for the check is a late one. Raft allows both.
 //! Without that setting, a late message or a pause can only admit a process that was at those URLs.
 //!
@@ -43,7 +47,7 @@ use super::held_entries::HeldEntries;
 use super::links::{Links, Purpose};
 use super::refusals::{COPY, MISPLACED};
 use super::tunnels::{Tunnel, Tunnels};
-use super::wire::{self, PingMessage, PingResponse};
+use super::wire::{self, IdentifyResponse, PingMessage, PingResponse};
 
 /// The process of a member and its URL, or the reason why none was found.
 type Found = Result<(u64, String), String>;
@@ -64,6 +68,8 @@ struct Processes {
     admitted: BTreeMap<u64, u64>,
     /// The process of each member that last had to yield to one at its URLs. It was called, but is not there any more.
     replaced: BTreeMap<u64, u64>,
+    /// For each member, the last unknown process that has greeted, and the last entry that the member had had by then.
+    greeted: BTreeMap<u64, (u64, u64)>,
     /// For each member, since when each of its connections has carried no ping.
     silent: BTreeMap<u64, [Option<Instant>; 3]>,
     /// At most one search for each member is in flight, so their results arrive in order.
@@ -142,8 +148,10 @@ impl Callers {
         let was_replaced = self.processes().replaced.get(&from) == Some(&process);
         let greeting =
             greeting.filter(|greeting| self.skips_verification || (greeting.was_called && !was_replaced));
-        // The ping and the search may both wait for a timeout, so they run together.
-        let ping = greeting.and(earlier).map(|_| tokio::spawn(Arc::clone(self).responds(from)));
+        // The question and the search may both wait for a timeout, so they run together.
+        let doubt = greeting.map(|Greeting { last, .. }| {
+            (last, self.held_before_greeting(parties), tokio::spawn(Arc::clone(self).connected(from)))
+        });
         let reason = match self.search(from, known.urls, newer).await {
             Ok((found, _)) if found == process => return Ok(()),
             Ok((_, url)) => return Err(format!("another process runs member {from:x} at {url}")),
@@ -151,24 +159,38 @@ impl Callers {
             Err(_) if self.admitted(from) == Some(process) => return Ok(()),
             Err(reason) => reason,
         };
-        let Some(Greeting { last, .. }) = greeting else { return Err(reason) };
-        if let Some(ping) = ping
-            && ping.await.unwrap_or(true)
-        {
+        let Some((last, held_before, connected)) = doubt else { return Err(reason) };
+        let connected = connected.await.map_err(|error| error.to_string())?;
+        if connected.iter().any(|other| *other != process) {
             return Err(format!("{reason}{COPY}another process runs that member"));
         }
         let held = self.held.refresh(from);
-        if last < held {
+        if last < held && connected.is_empty() {
+            // The caller itself may have acknowledged the entries that are newer than its greeting.
+            let separator = if last < held_before { COPY } else { "; " };
             return Err(format!(
-                "{reason}{COPY}its log ends at entry {last}, but its member has had entry {held}"
+                "{reason}{separator}its log ends at entry {last}, but its member has had entry {held}"
             ));
         }
         if self.begin_tunnels(parties, earlier, &reason) { Ok(()) } else { Err(reason) }
     }
 
-    async fn responds(self: Arc<Self>, member: u64) -> bool {
-        let ping = self.links.unary::<_, PingMessage>(member, Purpose::Control, wire::PING, PingMessage {});
-        matches!(tokio::time::timeout(self.links.connector.timeout, ping).await, Ok(Ok(_)))
+    /// Notes a greeting, and returns the last entry that the caller's member had had at the previous one. A process sends
+    /// one greeting at a time, so this one is newer than that entry.
+    fn held_before_greeting(&self, Parties { from, process, .. }: Parties) -> u64 {
+        let held = self.held.refresh(from);
+        let before = self.processes().greeted.insert(from, (process, held));
+        before.filter(|(greeter, _)| *greeter == process).map_or(0, |(_, held)| held)
+    }
+
+    /// The processes that respond on the connections to a member.
+    async fn connected(self: Arc<Self>, member: u64) -> Vec<u64> {
+        let ask = |purpose| {
+            let response = self.links.unary(member, purpose, wire::IDENTIFY, PingMessage {});
+            super::within::<IdentifyResponse>(self.links.connector.timeout, response)
+        };
+        let responses = future::join_all([Purpose::Entries, Purpose::Control, Purpose::Bulk].map(ask)).await;
+        responses.into_iter().flatten().map(|response| response.process).collect()
     }
 
     /// Admits a caller that cannot be called, unless another process than `earlier` was admitted meanwhile.
@@ -292,3 +314,6 @@ impl Callers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -451,8 +451,8 @@ impl Links {
             tracing::warn!(
                 peer_id = %format!("{to:x}"),
                 error,
-                "peer takes this process for a copy of its member, and no flag changes that: run only the process with the \
-                 newest data; if that data is lost, move this data directory aside, remove the member and add it again"
+                "peer cannot call this process at its peer URLs, and takes it for a copy of its member: run only the process \
+                 with the newest data, let the peer connect to those URLs, and keep this data directory"
             );
         }
         response

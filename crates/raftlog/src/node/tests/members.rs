@@ -206,6 +206,7 @@ impl Application for Position {
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     pub(crate) sync: Mutex<Duration>,
+    is_restarted: bool,
 }
 
 impl Machine {
@@ -224,7 +225,7 @@ impl Simulation for Machine {
     }
 
     fn random(&self) -> u64 {
-        1
+        1 + u64::from(self.is_restarted)
     }
 
     fn limit(&self, _: &'static str, real: usize) -> usize {
@@ -284,7 +285,9 @@ impl Members {
     pub(crate) async fn start_with(&mut self, id: u64, disk: &MemoryLog, edit: impl FnOnce(&mut Config)) {
         let mut config = Config { dial: self.pipes.end(id), ..Config::new(id, 7, "unused") };
         edit(&mut config);
-        self.nodes.insert(id, open(Machine::fast(), disk, config).await);
+        // The others notice a new process only by its random number.
+        let machine = Box::leak(Box::new(Machine { is_restarted: true, ..Machine::default() }));
+        self.nodes.insert(id, open(machine, disk, config).await);
         self.pipes.serve(id, self.nodes[&id].peer_service());
     }
 

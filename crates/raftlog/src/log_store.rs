@@ -53,7 +53,7 @@ pub(crate) mod recovery;
 pub(crate) mod replay;
 pub(crate) mod roster;
 pub(crate) mod sole_voter;
-mod synced;
+pub(crate) mod synced;
 #[cfg(test)]
 mod tests;
 mod wal_size;

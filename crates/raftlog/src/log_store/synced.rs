@@ -1,4 +1,4 @@
-//! The file `SYNCED`, which has the number of the last synced change.
+//! The file `000000.SYNCED`, which has the number of the last synced change.
 //!
 //! A write-ahead log whose end is lost looks like one that was never longer. This file tells the two apart.
 //! The writer overwrites it after each sync of the log, before it acknowledges the batch, and does not sync
@@ -7,13 +7,20 @@
 //!
 //! A missing or damaged file says nothing about the log, and counts as 0. Versions that do not know the file
 //! leave a number that is too low, which is harmless.
+//!
+//! The name sorts before all other files. So a copy of a running member in the order of the names, as kubeadm makes it,
+//! has no number that is newer than its log.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-pub(super) const NAME: &str = "SYNCED";
+pub(super) const NAME: &str = "000000.SYNCED";
+/// The name up to 0.1.6. That file is only read, and has the higher number if such a version has run last.
+pub(super) const OLD_NAME: &str = "SYNCED";
+/// The files that [`Synced::read`] reads.
+pub(crate) const NAMES: [&str; 2] = [NAME, OLD_NAME];
 
 /// The open file.
 pub(super) struct Synced(File);
@@ -24,12 +31,12 @@ impl Synced {
         File::options().write(true).create(true).truncate(false).open(dir.join(NAME)).map(Self)
     }
 
-    /// The number in the file in `dir`.
+    /// The highest number in the files in `dir`.
     pub(super) fn read(dir: &Path) -> io::Result<u64> {
-        match fs::read(dir.join(NAME)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-            bytes => Ok(decode(&bytes?).unwrap_or(0)),
-        }
+        NAMES.iter().try_fold(0, |highest, name| match fs::read(dir.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(highest),
+            bytes => Ok(decode(&bytes?).unwrap_or(0).max(highest)),
+        })
     }
 
     /// Records that all changes up to this one are durable.

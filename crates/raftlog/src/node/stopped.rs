@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::log_store::disk::RocksDisk;
 use crate::log_store::sole_voter::SoleVoter;
-use crate::log_store::{LogStore, replay};
+use crate::log_store::{LogStore, replay, synced};
 use crate::node::Node;
 use crate::node::supervisor::{self, Parts};
 use crate::types::{LogEntry, record};
@@ -62,8 +62,10 @@ impl Node {
         let (Some(dir), Some(damaged)) = (path.parent(), wal_number(path)) else { return Ok(()) };
         for entry in fs::read_dir(dir)? {
             let file = entry?.path();
-            // `SYNCED` would show that the end is missing.
-            if file.ends_with("SYNCED") || wal_number(&file).is_some_and(|number| number > damaged) {
+            // The number of the last synced change would show that the end is missing.
+            if synced::NAMES.iter().any(|name| file.ends_with(name))
+                || wal_number(&file).is_some_and(|number| number > damaged)
+            {
                 fs::remove_file(file)?;
             }
         }

@@ -180,3 +180,38 @@ async fn a_checked_log_has_the_same_entries_after_a_truncation_and_a_purge() {
         assert_eq!((opened.log.positions(), opened.indexes().await), expected);
     }
 }
+
+/// Regression: kubeadm copied the number of the last change after the log, so its copy of a running member was refused.
+#[tokio::test]
+async fn a_running_log_can_be_copied_in_the_order_of_the_names() {
+    let (dir, copied) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let mut opened = open(dir.path()).unwrap();
+    opened.write([entry(1, 0)]).await;
+    let files = fs::read_dir(dir.path().join("log")).unwrap().map(|file| file.unwrap().path());
+    let mut files: Vec<PathBuf> = files.collect();
+    files.sort();
+    fs::create_dir(copied.path().join("log")).unwrap();
+    for (file, index) in files.iter().zip(1..) {
+        fs::copy(file, copied.path().join("log").join(file.file_name().unwrap())).unwrap();
+        opened.write([entry(1, index)]).await;
+    }
+    assert_eq!(open(copied.path()).unwrap().indexes().await.first(), Some(&0));
+}
+
+/// An upgrade leaves the file with the old name behind, and a downgrade the one with the new name.
+#[tokio::test]
+async fn the_higher_number_of_the_last_change_reveals_a_lost_end() {
+    for [newer, older] in [[synced::NAME, synced::OLD_NAME], [synced::OLD_NAME, synced::NAME]] {
+        let dir = TempDir::new().unwrap();
+        let (file, bounds) = three_batches(dir.path(), 100).await;
+        let crashed = dir.path().join("crashed");
+        fs::copy(dir.path().join("log").join(synced::NAME), file.with_file_name(newer)).unwrap();
+        fs::write(file.with_file_name(older), synced::encode(1)).unwrap();
+        assert!(RocksDisk::open_read_only(&crashed).unwrap().is_some());
+        fs::File::options().write(true).open(&file).unwrap().set_len(bounds[2] as u64).unwrap();
+        let refusal = open(&crashed).err().unwrap();
+        assert!(refusal.to_string().contains("was synced"), "{refusal}");
+        Node::cut_damaged_log(&refusal).unwrap();
+        assert_eq!(open(&crashed).unwrap().indexes().await.len(), 40);
+    }
+}

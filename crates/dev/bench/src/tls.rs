@@ -11,6 +11,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::crypto::ring::{self, kx_group};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -40,8 +42,12 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(ca.der().clone())?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+        // Go's clients prefer the groups in this order, and send a key share for the first.
+        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
         #[allow(deprecated, reason = "ring is the only provider")]
-        let mut client = ClientConfig::builder()
+        let provider = CryptoProvider { kx_groups, ..ring::default_provider() };
+        let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate.der().clone()], key)?;
         // Go's clients make a full handshake on each connection.

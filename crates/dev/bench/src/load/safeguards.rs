@@ -3,13 +3,14 @@
 //! A cell is one situation. A trial runs a cell on one product, in namespaces of its own like a trial of `faults`. This
 //! build must do as well as etcd and an earlier release. In `memory` and `disks.rewrites`, the member must also survive.
 //!
-//! The parts `calls` and `cost` are sweeps. Their cells have figures, which are compared only with the earlier release.
+//! The parts `calls`, `elections` and `cost` are sweeps. Their cells have figures, which are compared only with the earlier release.
 //!
 //! Each part of the grid is one file, which [`cells`] lists.
 
 mod calls;
 mod cost;
 mod disks;
+mod elections;
 mod links;
 mod measurement;
 mod memory;
@@ -74,7 +75,9 @@ trait GridCell {
 }
 
 fn cells() -> impl Iterator<Item = Box<dyn GridCell>> {
-    [disks::cells(), links::cells(), calls::cells(), cost::cells(), memory::cells()].into_iter().flatten()
+    [disks::cells(), links::cells(), calls::cells(), elections::cells(), cost::cells(), memory::cells()]
+        .into_iter()
+        .flatten()
 }
 
 fn memory_limit(name: &str) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! The sweep `cost`: workload × shape. Each shape of a workload reads or delivers the same number of keys, so a figure that
-//! grows with the shape shows work that is done for each watcher, prefix or connection.
+//! grows with the shape shows work that is done for each watcher, prefix or connection. Only overlapping watchers get more.
 
+mod handshake;
 mod meter;
 mod shape;
 
@@ -14,6 +15,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
+use self::handshake::HandshakeCell;
 use self::meter::CostMeter;
 use self::shape::{CostShape, KEYS, Spread, Watchers};
 use super::GridCell;
@@ -88,6 +90,9 @@ pub(super) fn cells() -> Vec<Box<dyn GridCell>> {
             }
         }
     }
+    let (load, shape) = (CostLoad::Resumed { prev_kv: true, is_staggered: false }, CostShape::OVERLAPS);
+    cells.push(Box::new(CostCell { name: format!("cost.watch.resumed.prev-kv.{shape}"), load, shape }));
+    cells.push(Box::new(HandshakeCell));
     cells
 }
 

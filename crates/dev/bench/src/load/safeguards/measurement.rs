@@ -19,10 +19,12 @@ pub(super) enum Quantity {
     Wait,
     /// The number of callers that got an error.
     Failures,
+    /// The number of needless steps, such as elections.
+    Count,
 }
 
 impl Quantity {
-    const ALL: [Self; 4] = [Self::Cpu, Self::Memory, Self::Wait, Self::Failures];
+    const ALL: [Self; 5] = [Self::Cpu, Self::Memory, Self::Wait, Self::Failures, Self::Count];
 
     const fn word(self) -> &'static str {
         match self {
@@ -30,6 +32,7 @@ impl Quantity {
             Self::Memory => "memory",
             Self::Wait => "wait",
             Self::Failures => "failures",
+            Self::Count => "count",
         }
     }
 
@@ -39,7 +42,7 @@ impl Quantity {
             Self::Cpu => 25,
             Self::Memory => 16,
             Self::Wait => 1500,
-            Self::Failures => 1,
+            Self::Failures | Self::Count => 1,
         }
     }
 }
@@ -57,6 +60,11 @@ impl Measurement {
     /// A CPU time or a wait.
     pub(super) fn of_time(step: &str, quantity: Quantity, time: Duration) -> Self {
         Self { step: step.to_owned(), quantity, value: time.as_millis().try_into().unwrap_or(u64::MAX) }
+    }
+
+    /// A number of needless steps.
+    pub(super) fn of_count(step: &str, value: u64) -> Self {
+        Self { step: step.to_owned(), quantity: Quantity::Count, value }
     }
 
     /// An amount of memory.
@@ -101,6 +109,7 @@ impl fmt::Display for Measurement {
             Quantity::Cpu | Quantity::Wait => "ms",
             Quantity::Memory => "MiB",
             Quantity::Failures => "failed",
+            Quantity::Count => "times",
         };
         write!(formatter, "{} {} {unit}", self.step, self.value)
     }

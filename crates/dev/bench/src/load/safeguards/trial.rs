@@ -65,7 +65,7 @@ impl TrialMember {
 /// A trial with a memory limit uses the real disk, because the files of a tmpfs count as memory.
 #[derive(Debug)]
 pub(super) struct Trial<'a> {
-    flags: &'a Flags,
+    pub(super) flags: &'a Flags,
     pub(super) network: Network,
     /// The environment of each member, as `NAME=VALUE`.
     pub(super) variables: Vec<&'static str>,

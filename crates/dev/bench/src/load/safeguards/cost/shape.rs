@@ -17,6 +17,8 @@ pub(super) const KEYS: u64 = 6000;
 /// The prefix of all keys.
 pub(super) const ROOT: &str = "/r/";
 const COUNTS: [u64; 2] = [30, 1000];
+/// The number of watchers of each prefix in [`Spread::Overlaps`].
+const OVERLAPPING: u64 = 10;
 
 /// What a shape has many of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub(super) enum Spread {
     Prefixes,
     /// Each prefix has a connection of its own.
     Connections,
+    /// Each prefix has several streams, on one connection. Each omits one more of the first keys.
+    Overlaps,
 }
 
 /// The keys are divided evenly into `count` prefixes.
@@ -44,6 +48,9 @@ pub(super) struct WatchStart {
 }
 
 impl CostShape {
+    /// With so few prefixes, each watcher matches a large part of the history. They must resume before all changes.
+    pub(super) const OVERLAPS: Self = Self { spread: Spread::Overlaps, count: 12 };
+
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let spreads = [Spread::Watchers, Spread::Prefixes, Spread::Connections];
         let many = spreads.into_iter().flat_map(|spread| COUNTS.map(|count| Self { spread, count }));
@@ -60,7 +67,12 @@ impl CostShape {
 
     /// The prefix that a watcher watches.
     fn watched(self, watcher: u64) -> u64 {
-        if self.spread == Spread::Watchers { 0 } else { watcher }
+        if self.spread == Spread::Watchers { 0 } else { watcher % self.count }
+    }
+
+    /// The number of keys that a watcher omits at the start of its prefix.
+    const fn omitted(self, watcher: u64) -> u64 {
+        watcher / self.count
     }
 
     /// The start of each watcher. Each begins `gap` revisions after the one before it.
@@ -72,10 +84,11 @@ impl CostShape {
         let start = |watcher| {
             let revision = first + i64::try_from(watcher * gap)?;
             let changed = &revisions[usize::try_from(self.watched(watcher))?];
-            let events = changed.iter().filter(|changed| **changed >= revision).count().try_into()?;
-            Ok(WatchStart { revision, events })
+            let events = u64::try_from(changed.iter().filter(|changed| **changed >= revision).count())?;
+            Ok(WatchStart { revision, events: events - self.omitted(watcher) })
         };
-        (0..self.count).map(start).collect()
+        let watchers = if self.spread == Spread::Overlaps { OVERLAPPING * self.count } else { self.count };
+        (0..watchers).map(start).collect()
     }
 }
 
@@ -86,6 +99,7 @@ impl fmt::Display for CostShape {
             (Spread::Watchers, count) => write!(formatter, "watchers-{count}"),
             (Spread::Prefixes, count) => write!(formatter, "prefixes-{count}"),
             (Spread::Connections, count) => write!(formatter, "connections-{count}"),
+            (Spread::Overlaps, _) => write!(formatter, "overlapping"),
         }
     }
 }
@@ -122,11 +136,13 @@ impl Watchers {
     /// Connects. The requests are sent by [`receive`](Self::receive).
     pub(super) async fn open(shape: CostShape, prev_kv: bool, starts: &[WatchStart]) -> Result<Self> {
         let (mut connections, mut watcher) = (Vec::new(), 0);
-        for starts in starts.chunks((shape.count / shape.connections()).try_into()?) {
+        for starts in starts.chunks(starts.len() / usize::try_from(shape.connections())?) {
             let (mut streams, mut shared) = (Streams::connect(client_address(0)).await?, None);
             for start in starts {
                 let create = messages::watch_with_previous(&prefix_text(shape.watched(watcher)));
-                let create = pb::WatchCreateRequest { start_revision: start.revision, prev_kv, ..create };
+                let key = if shape.omitted(watcher) > 0 { shape.key(watcher) } else { create.key.clone() };
+                let create =
+                    pb::WatchCreateRequest { key, start_revision: start.revision, prev_kv, ..create };
                 let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
                 let stream =
                     streams.open_or_send(shared, WATCH, &framed(&pb::WatchRequest { request_union }))?;

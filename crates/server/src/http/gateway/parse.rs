@@ -208,7 +208,7 @@ fn scalar(field: &FieldDescriptor, token: &str, wire: &mut Vec<u8>) -> Option<()
             return Some(());
         }
         Kind::Bytes => {
-            push_bytes(field, &decoded(&unquoted(token)?)?, wire);
+            push_bytes(field, &decoded(unquoted(token)?)?, wire);
             return Some(());
         }
         Kind::Bool => u64::from(token.parse::<bool>().ok()?),
@@ -231,8 +231,11 @@ fn scalar(field: &FieldDescriptor, token: &str, wire: &mut Vec<u8>) -> Option<()
     Some(())
 }
 
-/// Decodes base64 in either alphabet, with or without padding.
-fn decoded(text: &str) -> Option<Vec<u8>> {
+/// Decodes base64 in either alphabet, with or without padding and line breaks.
+fn decoded(mut text: String) -> Option<Vec<u8>> {
+    if text.as_bytes().contains(&b'\n') || text.as_bytes().contains(&b'\r') {
+        text.retain(|char| !matches!(char, '\r' | '\n'));
+    }
     let engine = if text.contains(['-', '_']) { URL_SAFE } else { STANDARD };
     engine.decode(text).ok()
 }

@@ -74,6 +74,9 @@ impl<'a> RequestSummary<'a> {
                 self.add_message(&inner, bytes)?;
                 write!(self.text, ">")
             }
+            (_, Some(url)) if name == "peerURLs" && url.contains(&b'@') => {
+                write!(text, "{space}{name}:(not shown)")
+            }
             (_, Some(bytes)) if SHOWN.contains(&name) => {
                 let (shown, cut) = bytes.split_at(bytes.len().min(FIELD_BYTES_MAX));
                 let mark = if cut.is_empty() { "" } else { "..." };
@@ -124,6 +127,7 @@ mod tests {
             let contents = match field.kind() {
                 Kind::Message(inner) if depth > 0 => with_secret(&inner, depth - 1),
                 _ if name == "value" || name.contains("password") => vec![b"secret".to_vec()],
+                _ if name == "peerurls" => vec![b"http://ann:secret@host:2380".to_vec()],
                 _ => Vec::new(),
             };
             for content in contents {

@@ -178,6 +178,104 @@ fn calls_continue_the_clients_trace_real_etcd() {
     }
 }
 
+/// Sends a marker as each kind of credential, well-formed and malformed.
+#[test]
+fn no_response_log_line_or_span_quotes_a_password_or_a_token() {
+    const MARKER: &str = "271828182";
+    /// `root:` and the marker, and the marker alone.
+    const BASIC: [&str; 2] = ["cm9vdDoyNzE4MjgxODI=", "MjcxODI4MTgy"];
+    run_alone(async {
+        let (collector, address) = Collector::start().await;
+        let flags = [
+            "--distributed-tracing-sampling-rate=1000000",
+            "--log-level=debug",
+            "--audit-log=stdout",
+            "--audit-reads=*",
+            "--enable-v2",
+            "--console",
+            "--bcrypt-cost=4",
+        ];
+        let mut member = traced(Target::Binary, &address, &flags).await;
+        e2e::Session::anonymous(&member).enable("right").await;
+        let token = member.authenticate("root", "right").await.unwrap();
+        let (root, mut said) = (format!("Authorization: {token}"), String::new());
+        let mut send = async |method, path: &str, header: &str, body: &str| {
+            let response = e2e::Http::send(
+                &member,
+                method,
+                path,
+                &[&header.replace('#', MARKER)],
+                &body.replace('#', MARKER),
+            )
+            .await;
+            said += &response.headers;
+            said += &response.body().await;
+        };
+        let long = format!("\"{}\"", "#".repeat(9));
+        for password in
+            ["\"#\"", "#", "x#", "\"#", "[\"#\"]", "\"#\\ud800\"", "\"#\",\"password\":\"#\"", &long]
+        {
+            let body = format!(r#"{{"name":"ann","user":"ann","password":{password}}}"#);
+            for body in [serde_json::to_string(&body).unwrap(), format!("[{body}]"), body] {
+                for path in ["/v3/auth/user/add", "/v3/auth/user/changepw", "/v3/kv/put"] {
+                    send("POST", path, &root, &body).await;
+                }
+                send("POST", "/v3/auth/authenticate", &root, &body.replace("ann", "root")).await;
+                send("PUT", "/v2/auth/users/ann", &root, &body).await;
+            }
+        }
+        let basic = BASIC.map(|encoded| format!("Authorization: Basic {encoded}"));
+        let others = [
+            "Authorization: #",
+            "Authorization: Bearer #.1",
+            "Authorization: #.#.#",
+            "Authorization: Basic #?",
+            "Grpc-Metadata-Token: #.x",
+            "Origin: http://ann:#@other.example",
+            "Authorization #",
+        ];
+        for header in others.into_iter().chain(basic.iter().map(String::as_str)) {
+            for path in [
+                "/v3/kv/put",
+                "/v3/lock/lock",
+                "/v3/election/observe",
+                "/v3/maintenance/snapshot",
+                "/v2/keys/a",
+            ] {
+                send("POST", path, header, "").await;
+            }
+            send("GET", "/console/members.json", header, "").await;
+        }
+        let stranger = e2e::Session::with_token(&member, &format!("{MARKER}.1"));
+        said += &format!("{:?}", stranger.kv().put(e2e::put("a", "")).await);
+        said += &format!("{:?}", e2e::Watcher::open_by(&stranger, WatchCreateRequest::default()).await.1);
+        said += &format!("{:?}", member.authenticate("root", MARKER).await);
+        for end in [&b"\xff"[..], b""] {
+            let login = [b"\x12\x0a", MARKER.as_bytes(), end].concat();
+            said += &format!(
+                "{:?}",
+                e2e::call_first(&member, "/etcdserverpb.Auth/Authenticate", login.into()).await
+            );
+        }
+        member.stop("TERM").await;
+        let (log, spans) = (
+            std::fs::read_to_string(member.log()).unwrap(),
+            format!("{:?}", collector.spans.lock().unwrap()),
+        );
+        assert!(
+            log.contains("request stats")
+                && log.contains("\"refusal\"")
+                && spans.contains("Auth/Authenticate")
+        );
+        for line in said.lines().chain(log.lines()).chain(spans.split("Span {")) {
+            assert!(
+                ![MARKER, BASIC[0], BASIC[1], &token].iter().any(|secret| line.contains(secret)),
+                "{line}"
+            );
+        }
+    });
+}
+
 /// Each request of a stream has a span of its own.
 async fn requests_of_streams_have_spans(target: Target) {
     let (collector, address) = Collector::start().await;

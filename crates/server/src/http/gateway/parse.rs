@@ -1,7 +1,7 @@
 //! Parses JSON objects into encoded messages, by the rules of Go's `protojson`, which etcd uses.
 //!
 //! An invalid value is refused with its position and field: `(line 1:8): invalid value for bytes field key:
-//! "foo!"`. Unknown fields and enum names are ignored.
+//! "foo!"`. Unknown fields and enum names are ignored. Clients log these errors, so none quotes what may be a password.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -58,6 +58,13 @@ struct Token<'a> {
     at: usize,
 }
 
+impl Token<'_> {
+    /// The text for an error. A bracket reveals nothing.
+    fn shown(&self, may_be_secret: bool) -> &str {
+        if may_be_secret && !self.text.starts_with(['{', '[']) { "(not shown)" } else { self.text }
+    }
+}
+
 /// The error text is sent to the client.
 type ParseResult = Result<(), String>;
 
@@ -107,7 +114,9 @@ impl<'a> Parser<'a> {
         if token.text == bracket {
             return Ok(());
         }
-        Err(format!("syntax error {}: unexpected token {}", self.place(token), token.text))
+        // A request that was encoded twice is one string.
+        let shown = token.shown(token.text.starts_with('"'));
+        Err(format!("syntax error {}: unexpected token {shown}", self.place(token)))
     }
 
     fn message(&mut self, message: &MessageDescriptor, wire: &mut Vec<u8>) -> ParseResult {
@@ -173,7 +182,8 @@ impl<'a> Parser<'a> {
                 kind => format!("{kind:?}"),
             };
             let (place, name) = (self.place(token), field.json_name());
-            format!("{place}: invalid value for {kind} field {name}: {}", token.text)
+            let shown = token.shown(field.kind() == Kind::String || field.name().contains("password"));
+            format!("{place}: invalid value for {kind} field {name}: {shown}")
         })
     }
 }
@@ -298,6 +308,42 @@ mod tests {
         let watch: WatchCreateRequest =
             read("WatchCreateRequest", r#"{"filters":["NODELETE",0,"X"]}"#).unwrap();
         assert_eq!(watch.filters, [1, 0]);
+    }
+
+    /// Regression: the lines of MIME encoders, such as Ruby's `Base64.encode64`, were refused.
+    #[test]
+    fn base64_may_have_line_breaks_but_no_blanks() {
+        let key = |text: &str| put(&format!(r#"{{"key":"{text}"}}"#)).ok().map(|put| put.key);
+        for (text, bytes) in
+            [(r"YWJj\n", "abc"), (r"YWJj\r\nZA==\r\n", "abcd"), (r"YQ=\n=", "a"), (r"\n", "")]
+        {
+            assert_eq!(key(text), Some(bytes.into()), "{text}");
+        }
+        for text in ["YWJj ZA==", r"YWJj\t", r"YQ==\nYQ=="] {
+            assert_eq!(key(text), None, "{text}");
+        }
+    }
+
+    /// Regression: errors quoted a password that was a number, and a whole login that was encoded twice.
+    #[test]
+    fn no_error_quotes_a_password() {
+        let mut bodies =
+            vec![r#""{\"password\":\"271828\"}""#.to_owned(), r#"{"password":"271828"#.to_owned()];
+        for value in
+            ["271828", r#""271828\ud800""#, r#"["271828"]"#, r#"{"271828":1}"#, "x271828", "'271828'"]
+        {
+            bodies.push(format!(r#"{{"password":{value}}}"#));
+        }
+        for name in ["AuthenticateRequest", "AuthUserAddRequest", "AuthUserChangePasswordRequest"] {
+            for body in &bodies {
+                let error = read::<()>(name, body).unwrap_err();
+                assert!(!error.contains("271828"), "{name} {body}: {error}");
+            }
+        }
+        for body in [r#"{"hashedPassword":271828}"#, r#"{"options":{"no_password":"271828"}}"#] {
+            let error = read::<()>("AuthUserAddRequest", body).unwrap_err();
+            assert!(error.ends_with("Password: (not shown)"), "{error}");
+        }
     }
 
     /// The error texts are those of etcd 3.7.

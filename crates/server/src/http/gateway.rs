@@ -240,12 +240,16 @@ fn line(message: &MessageDescriptor, frames: &mut Bytes) -> Result<Vec<u8>, Fail
     Ok(line)
 }
 
+/// The error of a stream. Patroni up to 4.1.0 reads `grpc_code` and `http_code`, which etcd 3.4 sends.
 fn last_line(failure: &Failure) -> String {
-    format!("{{\"error\":{}}}\n", error(failure.code, &failure.text))
+    let (code, http_code) = (failure.code as u8, status(failure.code).as_u16());
+    let error = serde_json::json!({ "code": code, "message": failure.text, "grpc_code": code, "http_code": http_code });
+    format!("{{\"error\":{error}}}\n")
 }
 
+/// The error of a unary call. Clients that were written for etcd 3.4 read `error` instead of `message`.
 fn error(code: Code, text: &str) -> String {
-    serde_json::json!({ "code": code as u8, "message": text }).to_string()
+    serde_json::json!({ "code": code as u8, "message": text, "error": text }).to_string()
 }
 
 fn refuse(status: StatusCode, body: String) -> Response<Body> {

@@ -7,6 +7,7 @@ mod discovery;
 pub mod flags;
 pub mod logging;
 pub(crate) mod memory_budget;
+pub(crate) mod page_origin;
 pub(crate) mod password_file;
 pub(crate) mod restore_request;
 mod retention;
@@ -29,6 +30,7 @@ pub use retention::AutoCompaction;
 pub(crate) use retention::Retention;
 pub use security::{ClientTls, PeerTls};
 pub use settings::Settings;
+pub(crate) use settings::WATCH_LEADERLESS_TIMEOUT;
 pub use standby::StandbyOptions;
 pub use traces::Tracing;
 
@@ -197,7 +199,7 @@ pub struct Config {
     pub compact_hash_check_time: Duration,
     /// Whether gRPC's health service reports "not serving" during a defragmentation.
     pub stop_grpc_service_on_defrag: bool,
-    /// The origins of web pages that may read plain HTTP responses; `*` for all.
+    /// The origins of other web pages than the member's own that may send requests; `*` for all.
     pub cors: Vec<String>,
     /// The host names that plain HTTP requests without TLS may have; `*` or an empty list for all.
     pub host_whitelist: Vec<String>,
@@ -301,7 +303,7 @@ impl Default for Config {
             compact_hash_check: false,
             compact_hash_check_time: Duration::from_secs(60),
             stop_grpc_service_on_defrag: false,
-            cors: vec!["*".to_owned()],
+            cors: Vec::new(),
             host_whitelist: vec!["*".to_owned()],
             enable_grpc_gateway: true,
             enable_v2: false,

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::Either;
-use http::header::{ALLOW, CONTENT_TYPE, LOCATION};
+use http::header::{ALLOW, CONTENT_TYPE, LOCATION, ORIGIN, UPGRADE};
+use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 
@@ -21,10 +22,12 @@ use hyper::body::Incoming;
 pub(crate) use self::gateway::fuzzing;
 pub(crate) use self::waiting::serve_waiting;
 use crate::cluster::versions;
+use crate::config::page_origin::PageOrigin;
 use crate::grpc::{Body, Failure, is_grpc};
 use crate::net::serve::{Traffic, file_limit};
 use crate::net::{Encrypted, access};
-use crate::services::GrpcServer;
+use crate::services::{GrpcServer, Via};
+use crate::state::access_sampler::ClientName;
 
 /// Handles a request on a client port.
 pub(crate) fn answer(
@@ -72,7 +75,7 @@ fn no_call<B>(request: &Request<B>) -> Response<Body> {
     response
 }
 
-/// Handles a request that is not a gRPC call, if its host is accepted.
+/// Handles a request that is not a gRPC call, if its host and its origin are accepted.
 async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<Body> {
     let origin = access::origin(&request);
     // With TLS, the certificate already prevents DNS rebinding.
@@ -81,6 +84,9 @@ async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<
     {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
         return text(StatusCode::MISDIRECTED_REQUEST, access::refusal(&host));
+    }
+    if server.access.is_foreign(&request) {
+        return refuse_page(&server, request.into_parts().0);
     }
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Done)
@@ -102,6 +108,25 @@ async fn serve(server: Arc<GrpcServer>, request: Request<Incoming>) -> Response<
     };
     server.access.allow(origin.as_ref(), response.headers_mut());
     response
+}
+
+/// Refuses the request of a foreign page. A browser hides the response, so the log names the origin.
+fn refuse_page(server: &GrpcServer, mut head: Parts) -> Response<Body> {
+    const WHY: &str = "--cors does not name the origin of this request";
+    head.extensions.insert(match head.uri.path() {
+        path if path.starts_with("/v2/") => Via::V2(Arc::default()),
+        _ if head.headers.contains_key(UPGRADE) => Via::WebSocket,
+        _ => Via::Json,
+    });
+    server.audit_refusal(&head, (&head.method, head.uri.path()), WHY);
+    server.member.refusals.denied("HTTP", WHY, || {
+        let origin = head.headers.get(ORIGIN).filter(|origin| PageOrigin::of(origin).is_some());
+        let origin = origin.and_then(|origin| origin.to_str().ok()).unwrap_or("null");
+        let address =
+            ::serve::Origin::of(&head.extensions).address.map(|address| address.ip().to_canonical());
+        (ClientName { user: None, address }, format!("origin:{origin:.256}"))
+    });
+    text(StatusCode::FORBIDDEN, format!("{WHY}\n"))
 }
 
 /// Redirects a path such as `//health`, which results from a base URL that ends with a slash.

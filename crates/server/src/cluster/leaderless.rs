@@ -64,9 +64,9 @@ impl Leaderless {
         }
     }
 
-    /// Returns when there has been no leader for this time. The time before the call does not count.
+    /// Returns when there has been no leader for this time, and never if it is zero. The time before the call does not count.
     pub(crate) async fn lasts(mut self, time: Duration) {
-        while self.leadership.wait_for(|now| now.leader.is_none()).await.is_ok() {
+        while !time.is_zero() && self.leadership.wait_for(|now| now.leader.is_none()).await.is_ok() {
             let elected = self.leadership.wait_for(|now| now.leader.is_some());
             match tokio::time::timeout(time, elected).await.map(|led| led.is_ok()) {
                 Ok(true) => {}
@@ -74,7 +74,7 @@ impl Leaderless {
                 Err(_late) => return,
             }
         }
-        // The member is stopping.
+        // There is no limit, or the member is stopping.
         std::future::pending::<()>().await;
     }
 }
@@ -170,7 +170,8 @@ mod tests {
         let lost = Instant::now();
         lasting.await.unwrap();
         assert_eq!(lost.elapsed(), 30 * TIMEOUT);
-        leaderless.lasts(30 * TIMEOUT).await;
+        leaderless.clone().lasts(30 * TIMEOUT).await;
         assert_eq!(lost.elapsed(), 60 * TIMEOUT);
+        assert!(timeout(1000 * TIMEOUT, leaderless.lasts(Duration::ZERO)).await.is_err());
     }
 }

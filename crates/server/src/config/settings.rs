@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use super::{Config, LogRotation};
 
+/// The default of `--watch-leaderless-timeout`. It outlasts elections and restarts, because some clients never reopen a watch.
+pub(crate) const WATCH_LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A field for each flag, for [`Server::start_with`](crate::Server::start_with).
 ///
 /// ```
@@ -49,8 +52,8 @@ pub struct Settings {
     pub audit_reads: Vec<String>,
     /// The default keeps ten files of 100 MiB.
     pub audit_log_rotation: Option<LogRotation>,
-    /// The time without a leader after which all watch streams end. Zero means never, as in etcd.
-    pub watch_leaderless_timeout: Duration,
+    /// The time without a leader after which all watch streams end. The default is 30 s. Zero means never, as in etcd.
+    pub watch_leaderless_timeout: Option<Duration>,
     /// Whether flags have set these fields of `config`, perhaps to their default values.
     pub(crate) has_cache_bytes: bool,
     pub(crate) has_answer_bytes: bool,

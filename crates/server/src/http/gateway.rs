@@ -89,7 +89,7 @@ pub(super) async fn serve(server: &Arc<GrpcServer>, request: Request<Incoming>) 
         convert_headers(&mut head, uses_certificate);
         return answer(server, method, &head, body).await;
     };
-    let response = websocket::handshake(server, &mut head);
+    let response = websocket::handshake(&mut head);
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         convert_headers(&mut head, uses_certificate);
         let server = Arc::clone(server);

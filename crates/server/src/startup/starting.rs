@@ -295,11 +295,14 @@ impl Joined {
             gateway_lines: SharedLines::default(),
             v2: config.enable_v2.then(v2::Service::default),
             certificate_login: self.certificate_login,
-            access: Access::new(&config.cors, &config.host_whitelist),
+            access: Access::new(config),
             admission,
             stopping,
             leaderless,
-            watch_leaderless_timeout: self.settings.watch_leaderless_timeout,
+            watch_leaderless_timeout: self
+                .settings
+                .watch_leaderless_timeout
+                .unwrap_or(crate::config::WATCH_LEADERLESS_TIMEOUT),
             health: watch::Sender::new(true),
             alive,
         })

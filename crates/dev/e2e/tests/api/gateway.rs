@@ -36,7 +36,7 @@ fn masked(mut value: Value) -> Value {
                 }
             }
             if fields.contains_key("code") {
-                fields.remove("error");
+                fields.retain(|name, _| !["error", "grpc_code", "http_code"].contains(&&**name));
             }
             if fields.contains_key("grantedTTL") {
                 fields.remove("TTL");
@@ -339,6 +339,26 @@ each_target! {
         assert_eq!(call(&member, "/v3/kv/put", r#"{"key":"foo!"}"#).await, (400, refused(3, why)));
         assert_eq!(Http::send(&member, "GET", "/v3/kv/range", &[], "").await.status, 501);
         assert_eq!(Http::send(&member, "POST", "/v3alpha/kv/range", &[], "").await.status, 404);
+    }
+
+    /// Regression: errors lacked the fields of etcd 3.4, so Patroni up to 4.1.0 could not tell them apart.
+    async fn errors_also_have_the_fields_of_older_versions(member) {
+        let error = async |path, body| {
+            serde_json::from_str::<Value>(&Http::send(&member, "POST", path, &[], body).await.body().await).unwrap()
+        };
+        let text = "etcdserver: requested lease not found";
+        let unary = error("/v3/kv/put", r#"{"key":"YQ==","lease":7}"#).await;
+        assert_eq!(unary, json!({"code": 5, "message": text, "error": text}));
+        let line = error("/v3/lease/keepalive", "{").await;
+        assert_eq!(line["error"], json!({"code": 3, "message": "unexpected EOF", "grpc_code": 3, "http_code": 400}));
+    }
+
+    /// Regression: a web page could post to the peer port, where JSON adds a member.
+    async fn the_peer_port_refuses_web_pages(member) {
+        let address = member.peer_url().trim_start_matches("http://");
+        for (headers, status) in [(&[][..], 200), (&["Origin: http://news.example"], 403)] {
+            assert_eq!(Http::send_to(address, "GET", "/version", headers, "").await.status, status);
+        }
     }
 
     /// The error of a rejected stream is a line like its messages, because clients read line by line.

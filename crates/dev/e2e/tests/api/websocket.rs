@@ -45,7 +45,7 @@ impl JsonSocket {
         self.read()
     }
 
-    fn read(&mut self) -> Value {
+    pub(crate) fn read(&mut self) -> Value {
         match self.socket.read().unwrap() {
             Message::Text(text) if !text.ends_with('\n') => serde_json::from_str(&text).unwrap(),
             other => panic!("{other:?}"),
@@ -90,10 +90,9 @@ async fn streams(member: Member) {
     let is_real = member.target() == Target::Real;
     for (headers, is_root) in [
         (String::new(), false),
-        (format!("Sec-WebSocket-Protocol: Bearer, {token}\r\nOrigin: http://other.example\r\n"), true),
+        (format!("Sec-WebSocket-Protocol: Bearer, {token}\r\nOrigin: {}\r\n", member.client_url()), true),
         (format!("Sec-WebSocket-Protocol: Bearer,{token}\r\n"), true),
         (format!("Cookie: a=b; token={token}\r\n"), true),
-        (format!("Cookie: token={token}\r\nOrigin: http://other.example\r\n"), is_real),
         (format!("Authorization: {token}\r\n"), !is_real),
     ] {
         let mut watch = JsonSocket::open(&member, "/v3/watch", &headers);
@@ -163,12 +162,14 @@ fn a_call_ends_with_its_client_and_with_the_member() {
 #[test]
 fn cors_decides_which_pages_get_a_websocket() {
     run_alone(async {
-        let settings = Settings { flags: &["--cors=http://app.example:81"], ..Settings::default() };
+        let settings =
+            Settings { flags: &["--cors=http://app.example:81,https://app.example"], ..Settings::default() };
         let member = Member::start_with(Target::Binary, settings).await;
         for (headers, status) in [
             ("", 101),
             (&format!("Origin: {}\r\n", member.client_url()), 101),
             ("Origin: http://app.example:81\r\n", 101),
+            ("Origin: https://app.example\r\n", 101),
             ("Origin: http://app.example\r\n", 403),
             ("Origin: null\r\nConnection: close\r\n", 403),
         ] {

@@ -52,7 +52,9 @@ pub(crate) async fn watch_unchanged_key(world: &'static World) {
             && stream.next::<WatchResponse>().await.is_ok()
             && let Ok(response) = stream.next::<WatchResponse>().await
         {
-            check!(response.canceled && snapshots() > before, "a watcher that has kept up got {response:?}");
+            // A member that ends the stream reports its progress first.
+            let is_right = if response.canceled { snapshots() > before } else { response.events.is_empty() };
+            check!(is_right, "a watcher that has kept up got {response:?}");
         }
         sleep(world.scenario.election).await;
     }

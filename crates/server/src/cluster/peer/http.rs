@@ -31,6 +31,10 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles a request from another member.
 pub(super) async fn answer(port_state: Arc<PortState>, request: Request<Incoming>) -> Response<PeerBody> {
+    // A page could otherwise add a member. Members send no origin.
+    if request.headers().contains_key(http::header::ORIGIN) {
+        return text(StatusCode::FORBIDDEN, "the peer port serves no web pages\n");
+    }
     let Some(ServedMember { source, .. }) = port_state.serving.get() else {
         return starting(&port_state, &request);
     };

@@ -3,14 +3,19 @@
 use std::time::Duration;
 
 use super::table::{Flag, Kind, flag, flags};
-use super::value::{boolean, duration, list, number, put, unless_zero, urls};
+use super::value::{boolean, duration, list, number, put, sorted_list, unless_zero};
+use crate::config::page_origin::{ANY, PageOrigin};
 
 fn progress_interval(value: &str) -> Result<Duration, String> {
     Ok(unless_zero(duration(value), Duration::from_secs(600))?.max(Duration::from_millis(100)))
 }
 
 fn origins(value: &str) -> Result<Vec<String>, String> {
-    if value == "*" { Ok(vec![value.to_owned()]) } else { urls(value) }
+    let origins = sorted_list(value)?;
+    if origins.iter().all(|origin| origin == ANY || PageOrigin::parse(origin).is_some()) {
+        return Ok(origins);
+    }
+    Err("an origin is SCHEME://HOST or SCHEME://HOST:PORT, such as https://admin.example".to_owned())
 }
 
 pub(super) const FLAGS: &[Flag] = flags! {
@@ -30,9 +35,10 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "watch-progress-notify-interval", Kind::Duration, "0s",
         [watch_progress_notify_interval: progress_interval],
         "Interval of progress notifications to idle watchers that asked for them (0: 10m; at least 100ms).";
-    "watch-leaderless-timeout", Kind::Duration, "0s", [settings.watch_leaderless_timeout: duration],
-        "End all watch streams after this time without a leader, such as 30s, so that clients move to another \
-         member. It is off (0), because some clients never reopen a watch (only in etcd-rs).";
+    "watch-leaderless-timeout", Kind::Duration, "30s",
+        [settings.watch_leaderless_timeout: |value| duration(value).map(Some)],
+        "End all watch streams after this time without a leader, so that clients move to another member \
+         (0: never; only in etcd-rs).";
     "enable-grpc-gateway", Kind::Switch, "true", [enable_grpc_gateway: boolean],
         "Serve the API also as JSON over HTTP, under /v3/.";
     "enable-v2", Kind::Switch, "false", [enable_v2: boolean],
@@ -40,8 +46,39 @@ pub(super) const FLAGS: &[Flag] = flags! {
          --auto-compaction flag is given, the history is compacted to about the last 10000 v2 changes.";
     "enable-grpc-reflection", Kind::Switch, "false", [enable_grpc_reflection: boolean],
         "Serve gRPC server reflection, which describes the API to tools such as grpcurl (only in etcd-rs).";
-    "cors", Kind::Urls, "*", [cors: origins],
-        "Origins of web pages that may read HTTP responses (*: all).";
+    "cors", Kind::Urls, "", [cors: origins],
+        "Origins of web pages that may send requests, besides the member's own (*: all).";
     "host-whitelist", Kind::List, "*", [host_whitelist: list],
         "Host names that HTTP requests without TLS may be addressed to (* or empty: all).";
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_needs_a_scheme_and_no_port() {
+        for value in
+            ["", "*", "https://a.example", "http://a.example:80, http://[::1]:3000/,*", "tauri://localhost"]
+        {
+            assert!(origins(value).is_ok(), "{value}");
+        }
+        for value in [
+            "a.example",
+            "a.example:80",
+            "null",
+            "http://a.example/page",
+            "http://a.example:x",
+            "http://u@a.example",
+        ] {
+            assert!(origins(value).is_err(), "{value}");
+        }
+    }
+
+    /// Regression: the timeout was off by default, so the watches of a cut-off member stayed silent.
+    #[test]
+    fn the_help_names_the_default_timeout_of_watches() {
+        let flag = FLAGS.iter().find(|flag| flag.name == "watch-leaderless-timeout").unwrap();
+        assert_eq!(duration(flag.default), Ok(crate::config::WATCH_LEADERLESS_TIMEOUT));
+    }
+}

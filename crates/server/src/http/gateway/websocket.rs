@@ -34,7 +34,6 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 use self::wire::{ClientInput, InputDecoder, SocketWriter};
 use super::{answer, text};
 use crate::grpc::Body;
-use crate::net::Encrypted;
 use crate::services::GrpcServer;
 
 /// RFC 6455 appends this text to the client's key.
@@ -57,16 +56,7 @@ pub(super) fn requested(head: &mut Parts) -> Option<Upgrade> {
 }
 
 /// Accepts or refuses a WebSocket, and moves its token to the header `Authorization`.
-pub(super) fn handshake(server: &GrpcServer, head: &mut Parts) -> Response<Body> {
-    // A browser applies no CORS to a WebSocket, and adds its certificate and cookies for any page. The certificate
-    // may be all that protects the keys. So `*` does not cover these credentials, just as in CORS.
-    let (is_foreign, tls) = (server.access.is_foreign(head), &server.config.client_tls.settings);
-    let has_certificate = head.extensions.get::<Encrypted>().is_some() && tls.verifies_clients();
-    if is_foreign && (has_certificate || !server.access.allows_any_origin()) {
-        let why = "--cors does not name the origin of this WebSocket\n";
-        server.audit_refusal(head, (&head.method, head.uri.path()), why.trim_end());
-        return text(StatusCode::FORBIDDEN, why);
-    }
+pub(super) fn handshake(head: &mut Parts) -> Response<Body> {
     let is_known = items(&head.headers, SEC_WEBSOCKET_VERSION).any(|version| version == "13");
     let Some(key) = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_known) else {
         let mut refused = text(StatusCode::BAD_REQUEST, "a WebSocket needs a key and the version 13\n");
@@ -85,7 +75,7 @@ pub(super) fn handshake(server: &GrpcServer, head: &mut Parts) -> Response<Body>
     let bearer =
         items(&head.headers, SEC_WEBSOCKET_PROTOCOL).skip_while(|protocol| *protocol != "Bearer").nth(1);
     let cookie = items(&head.headers, COOKIE).find_map(|cookie| cookie.strip_prefix("token="));
-    let token = bearer.or(cookie.filter(|_| !is_foreign));
+    let token = bearer.or(cookie);
     if let Some(token) = token.and_then(|token| HeaderValue::from_str(token.trim_matches('"')).ok()) {
         head.headers.insert(AUTHORIZATION, token);
     }

@@ -93,7 +93,8 @@ async fn a_certificate_names_the_user_over_json_unless_it_may_be_lent() {
         (&token, "YQ==", WRITTEN),
         (&format!("{token}Via: x\r\n"), "YQ==", WRITTEN),
         ("Authorization: wrong\r\n", "Lw==", "invalid auth token"),
-        ("Origin: null\r\n", "Lw==", NOBODY),
+        ("Host: localhost\r\nOrigin: https://localhost\r\n", "Lw==", NOBODY),
+        ("Origin: null\r\n", "Lw==", "--cors does not name"),
         ("X-Forwarded-For: x\r\n", "Lw==", NOBODY),
     ] {
         let response =

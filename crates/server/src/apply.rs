@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ::auth::Rules;
 use ::migrate::{log_position, state_entry};
 use ::state::{Event, Observer, Outcome, StateMachine};
 use api::etcdserverpb::AlarmType;
@@ -71,11 +72,14 @@ pub(crate) struct Applier {
     member: Arc<MemberState>,
     /// Batches that take longer than this are logged.
     slow: Duration,
+    /// The rules of which the watch hub was told.
+    rules: Arc<Rules>,
 }
 
 impl Applier {
     pub(crate) fn new(machine: StateMachine, member: Arc<MemberState>) -> Self {
-        Self { machine, member, slow: Duration::MAX }
+        let rules = Arc::clone(&member.users.rules());
+        Self { machine, member, slow: Duration::MAX, rules }
     }
 
     /// Logs batches that take longer than `slow` to apply.
@@ -94,6 +98,14 @@ impl Applier {
     fn follow_memory_limit(&mut self) {
         let budget = self.member.memory.last().budget;
         self.machine.limit_memory(budget.loaded_keys_max(), budget.apply);
+    }
+
+    fn announce_rules(&mut self) {
+        let rules = self.member.users.rules();
+        if !Arc::ptr_eq(&self.rules, &rules) {
+            self.rules = Arc::clone(&rules);
+            self.member.watches.rules_changed();
+        }
     }
 
     /// Applies and publishes as many entries as make one batch. Returns their number.
@@ -129,6 +141,7 @@ impl Applier {
                 self.member.watches.publish_stored(outcome.commit.revision);
             }
         }
+        self.announce_rules();
         self.publish(outcome, began);
         Ok(applied)
     }
@@ -195,6 +208,7 @@ impl Applier {
         self.member.applied.restart(self.machine.meta());
         self.member.watches.installed();
         self.member.proposals.installed();
+        self.announce_rules();
         tracing::info!(
             applied_index = self.machine.meta().index(),
             current_rev = self.member.reader.revision(),

@@ -251,7 +251,8 @@ impl MemberState {
     /// The parts of the state that the watch hub's thread reads.
     pub(crate) fn watch_source(&self) -> watch_hub::HubSource<'_> {
         let (watches, reader, leader) = (&self.watches, &self.reader, &self.signals.leader);
-        watch_hub::HubSource { watches, reader, leader, clock: self.clock, raft_term: &self.applied.term }
+        let (users, raft_term) = (&self.users, &self.applied.term);
+        watch_hub::HubSource { watches, reader, users, leader, clock: self.clock, raft_term }
     }
 
     /// The header of a response at `revision`.

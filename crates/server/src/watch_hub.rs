@@ -28,6 +28,7 @@ mod reads;
 mod shared_events;
 mod thread;
 mod unsent;
+mod watch_user;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -46,6 +47,7 @@ use self::shared_events::SharedEvents;
 pub(crate) use self::shared_events::SharedLines;
 use self::thread::Thread;
 use self::unsent::UnsentMemory;
+pub(crate) use self::watch_user::WatchUser;
 use crate::clock::Clock;
 use crate::grpc::KnownLeader;
 
@@ -54,6 +56,7 @@ use crate::grpc::KnownLeader;
 pub(crate) struct HubSource<'a> {
     pub(crate) watches: &'a Watches,
     pub(crate) reader: &'a mvcc::Reader,
+    pub(crate) users: &'a ::state::Users,
     pub(crate) leader: &'a KnownLeader,
     pub(crate) clock: Clock,
     /// The term of the last applied entry.
@@ -67,6 +70,7 @@ pub(crate) struct Watches {
     /// Only the hub's thread takes this lock.
     shared_events: Arc<Mutex<SharedEvents>>,
     unsent: Arc<UnsentMemory>,
+    rule_changes: tokio::sync::watch::Sender<()>,
 }
 
 impl Watches {
@@ -77,6 +81,7 @@ impl Watches {
             hub_handle,
             unsent: Arc::clone(&shared_events.memory),
             shared_events: Arc::new(shared_events.into()),
+            rule_changes: tokio::sync::watch::Sender::default(),
         }
     }
 
@@ -122,6 +127,16 @@ impl Watches {
     pub(crate) fn installed(&self) {
         self.hub_handle.inbox().skip_commits();
         self.hub_handle.wake.notify_one();
+    }
+
+    /// Wakes the hub after a change of users or roles, so that it also cancels watchers that get no event.
+    pub(crate) fn rules_changed(&self) {
+        self.hub_handle.send(Message::Rules);
+    }
+
+    /// A receiver that is notified of each change of users or roles, before any stream gets a later event.
+    pub(crate) fn rule_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.rule_changes.subscribe()
     }
 
     /// Opens a stream. Dropping it closes it.

@@ -272,6 +272,23 @@ impl Hub {
         self.push_control(stream, watch_id, self.current_revision(), canceled);
     }
 
+    /// Cancels a watcher whose client has lost its permission, with the given reason.
+    pub fn revoke(&mut self, stream: StreamId, watch_id: i64, cancel_reason: &str) {
+        let Some(&watcher) = self.stream(stream).and_then(|open| open.watchers.get(&watch_id)) else {
+            return;
+        };
+        self.remove_watcher(watcher);
+        let canceled = Control { canceled: true, cancel_reason, ..Control::default() };
+        // A client may resume after the revision of any response, and this watcher may lack events.
+        self.push_control(stream, watch_id, 0, canceled);
+    }
+
+    /// The watchers of a stream: their ids, and the key and the end of their requests.
+    pub fn watchers(&self, stream: StreamId) -> impl Iterator<Item = (i64, (Bytes, Bytes))> {
+        let watchers = self.stream(stream).into_iter().flat_map(|open| &open.watchers);
+        watchers.map(|(id, at)| (*id, self.watcher(*at).span.range()))
+    }
+
     /// Sets the raft term in the headers of later responses.
     pub const fn set_raft_term(&mut self, raft_term: u64) {
         self.raft_term = raft_term;

@@ -127,6 +127,24 @@ pub(crate) fn key(path: &str) -> Bytes {
     format!("{PREFIX}/{path}").into()
 }
 
+/// Whether a key holds a record.
+pub(crate) fn is_key(key: &[u8]) -> bool {
+    let path =
+        key.strip_prefix(PREFIX.as_bytes()).and_then(|rest| rest.strip_prefix(b"/")).unwrap_or_default();
+    [ENABLED, USERS, ROLES].iter().any(|record| path.starts_with(record.as_bytes()))
+}
+
+/// How a permitted request has named its user.
+#[derive(Debug)]
+pub(crate) enum Login {
+    /// It has no password. Unless the name in its certificate is a user, it is a guest.
+    Certificate(Option<String>),
+    /// It had the password of this user.
+    Password(String),
+    /// It has credentials that were not checked, because no permission was needed.
+    Unverified,
+}
+
 /// The client of a request.
 #[derive(Debug)]
 enum Client {
@@ -154,17 +172,45 @@ pub(crate) async fn is_root(member: &impl Member, headers: &HeaderMap) -> Result
     })
 }
 
-/// Whether the client of a request may read or write a node.
+/// Returns the login of a request if its client may read or write a node.
 pub(crate) async fn may_use(
     member: &impl Member,
     headers: &HeaderMap,
+    wanted: Wanted<'_>,
+) -> Result<Option<Login>, Refusal> {
+    let without_password =
+        credentials(headers).is_none().then(|| Login::Certificate(member.certificate_user()));
+    if !is_enabled(member).await? {
+        return Ok(Some(without_password.unwrap_or(Login::Unverified)));
+    }
+    let client = identify(member, headers).await?;
+    let login = without_password.unwrap_or_else(|| match &client {
+        Client::User(user) => Login::Password(user.user.clone()),
+        Client::Guest | Client::Unknown => Login::Unverified,
+    });
+    Ok(permits(member, client, wanted).await?.then_some(login))
+}
+
+/// Like [`may_use`], for a request that was permitted earlier. A new password does not matter.
+pub(crate) async fn may_still_use(
+    member: &impl Member,
+    login: &Login,
     wanted: Wanted<'_>,
 ) -> Result<bool, Refusal> {
     if !is_enabled(member).await? {
         return Ok(true);
     }
+    let client = match login {
+        Login::Certificate(name) => named(member, name.as_deref()).await?.unwrap_or(Client::Guest),
+        Login::Password(name) => named(member, Some(name)).await?.unwrap_or(Client::Unknown),
+        Login::Unverified => Client::Unknown,
+    };
+    permits(member, client, wanted).await
+}
+
+async fn permits(member: &impl Member, client: Client, wanted: Wanted<'_>) -> Result<bool, Refusal> {
     // As in etcd, guests need no permission for what is below the path.
-    let (roles, wanted) = match identify(member, headers).await? {
+    let (roles, wanted) = match client {
         Client::User(user) => (user.roles.unwrap_or_default(), wanted),
         Client::Guest => (vec![GUEST.to_owned()], Wanted { recursive: false, ..wanted }),
         Client::Unknown => return Ok(false),
@@ -178,15 +224,23 @@ pub(crate) async fn may_use(
     Ok(false)
 }
 
+fn credentials(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.get(AUTHORIZATION).filter(|value| !value.is_empty())
+}
+
+/// The user with this name, if it exists.
+async fn named(member: &impl Member, name: Option<&str>) -> Result<Option<Client>, Refusal> {
+    let Some(name) = name else { return Ok(None) };
+    let user = user(&member.with_all_permissions(), name, Consistency::Local).await?;
+    Ok(user.map(|(user, _)| Client::User(user)))
+}
+
 async fn identify(member: &impl Member, headers: &HeaderMap) -> Result<Client, Refusal> {
-    let all = member.with_all_permissions();
-    let Some(credentials) = headers.get(AUTHORIZATION).filter(|value| !value.is_empty()) else {
-        let Some(name) = member.certificate_user() else { return Ok(Client::Guest) };
-        let user = user(&all, &name, Consistency::Local).await?;
-        return Ok(user.map_or(Client::Guest, |(user, _)| Client::User(user)));
+    let Some(credentials) = credentials(headers) else {
+        return Ok(named(member, member.certificate_user().as_deref()).await?.unwrap_or(Client::Guest));
     };
     let Some((name, password)) = basic_credentials(credentials) else { return Ok(Client::Unknown) };
-    let user = user(&all, &name, Consistency::Local).await?.map(|(user, _)| user);
+    let user = user(&member.with_all_permissions(), &name, Consistency::Local).await?.map(|(user, _)| user);
     let is_right = member.verify(&name, user.as_ref().map(|user| &*user.password), &password).await?;
     Ok(user.filter(|_| is_right).map_or(Client::Unknown, Client::User))
 }
@@ -239,8 +293,10 @@ async fn read<T: DeserializeOwned>(
     let range = RangeRequest { key: key(path), serializable, ..RangeRequest::default() };
     let answer: RangeResponse = member.call("/etcdserverpb.KV/Range", range).await?;
     let Some(kv) = answer.kvs.into_iter().next() else { return Ok(None) };
-    let record = serde_json::from_slice(&kv.value);
-    Ok(Some((record.map_err(|error| Refusal::internal(format!("{path}: {error}")))?, kv.mod_revision)))
+    // The error of the parser may quote the hash of a password.
+    let record =
+        serde_json::from_slice(&kv.value).map_err(|_| Refusal::internal(format!("{path} is invalid")))?;
+    Ok(Some((record, kv.mod_revision)))
 }
 
 /// Returns the names of all users or roles, in order.

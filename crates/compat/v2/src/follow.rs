@@ -7,6 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::select;
 use tokio::sync::mpsc;
 
+use crate::accounts;
 use crate::error::Refusal;
 use crate::expire::expire_directories;
 use crate::member::Member;
@@ -25,6 +26,9 @@ pub(crate) async fn follow_changes<M: Member>(service: &Service, member: &M) -> 
     let (sender, expired) = mpsc::unbounded_channel();
     let following = async {
         while let Some(response) = responses.next().await.filter(|response| !response.canceled) {
+            if response.events.iter().flat_map(|event| &event.kv).any(|kv| accounts::is_key(&kv.key)) {
+                service.recent_changes.accounts.send_replace(());
+            }
             for occurrence in occurrences(&response.events) {
                 service.counters.expired(occurrence.is_expiry().into());
                 service.recent_changes.publish(occurrence);

@@ -46,6 +46,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod view;
+mod wait_permission;
 mod watch;
 mod write;
 

@@ -1,6 +1,7 @@
 //! What the layer needs from a member.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::{RangeRequest, WatchResponse};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use prost::Message;
+use tokio::sync::watch;
 
 use crate::error::Refusal;
 use crate::path::keys;
@@ -78,6 +80,15 @@ pub trait Member: Keyspace + Clone + Send + 'static {
     /// The same member with all permissions, which the layer uses to find out what a client may do.
     #[must_use]
     fn with_all_permissions(&self) -> Self;
+
+    /// The client's user in the v3 API, if it has one.
+    fn user(&self) -> impl Future<Output = Result<Option<Arc<str>>, Refusal>> + Send;
+
+    /// Whether the current rules of the v3 API let a [user](Self::user) read a range.
+    fn permits(&self, user: Option<&Arc<str>>, range: &(Bytes, Bytes)) -> bool;
+
+    /// A receiver that is notified when those rules change, before a [watch](Self::watch) gets a later event.
+    fn rule_changes(&self) -> watch::Receiver<()>;
 
     /// The user name in the client's verified certificate, if it has one.
     fn certificate_user(&self) -> Option<String>;

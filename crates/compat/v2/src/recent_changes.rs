@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::occurrence::{Cursor, Occurrence};
 use crate::path::NodePath;
@@ -42,7 +42,11 @@ impl Interest {
 
 /// The last changes and the waiters of a member.
 #[derive(Debug, Default)]
-pub(crate) struct RecentChanges(Mutex<KeptChanges>);
+pub(crate) struct RecentChanges {
+    kept: Mutex<KeptChanges>,
+    /// Notified when users or roles of the v2 API may have changed, before a later change is published.
+    pub(crate) accounts: watch::Sender<()>,
+}
 
 #[derive(Debug, Default)]
 struct KeptChanges {
@@ -72,12 +76,13 @@ pub(crate) enum NextChange {
 
 impl RecentChanges {
     fn lock(&self) -> MutexGuard<'_, KeptChanges> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins to keep the changes from this revision on. The changes since the last published one are missing,
     /// so all waiters read them from the history.
     pub(crate) fn restart(&self, revision: i64) {
+        self.accounts.send_replace(());
         let mut kept = self.lock();
         let (first, last_id) = (Cursor::at(revision), kept.last_id);
         let old = std::mem::replace(

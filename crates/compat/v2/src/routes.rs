@@ -18,6 +18,7 @@ use crate::request::{KeyRequest, Operation};
 use crate::service::{Body, Service, allowed, json, respond, set};
 use crate::stats::Counters;
 use crate::view::get_node;
+use crate::wait_permission::Permitted;
 use crate::watch::watch;
 use crate::write::write;
 
@@ -33,8 +34,8 @@ pub(crate) async fn serve<M: Member>(
     if let Err(refused) = allowed(request, &METHODS) {
         return refused;
     }
-    let answered = match permitted(member, request).await {
-        Ok(request) => answer(service, member, request).await,
+    let answered = match permitted(service, member, request).await {
+        Ok((request, permitted)) => answer(service, member, request, permitted).await,
         Err(error) => Err(error),
     };
     answered.unwrap_or_else(|error| failed(&error).map(Body::Full))
@@ -47,19 +48,24 @@ pub(crate) fn failed(error: &Error) -> Response<Bytes> {
 }
 
 /// Decodes a request, and checks that its client may make it.
-async fn permitted<M: Member>(member: &M, request: &Request<Bytes>) -> Result<KeyRequest, Error> {
+async fn permitted<M: Member>(
+    service: &Service,
+    member: &M,
+    request: &Request<Bytes>,
+) -> Result<(KeyRequest, Permitted), Error> {
     let parsed = parse(request)?;
     // As in etcd, the permission for `/a` is not one for `/a/`.
     let slash = if request.uri().path().ends_with('/') { "/" } else { "" };
+    let path = format!("{}{slash}", parsed.path.as_str());
     let wanted = Wanted {
-        path: &format!("{}{slash}", parsed.path.as_str()),
+        path: &path,
         recursive: parsed.recursive,
         is_write: ![Method::GET, Method::HEAD].contains(request.method()),
     };
-    if accounts::may_use(member, request.headers(), wanted).await? {
-        return Ok(parsed);
-    }
-    Err(Error::unauthorized())
+    let account_changes = service.recent_changes.accounts.subscribe();
+    let login =
+        accounts::may_use(member, request.headers(), wanted).await?.ok_or_else(Error::unauthorized)?;
+    Ok((parsed, Permitted { login, path, account_changes }))
 }
 
 /// Decodes a request to `/v2/keys`.
@@ -85,12 +91,14 @@ async fn answer<M: Member>(
     service: &Service,
     member: &M,
     request: KeyRequest,
+    permitted: Permitted,
 ) -> Result<Response<Body>, Error> {
     let counters = &service.counters;
     let (index, mut response) = match request.operation {
         Operation::Watch { from, stream } => {
             let interest = Interest { path: request.path, recursive: request.recursive };
-            let (index, events) = watch(member, Arc::clone(&service.recent_changes), interest, from).await?;
+            let (index, events) =
+                watch(member, Arc::clone(&service.recent_changes), permitted, interest, from).await?;
             let watching = Watching::new(Arc::clone(counters));
             let events = events.map(move |line| watching.pass(line));
             let events = if stream { events.boxed() } else { events.take(1).boxed() };

@@ -75,11 +75,15 @@ impl Client {
     }
 
     async fn watch(&self, path: &str, form: &str) -> BoxStream<'static, Bytes> {
+        self.watch_as("", path, form).await
+    }
+
+    async fn watch_as(&self, user: &str, path: &str, form: &str) -> BoxStream<'static, Bytes> {
         self.started.get_or_init(|| {
             let (member, service) = (self.member.with_all_permissions(), self.service.clone());
             tokio::spawn(async move { service.expire_directories(&member).await });
         });
-        match self.respond(&format!("GET {path} wait=true&{form}")).await.into_body() {
+        match self.respond_to(user, &format!("GET {path} wait=true&{form}")).await.into_body() {
             Body::Stream(events) => events,
             Body::Full(body) => panic!("{body:?}"),
         }

@@ -1,20 +1,23 @@
 //! Waits: finds the changes that concern a client, and reads their values.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse, WatchResponse};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::{Either, select};
 use futures_util::stream::{BoxStream, unfold};
 
 use crate::error::{Error, Number, Refusal};
 use crate::member::Member;
 use crate::node::{Stored, now};
 use crate::occurrence::{Cursor, Effect, Effects, Occurrence, occurrences};
-use crate::path::{NodePath, Range, keys};
+use crate::path::{NodePath, keys};
 use crate::recent_changes::{Interest, NextChange, RecentChanges};
-use crate::view::{RANGE, get, request, revision};
+use crate::view::{RANGE, get, revision};
+use crate::wait_permission::{Permitted, WaitPermission};
 
 /// The number of changes that a waiter keeps from one read of the history.
 const FOUND_MAX: usize = 64;
@@ -22,21 +25,17 @@ const FOUND_MAX: usize = 64;
 const SHARED_LINE_BYTES: usize = 8 * 1024;
 
 /// Starts to wait for changes from an index on; 0 for the next. Returns the revision of the current state with
-/// the events as lines. The lines end if the history that they need is compacted.
+/// the events as lines. The lines end if the history that they need is compacted, or if the client loses its permission.
+/// The status is sent by then, so the client learns the reason from its next request.
 pub(crate) async fn watch<M: Member>(
     member: &M,
     recent_changes: Arc<RecentChanges>,
+    permitted: Permitted,
     interest: Interest,
     from: u64,
 ) -> Result<(i64, BoxStream<'static, Bytes>), Error> {
     let path = &interest.path;
-    // A file and a directory with the same path have different keys, and a permission may include only one.
-    let directory = if interest.recursive { path.subtree() } else { (path.directory(), Bytes::new()) };
-    let sees_directory = may_read(member, directory).await?;
-    let sees_file = may_read(member, (path.file(), Bytes::new())).await?;
-    if !sees_directory && (interest.recursive || !sees_file) {
-        return Err(Error::unauthorized());
-    }
+    let permission = WaitPermission::new(member, permitted, &interest).await?;
     let member = member.with_all_permissions();
     let current = revision(&member).await?;
     // Revision 1 is the empty store.
@@ -54,17 +53,9 @@ pub(crate) async fn watch<M: Member>(
         }
     }
     let (cursor, found) = (Cursor::at(first), VecDeque::new());
-    let waiter = Waiter { member, recent_changes, interest, sees_file, sees_directory, cursor, found };
+    let waiter = Waiter { member, recent_changes, interest, permission, cursor, found };
     let lines = unfold(waiter, async |mut waiter| Some((waiter.next_line().await.ok()?, waiter)));
     Ok((current, lines.boxed()))
-}
-
-async fn may_read<M: Member>(member: &M, range: Range) -> Result<bool, Refusal> {
-    let probe = RangeRequest { count_only: true, serializable: true, ..request(range) };
-    match member.call::<_, RangeResponse>(RANGE, probe).await {
-        Err(refusal) if refusal.is_unauthorized() => Ok(false),
-        probed => probed.map(|_| true),
-    }
 }
 
 async fn exists<M: Member>(member: &M, key: Bytes, revision: i64) -> Result<bool, Refusal> {
@@ -83,16 +74,13 @@ async fn oldest(mut responses: BoxStream<'static, WatchResponse>) -> i64 {
     0
 }
 
-/// A client that waits. As with a watch of the v3 API, its permissions are those at the start.
+/// A client that waits.
 struct Waiter<M> {
     /// Has all permissions.
     member: M,
     recent_changes: Arc<RecentChanges>,
     interest: Interest,
-    /// Whether the client may read the file with the awaited path.
-    sees_file: bool,
-    /// Whether the client may read the directory with the awaited path.
-    sees_directory: bool,
+    permission: WaitPermission,
     /// The place after the last change that was examined.
     cursor: Cursor,
     /// Changes from the history that are not sent yet.
@@ -103,19 +91,33 @@ impl<M: Member> Waiter<M> {
     async fn next_line(&mut self) -> Result<Bytes, Refusal> {
         loop {
             // The boxes keep an idle waiter small.
+            if self.permission.is_stale() {
+                Box::pin(self.permission.check(&self.member, &self.interest)).await?;
+            }
             if let Some(occurrence) = self.found.pop_front() {
                 match Box::pin(self.line(&occurrence)).await? {
                     Some(line) => return Ok(line),
                     None => continue,
                 }
             }
-            match self.recent_changes.next(&self.interest, self.cursor).await {
+            match self.next_change().await? {
                 NextChange::Found(occurrence) => {
                     self.cursor = occurrence.cursor.next();
                     self.found.push_back(occurrence);
                 }
                 NextChange::InHistory(from) => Box::pin(self.read_history(from)).await?,
             }
+        }
+    }
+
+    async fn next_change(&mut self) -> Result<NextChange, Refusal> {
+        // The wait goes on during a check. A new wait would need the history since the cursor, which may be compacted.
+        let mut next = pin!(self.recent_changes.next(&self.interest, self.cursor));
+        loop {
+            if let Either::Left((next, _)) = select(next.as_mut(), pin!(self.permission.changed())).await {
+                return Ok(next);
+            }
+            Box::pin(self.permission.check(&self.member, &self.interest)).await?;
         }
     }
 
@@ -128,7 +130,7 @@ impl<M: Member> Waiter<M> {
             Some(last) => last.cursor.next(),
             None => Cursor::at(next).max(from),
         };
-        Ok(())
+        if self.found.is_empty() { Ok(()) } else { self.permission.check(&self.member, &self.interest).await }
     }
 
     /// The response for a change; `None` if the client is not told.
@@ -136,8 +138,8 @@ impl<M: Member> Waiter<M> {
         let (path, revision) = (&occurrence.path, occurrence.cursor.revision);
         let mut visible = occurrence.effects;
         if *path == self.interest.path {
-            visible.file = visible.file.filter(|_| self.sees_file);
-            visible.directory = visible.directory.filter(|_| self.sees_directory);
+            visible.file = visible.file.filter(|_| self.permission.sees_file);
+            visible.directory = visible.directory.filter(|_| self.permission.sees_directory);
         }
         let is_above = path.relative(&self.interest.path).is_some();
         if visible == Effects::default() || (is_above && !self.existed(revision - 1).await?) {
@@ -194,8 +196,9 @@ impl<M: Member> Waiter<M> {
 
     /// Whether the awaited node existed at a revision. If the revision is compacted, it may have.
     async fn existed(&self, revision: i64) -> Result<bool, Refusal> {
-        let path = &self.interest.path;
-        for (key, is_visible) in [(path.file(), self.sees_file), (path.directory(), self.sees_directory)] {
+        let (path, WaitPermission { sees_file, sees_directory, .. }) =
+            (&self.interest.path, &self.permission);
+        for (key, is_visible) in [(path.file(), *sees_file), (path.directory(), *sees_directory)] {
             match exists(&self.member, key, revision).await {
                 Ok(true) if is_visible => return Ok(true),
                 Err(refusal) if refusal.is_compacted() => return Ok(true),

@@ -20,6 +20,7 @@ use super::{GrpcServer, ReadScope};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::grpc::{Failure, deadline, header};
 use crate::state::access_sampler::ClientName;
+use crate::watch_hub::WatchUser;
 
 /// The credentials and the deadline of a call.
 #[derive(Clone)]
@@ -70,6 +71,20 @@ impl Caller {
     /// Gives a command the caller's deadline and connection.
     pub(super) fn command(&self, command: Command) -> Command {
         command.until(self.until).on_connection(self.connection.get())
+    }
+
+    /// The user of a watch that the caller creates while authentication is disabled.
+    pub(super) fn unauthenticated(&self) -> WatchUser {
+        // A token takes precedence over the certificate.
+        WatchUser {
+            name: self.certificate_user.clone().filter(|_| self.token.is_none()),
+            is_authenticated: false,
+        }
+    }
+
+    /// The same caller as a user whose token is no longer checked. Like a certificate, the name does not expire.
+    pub(super) fn as_user(&self, username: Arc<str>) -> Self {
+        Self { token: None, certificate_user: Some(username), ..self.clone() }
     }
 
     /// The same caller without a deadline, for work that must continue after it.
@@ -270,6 +285,14 @@ impl GrpcServer {
 pub(super) struct ReadRight(Option<Identity>);
 
 impl ReadRight {
+    /// The user of a watch with this permission.
+    pub(super) fn watch_user(self, caller: &Caller) -> WatchUser {
+        match self.0 {
+            Some(identity) => WatchUser { name: Some(identity.username), is_authenticated: true },
+            None => caller.unauthenticated(),
+        }
+    }
+
     /// Checks that the rules have not changed since the permission was checked. Otherwise the data could be
     /// newer than the loss of that permission.
     pub(super) fn recheck(&self, rules: &Rules) -> Result<(), Failure> {

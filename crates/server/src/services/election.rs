@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::candidate::{self, Candidate, CreatedCandidate, created_at, op, pairs};
 use super::loopback::{Ended, LoopbackClient};
 use super::methods::Opened;
-use super::{GrpcServer, decode, encode};
+use super::{GrpcServer, decode, encode, watch};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages};
 use crate::state::MemberState;
@@ -116,7 +116,12 @@ pub(super) async fn observe(
     let (own, member) = (LoopbackClient::new(server, caller), Arc::clone(&server.member));
     let (server, caller) = (Arc::clone(server), caller.clone());
     Ok(Box::new(FutureFrames::new(|listener| async move {
-        let followed = Observer { own, member, name: request.name, listener }.follow().await;
+        let observer = Observer { own, member, name: request.name, listener };
+        let followed = tokio::select! {
+            biased;
+            followed = Box::pin(observer.follow()) => followed,
+            () = watch::leaderless_timeout(&server) => Err(status::STOPPED.into()),
+        };
         followed.inspect_err(|failure| server.report_failure(&caller, api::Method::Observe, &raw, failure))
     })))
 }
@@ -130,9 +135,10 @@ struct Observer {
 }
 
 impl Observer {
-    async fn follow(self) -> Result<(), Failure> {
+    async fn follow(mut self) -> Result<(), Failure> {
+        let oldest = candidate::oldest(&self.name);
+        let mut found = self.own.log_in_by_range(&oldest).await?;
         loop {
-            let found = self.own.range(&candidate::oldest(&self.name)).await?;
             let leader = match found.kvs.into_iter().next() {
                 Some(kv) => Some((found.header, kv)),
                 None => self.first(found.header.map_or(0, |header| header.revision)).await?,
@@ -141,6 +147,7 @@ impl Observer {
             if let Some((header, kv)) = leader {
                 self.follow_one(header, kv).await?;
             }
+            found = self.own.range(&oldest).await?;
         }
     }
 

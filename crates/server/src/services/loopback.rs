@@ -22,7 +22,7 @@ use super::caller::Caller;
 use super::{GrpcServer, kv, lease, watch};
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Framed};
-use crate::watch_hub;
+use crate::watch_hub::{self, WatchUser};
 
 /// Calls the member's own services with a client's permissions.
 #[derive(Clone)]
@@ -39,6 +39,16 @@ impl LoopbackClient {
 
     pub(super) fn server(&self) -> &Arc<GrpcServer> {
         &self.server
+    }
+
+    /// Reads a range with the client's credentials. Later calls need only the permissions of its user.
+    pub(super) async fn log_in_by_range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
+        let (identity, _) = self.server.identity(&self.caller).await.map_err(unknown)?;
+        let response = self.range(request).await?;
+        if let Some(identity) = identity {
+            self.caller = self.caller.as_user(identity.username);
+        }
+        Ok(response)
     }
 
     pub(super) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
@@ -72,16 +82,16 @@ impl LoopbackClient {
         let stream = self.server.member.watches.open();
         let request = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         match watch::may_watch(&self.server, &self.caller, &request).await {
-            Ok(()) => stream.create(request),
+            Ok(user) => stream.create(request, user),
             Err(failure) => stream.deny(request, watch::reason(&failure)),
         }
         Events { stream, arrived: VecDeque::new() }
     }
 
     /// Starts a watch that the caller is known to be permitted.
-    pub(super) fn watch_permitted(&self, request: WatchCreateRequest) -> Events {
+    pub(super) fn watch_permitted(&self, request: WatchCreateRequest, user: WatchUser) -> Events {
         let stream = self.server.member.watches.open();
-        stream.create(request);
+        stream.create(request, user);
         Events { stream, arrived: VecDeque::new() }
     }
 }
@@ -103,7 +113,7 @@ fn unknown(failure: Failure) -> Failure {
 pub(super) enum Ended {
     /// The events from its revision were compacted. The caller reads the current state instead.
     Compacted,
-    /// The watch was refused, or the member is stopping.
+    /// The watch is not permitted, or the member has ended it.
     Failed(Failure),
 }
 
@@ -122,7 +132,9 @@ impl Events {
                 return Err(if response.compact_revision > 0 {
                     Ended::Compacted
                 } else {
-                    Ended::Failed(Failure::unknown(response.cancel_reason))
+                    // The reason is a status in Go's format.
+                    let text = response.cancel_reason.rsplit(" desc = ").next().unwrap_or_default();
+                    Ended::Failed(Failure::unknown(text.to_owned()))
                 });
             }
             if !response.events.is_empty() {

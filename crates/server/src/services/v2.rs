@@ -35,6 +35,7 @@ use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Frames, Messages, frame, pieces};
 use crate::net::CommonName;
+use crate::watch_hub::WatchUser;
 
 /// The user that may do everything while authentication is enabled.
 const ROOT: &str = "root";
@@ -139,10 +140,11 @@ impl V2Client {
         }
     }
 
-    /// Streams lines to the client until the member stops. A task reads the lines, so that a paused client leaves no
-    /// call half done.
-    pub(crate) fn stream(&self, mut lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
+    /// Streams lines to the client until the member stops or is cut off. A task reads the lines, so that a paused client
+    /// leaves no call half done.
+    pub(crate) fn stream(&self, lines: BoxStream<'static, Bytes>) -> Box<dyn Frames> {
         let this = self.clone();
+        let mut lines = lines.take_until(Box::pin(super::watch::leaderless_timeout(&self.server)));
         let frames = FutureFrames::new(|client| async move {
             while let Some(line) = lines.next().await {
                 let line = this.hold(line);
@@ -288,8 +290,8 @@ impl Member for V2Client {
     ) -> Result<BoxStream<'static, WatchResponse>, Refusal> {
         let caller = self.server.caller(&self.head);
         let request = WatchCreateRequest { key, range_end, start_revision: from, ..Default::default() };
-        super::watch::may_watch(&self.server, &caller, &request).await.map_err(refusal)?;
-        let events = LoopbackClient::new(&self.server, &caller).watch_permitted(request);
+        let user = super::watch::may_watch(&self.server, &caller, &request).await.map_err(refusal)?;
+        let events = LoopbackClient::new(&self.server, &caller).watch_permitted(request, user);
         // An error means that the member is stopping.
         let responses = unfold(events, async |mut events| Some((events.response().await.ok()?, events)));
         Ok(responses.boxed())
@@ -308,6 +310,21 @@ impl Member for V2Client {
             share: Arc::clone(&self.share),
             ..Self::root(&self.server, self.origin(), Arc::clone(&self.login))
         }
+    }
+
+    async fn user(&self) -> Result<Option<Arc<str>>, Refusal> {
+        let caller = self.server.caller(&self.head);
+        let (identity, _) = self.server.identity(&caller).await.map_err(refusal)?;
+        Ok(identity.map(|identity| identity.username).or_else(|| caller.unauthenticated().name))
+    }
+
+    fn permits(&self, user: Option<&Arc<str>>, (key, range_end): &(Bytes, Bytes)) -> bool {
+        let user = WatchUser { name: user.cloned(), ..WatchUser::default() };
+        user.may_read(&self.server.member.users.rules(), key, range_end)
+    }
+
+    fn rule_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.server.member.watches.rule_changes()
     }
 
     fn certificate_user(&self) -> Option<String> {

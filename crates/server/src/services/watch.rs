@@ -19,7 +19,7 @@ use super::{GrpcServer, clients, decode, traced};
 use crate::grpc::SEND_BYTES;
 use crate::grpc::frame::Messages;
 use crate::grpc::{Failure, Frames};
-use crate::watch_hub::Stream;
+use crate::watch_hub::{Stream, WatchUser};
 
 /// A Watch call. Dropping it ends its watchers; hyper does so when the client disconnects.
 struct WatchCall {
@@ -31,22 +31,26 @@ struct WatchCall {
     /// Whether the client may send more requests. Events are sent even after it has closed its side of the
     /// stream.
     asking: bool,
-    /// Completes when the member has had no leader for `--watch-leaderless-timeout`.
+    /// `None` once it has completed.
     leaderless: Option<BoxFuture<'static, ()>>,
     stream: Stream,
 }
 
 pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
-    let timeout = server.watch_leaderless_timeout;
     Ok(Box::new(WatchCall {
         server: Arc::clone(server),
         caller: caller.clone(),
         messages: messages.take(),
         creating: None,
         asking: true,
-        leaderless: (!timeout.is_zero()).then(|| server.leaderless.clone().lasts(timeout).boxed()),
+        leaderless: Some(leaderless_timeout(server).boxed()),
         stream: server.member.watches.open(),
     }))
+}
+
+/// Completes when the member has had no leader for `--watch-leaderless-timeout`.
+pub(super) fn leaderless_timeout(server: &GrpcServer) -> impl Future<Output = ()> + use<> {
+    server.leaderless.clone().lasts(server.watch_leaderless_timeout)
 }
 
 impl WatchCall {
@@ -54,7 +58,7 @@ impl WatchCall {
         if self.server.member.users.enabled() || self.server.member.audit.get().is_some() {
             self.creating = Some(Box::pin(authorize(Arc::clone(&self.server), self.caller.clone(), request)));
         } else {
-            self.start(request);
+            self.start(request, self.caller.unauthenticated());
         }
     }
 
@@ -63,11 +67,11 @@ impl WatchCall {
         clients::count_message(&self.server, &self.caller, api::Method::Watch, range, failure);
     }
 
-    fn start(&self, request: WatchCreateRequest) {
+    fn start(&self, request: WatchCreateRequest, user: WatchUser) {
         self.count(&request, None);
         // The span marks only the creation. A stream may outlive any number of watches.
         let _span = traced::message("watch", || traced::watch(&request));
-        self.stream.create(request);
+        self.stream.create(request, user);
     }
 
     /// Passes requests to the hub while it has room for them and their responses.
@@ -77,7 +81,7 @@ impl WatchCall {
                 let Poll::Ready((request, permission)) = creating.as_mut().poll(cx) else { break };
                 self.creating = None;
                 match permission {
-                    Ok(()) => self.start(request),
+                    Ok(user) => self.start(request, user),
                     Err(failure) => {
                         self.count(&request, Some(&failure));
                         self.stream.deny(request, reason(&failure));
@@ -104,13 +108,13 @@ impl WatchCall {
 }
 
 /// A watch request, and whether the caller may create the watch.
-type Creating = Pin<Box<dyn Future<Output = (WatchCreateRequest, Result<(), Failure>)> + Send>>;
+type Creating = Pin<Box<dyn Future<Output = (WatchCreateRequest, Result<WatchUser, Failure>)> + Send>>;
 
 async fn authorize(
     server: Arc<GrpcServer>,
     caller: Caller,
     request: WatchCreateRequest,
-) -> (WatchCreateRequest, Result<(), Failure>) {
+) -> (WatchCreateRequest, Result<WatchUser, Failure>) {
     let permission = may_watch(&server, &caller, &request).await;
     if let Err(failure) = &permission {
         let refused = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request.clone())) };
@@ -119,17 +123,16 @@ async fn authorize(
     (request, permission)
 }
 
-/// Checks that the caller may watch these keys. As in etcd, losing the permission later does not end the
-/// watch.
+/// Checks that the caller may watch these keys. The hub checks the user again when the rules change.
 pub(super) async fn may_watch(
     server: &GrpcServer,
     caller: &Caller,
     request: &WatchCreateRequest,
-) -> Result<(), Failure> {
+) -> Result<WatchUser, Failure> {
     let (key, range_end) = ::watch::requested_range(request);
-    server.authorize(caller, |permit| permit.watch(&key, &range_end)).await?;
+    let right = server.authorize_read(caller, |permit| permit.watch(&key, &range_end)).await?;
     server.audit_read(caller, api::Method::Watch, &key, &range_end);
-    Ok(())
+    Ok(right.watch_user(caller))
 }
 
 /// The cancel reason of a refused watch, formatted like a status in Go.

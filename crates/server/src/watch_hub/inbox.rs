@@ -12,6 +12,7 @@ use prost::Message as _;
 use tokio::sync::{Notify, oneshot};
 use watch::Stats;
 
+use super::WatchUser;
 use super::outbox::StreamOutbox;
 
 /// Without streams, the hub is only woken after this many commits instead of for each.
@@ -35,6 +36,8 @@ pub(super) enum Message {
     Close(u64),
     /// A full outbox has space again.
     Room,
+    /// Users or roles have changed.
+    Rules,
     /// A request for the hub's statistics.
     Stats(oneshot::Sender<Stats>),
     /// Asks the hub for the ranges of at most this number of watchers, and for the number of all watchers.
@@ -55,7 +58,7 @@ impl Message {
 
 /// A client's request on its stream.
 pub(super) enum StreamRequest {
-    Create(WatchCreateRequest),
+    Create(WatchCreateRequest, WatchUser),
     /// A watch without permission, and the error message.
     Deny(WatchCreateRequest, String),
     Cancel(i64),
@@ -67,7 +70,7 @@ impl StreamRequest {
     pub(super) fn weight(&self) -> usize {
         REQUEST_BYTES
             + match self {
-                Self::Create(request) | Self::Deny(request, _) => request.encoded_len(),
+                Self::Create(request, _) | Self::Deny(request, _) => request.encoded_len(),
                 Self::Cancel(_) | Self::Progress => 0,
             }
     }

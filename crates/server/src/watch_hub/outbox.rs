@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use host::Host;
 use watch::Outbox;
 
+use super::WatchUser;
 use super::inbox::{HubHandle, Message, StreamRequest};
 use super::shared_events::{EventBytes, HeldEvents, SHARED_BYTES, SharedEvents};
 use super::unsent::{UnsentCharge, UnsentMemory};
@@ -298,8 +299,9 @@ impl Stream {
         Self { id, hub_handle, outbox, converted: Mutex::default() }
     }
 
-    pub(crate) fn create(&self, request: WatchCreateRequest) {
-        self.ask(StreamRequest::Create(request));
+    /// Creates a watch, which lasts while the user may read its keys.
+    pub(crate) fn create(&self, request: WatchCreateRequest, user: WatchUser) {
+        self.ask(StreamRequest::Create(request, user));
     }
 
     /// Rejects a watch for which the user lacks the permission.

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ::auth::Rules;
 use host::Work;
 use tokio::sync::oneshot;
 use watch::{FinishedRead, Hub, Outbox, Read, StreamId};
 
-use super::HubSource;
 use super::inbox::{Message, StreamRequest};
 use super::outbox::StreamOutbox;
 use super::reads::Reads;
+use super::{HubSource, WatchUser};
 use crate::clock::round_up;
 
 /// If a commit had events for this many streams, the next one is delayed a little so that further commits can
@@ -24,12 +25,16 @@ const WAVE_STREAMS: usize = 32;
 const WAVE_PER_STREAM: Duration = Duration::from_micros(100);
 /// The maximum delay. Lowering it has the same cost as lowering [`WAVE_PER_STREAM`].
 const WAVE_MAX: Duration = Duration::from_millis(20);
+/// The reason for which a new watch is refused, too.
+const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// The state of the thread.
 pub(super) struct Thread<'a> {
     source: HubSource<'a>,
     hub: Hub,
     streams: HashMap<u64, Open>,
+    /// The rules that permit all watchers.
+    rules: Arc<Rules>,
     /// The interval of progress notifications.
     progress_interval: Duration,
     /// When the next progress notification of any stream is due.
@@ -44,6 +49,8 @@ pub(super) struct Thread<'a> {
 struct Open {
     id: StreamId,
     outbox: Arc<StreamOutbox>,
+    /// `None` before the first watch.
+    user: Option<WatchUser>,
     /// When the next progress notification is due; `None` unless a watcher requested them.
     next_progress: Option<Duration>,
 }
@@ -54,6 +61,7 @@ impl<'a> Thread<'a> {
             source,
             hub,
             streams: HashMap::new(),
+            rules: Arc::clone(&source.users.rules()),
             progress_interval,
             next_progress: None,
             next_wave: Duration::ZERO,
@@ -99,6 +107,9 @@ impl<'a> Thread<'a> {
         }
         self.hub.set_raft_term(self.source.raft_term.load(Ordering::Acquire));
         self.hub.set_leader_id(self.source.leader.id());
+        if !Arc::ptr_eq(&self.rules, &self.source.users.rules()) {
+            self.follow_rules();
+        }
         let mut joined = Vec::new();
         for message in messages {
             match message {
@@ -117,6 +128,47 @@ impl<'a> Thread<'a> {
         if reached >= WAVE_STREAMS {
             let wave = WAVE_MAX.min(WAVE_PER_STREAM * u32::try_from(reached).unwrap_or(u32::MAX));
             self.next_wave = self.source.clock.now() + wave;
+        }
+    }
+
+    /// Ends the watchers that the current rules [do not permit](super::watch_user).
+    fn follow_rules(&mut self) {
+        let old = std::mem::replace(&mut self.rules, Arc::clone(&self.source.users.rules()));
+        self.source.watches.rule_changes.send_replace(());
+        let is_affected =
+            |open: &Open| open.user.as_ref().is_some_and(|user| user.is_affected(&old, &self.rules));
+        let mut affected =
+            Vec::from_iter(self.streams.iter().filter(|(_, open)| is_affected(open)).map(|(id, _)| *id));
+        affected.sort_unstable();
+        let (mut watchers, mut streams) = (0, 0);
+        for id in affected {
+            let Some(Open { id: stream, user: Some(user), .. }) = self.streams.get_mut(&id) else { continue };
+            let denied =
+                self.hub.watchers(*stream).filter(|(_, (key, end))| !user.may_read(&self.rules, key, end));
+            let denied = Vec::from_iter(denied.map(|(watch_id, _)| watch_id));
+            if user.is_authenticated || (user.name.is_some() && denied.is_empty()) {
+                user.is_authenticated = true;
+                watchers += denied.len();
+                denied.into_iter().for_each(|watch_id| self.hub.revoke(*stream, watch_id, DENIED));
+            } else {
+                streams += 1;
+                self.end_stream(id);
+            }
+        }
+        if watchers + streams > 0 {
+            tracing::info!(
+                watchers,
+                anonymous_streams = streams,
+                "ended watches that are no longer permitted"
+            );
+        }
+    }
+
+    /// Ends a stream whose client may resume it.
+    fn end_stream(&mut self, id: u64) {
+        if let Some(open) = self.streams.remove(&id) {
+            self.hub.close_with_progress(open.id);
+            open.outbox.end();
         }
     }
 
@@ -174,23 +226,19 @@ impl<'a> Thread<'a> {
                 let open = Open {
                     id: self.hub.open(Arc::clone(&outbox) as Arc<dyn Outbox>),
                     outbox,
+                    user: None,
                     next_progress: None,
                 };
                 self.streams.insert(id, open);
             }
             Message::Request(id, request) => self.answer(id, request),
-            Message::End(id) => {
-                if let Some(open) = self.streams.remove(&id) {
-                    self.hub.close_with_progress(open.id);
-                    open.outbox.end();
-                }
-            }
+            Message::End(id) => self.end_stream(id),
             Message::Close(id) => {
                 if let Some(open) = self.streams.remove(&id) {
                     self.hub.close(open.id);
                 }
             }
-            Message::Room => {}
+            Message::Room | Message::Rules => {}
             // The send fails only if the caller no longer waits.
             Message::Stats(asked) => drop(asked.send(self.hub.stats())),
             Message::WatchedRanges(max, asked) => {
@@ -202,8 +250,20 @@ impl<'a> Thread<'a> {
     fn answer(&mut self, id: u64, request: StreamRequest) {
         let Some(open) = self.streams.get_mut(&id) else { return };
         let bytes = request.weight();
+        let is_permitted = |request, user: &WatchUser| {
+            let (key, range_end) = watch::requested_range(request);
+            user.may_read(&self.rules, &key, &range_end)
+        };
         match request {
-            StreamRequest::Create(request) => {
+            StreamRequest::Create(ref request, ref user) if !is_permitted(request, user) => {
+                if !user.is_authenticated {
+                    return self.end_stream(id);
+                }
+                self.hub.deny(open.id, request, DENIED);
+            }
+            StreamRequest::Create(request, mut user) => {
+                user.is_authenticated |= self.rules.enabled();
+                open.user = Some(user);
                 if request.progress_notify && open.next_progress.is_none() {
                     let due = progress_due(self.source.clock.now(), self.progress_interval);
                     open.next_progress = Some(due);

@@ -49,6 +49,7 @@ struct State {
     leases: i64,
     revoked: Vec<i64>,
     changed: watch::Sender<i64>,
+    rule_changes: watch::Sender<()>,
 }
 
 impl Default for State {
@@ -65,6 +66,7 @@ impl Default for State {
             leases: 0,
             revoked: Vec::new(),
             changed: watch::Sender::new(1),
+            rule_changes: watch::Sender::default(),
         }
     }
 }
@@ -256,6 +258,19 @@ impl Member for Fake {
 
     fn with_all_permissions(&self) -> Self {
         Self { forbidden: None, ..self.clone() }
+    }
+
+    /// A user is named after the key that it may not read.
+    async fn user(&self) -> Result<Option<Arc<str>>, Refusal> {
+        Ok(self.forbidden.map(Arc::from))
+    }
+
+    fn permits(&self, user: Option<&Arc<str>>, (key, _): &(Bytes, Bytes)) -> bool {
+        user.is_none_or(|forbidden| forbidden.as_bytes() != key)
+    }
+
+    fn rule_changes(&self) -> watch::Receiver<()> {
+        self.state().rule_changes.subscribe()
     }
 
     fn certificate_user(&self) -> Option<String> {

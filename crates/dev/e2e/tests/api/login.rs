@@ -79,19 +79,19 @@ mod streams {
             ann.put("a", "2").await.unwrap();
         }
 
-        /// A watch that was created before authentication was enabled is created again with a token when its
-        /// stream breaks.
+        /// A watch that was created before authentication was enabled is created again with a token.
         async fn a_watch_from_before_authentication_logs_in(member) {
-            let mut member = member;
             let admin = add_ann(&member).await;
             let ann = connect(&member, "secret").await.unwrap();
             let mut watch = ann.watch("a").await.unwrap();
             admin.enable("root").await;
-
-            restart(&mut member).await;
             ann.get("a").await.unwrap();
             ann.put("a", "1").await.unwrap();
-            let seen = watch.next().await.unwrap().unwrap();
+            let mut seen = watch.next().await.unwrap().unwrap();
+            // The member may have reported its progress before it ended the stream.
+            while seen.events.is_empty() {
+                seen = watch.next().await.unwrap().unwrap();
+            }
             assert_eq!(seen.events[0].kv.as_ref().unwrap().value, "1");
         }
     }

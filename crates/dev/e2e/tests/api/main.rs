@@ -26,6 +26,7 @@ mod proxy;
 #[allow(dead_code, unreachable_pub, reason = "the server's own tests need more of it")]
 mod raw;
 mod recipes;
+mod revocation;
 mod rights;
 mod tokens;
 mod traces;

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::e2e::{Cluster, Member, Session, Shape, delete, eventually, get, put, range};
 use crate::faults;
-use crate::processes::catches_up_from_a_snapshot;
+use crate::processes::{catches_up_from_a_snapshot, keep_watches};
 
 const INVALID: &str = "etcdserver: invalid auth token";
 
@@ -240,5 +240,34 @@ faults! {
         assert_eq!(status.message(), "etcdserver: user name is empty");
         let session = Session::with_token(&cluster[other], &new);
         alike(cluster, &session).await;
+    }
+}
+
+faults! {
+    ours;
+
+    /// Regression: a watch outlived its permission. Here the member gets the new rules and the later put in one snapshot.
+    async fn a_snapshot_ends_only_the_watches_that_it_does_not_permit(cluster, Shape { snapshot_count: Some(50), catchup_entries: Some(20), ..Shape::calm() }) {
+        let away = cluster.follower().await;
+        keep_watches(cluster, away).await;
+        enable(cluster).await;
+        let watch = async |name: &str| {
+            let session = Session::login(&cluster[away], name, &format!("{name}'s own")).await;
+            let create = pb::WatchCreateRequest { key: "ann/k".into(), ..Default::default() };
+            crate::e2e::Watcher::open_by(&session, create).await.0
+        };
+        let (mut revoked, mut kept) = (watch("ann").await, watch("root").await);
+        cluster.network().part(3, &[away]);
+        let leader = cluster.leader_other_than(away).await;
+        let root = Session::login(&cluster[leader], "root", "root's own").await;
+        root.delete_role("anns").await;
+        root.kv().put(put("ann/k", "secret")).await.unwrap();
+        for number in 0..300 {
+            root.kv().put(put("root/k", &number.to_string())).await.unwrap();
+        }
+        catches_up_from_a_snapshot(cluster, away).await;
+        let canceled = revoked.next().await;
+        assert!(canceled.cancel_reason.ends_with("permission denied"), "{canceled:?}");
+        kept.events(1).await;
     }
 }

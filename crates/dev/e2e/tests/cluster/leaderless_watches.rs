@@ -3,12 +3,12 @@
 use api::etcdserverpb as pb;
 use api::status;
 
-use crate::e2e::{Cluster, Member, Shape, Shell, Watcher, eventually, revision};
+use crate::e2e::{Cluster, Http, Member, Shape, Shell, Watcher, eventually, revision};
 use crate::faults;
 
 async fn restart_with_timeout(cluster: &mut Cluster, number: usize) {
     cluster[number].stop("TERM").await;
-    cluster[number].add_flags(["--watch-leaderless-timeout=4s".to_owned()]);
+    cluster[number].add_flags(["--watch-leaderless-timeout=4s".to_owned(), "--enable-v2".to_owned()]);
     cluster.launch(number).await;
 }
 
@@ -27,13 +27,18 @@ async fn compact_others(member: &Member) -> i64 {
 faults! {
     ours;
 
-    /// Without the flag, a watch outlasts the same partition, as in etcd.
-    async fn only_a_member_with_the_flag_tells_its_watchers_their_progress_and_ends_them(cluster, Shape::calm()) {
+    /// With the default timeout, a watch outlasts the same partition.
+    async fn after_the_timeout_a_member_tells_its_watchers_their_progress_and_ends_them(cluster, Shape::calm()) {
         restart_with_timeout(cluster, 0).await;
         let (mut ended, quiet) = Watcher::open(&cluster[0], of_key("quiet", 0)).await;
         ended.create(of_key("future", 1000)).await;
         let (mut kept, _) = Watcher::open(&cluster[1], of_key("quiet", 0)).await;
         let last = compact_others(&cluster[0]).await;
+        let waiter = Http::send(&cluster[0], "GET", "/v2/keys/quiet?wait=true", &[], "").await;
+        let election = api::v3electionpb::LeaderRequest { name: "quiet".into() };
+        let mut observer = cluster[0].election().observe(election).await.unwrap().into_inner();
+        // The observer has read the election before this read.
+        cluster[0].get("quiet").await;
         (0..3).for_each(|number| cluster.network().part(3, &[number]));
 
         let progress = ended.next().await;
@@ -41,6 +46,8 @@ faults! {
         assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
         let end = ended.end().await.expect_err("a watcher that has not started gets no progress");
         assert_eq!((end.code(), end.message()), (tonic::Code::Unavailable, status::STOPPED.text()));
+        assert_eq!(observer.message().await.unwrap_err().code(), tonic::Code::Unavailable);
+        assert_eq!((waiter.status, waiter.body().await), (200, String::new()));
 
         let (mut resumed, _) = Watcher::open(&cluster[2], of_key("quiet", last + 1)).await;
         cluster.network().heal();

@@ -216,6 +216,7 @@ faults! {
     async fn a_watch_continues_after_its_member_installed_snapshots(cluster, cut_often()) {
         under_load(cluster, async |cluster, _| {
             let follower = cluster.follower().await;
+            keep_watches(cluster, follower).await;
             let often = pb::WatchCreateRequest {
                 key: "often/".into(),
                 range_end: prefix_end("often/"),
@@ -289,6 +290,13 @@ pub(crate) async fn replace_the_leader(cluster: &mut Cluster, load: &Load) {
     cluster.leader_other_than(leader).await;
     load.goes_on(SOME).await;
     cluster.launch(leader).await;
+}
+
+/// Restarts a member so that its watches outlast a partition, which may be long on a slow machine.
+pub(crate) async fn keep_watches(cluster: &mut Cluster, member: usize) {
+    cluster[member].stop("TERM").await;
+    cluster[member].add_flags(["--watch-leaderless-timeout=0".to_owned()]);
+    cluster.launch(member).await;
 }
 
 /// Reconnects a member that was partitioned for longer than the others keep their log, and waits until it has

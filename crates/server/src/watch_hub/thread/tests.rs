@@ -5,7 +5,8 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use ::state::{AppliedMeta, Entry};
 use api::LeaseId;
-use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use api::etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse};
+use api::internal::auth_change::Change;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use mvcc::{Commit, Store};
@@ -13,7 +14,7 @@ use prost::Message as _;
 
 use super::super::{Stream, Watches};
 use super::*;
-use crate::apply::testing::{budget, parts};
+use crate::apply::testing::{Member, budget, parts};
 use crate::state::MemberState;
 
 const LONG: Duration = Duration::from_secs(600);
@@ -46,7 +47,10 @@ fn settle(thread: &mut Thread<'_>) -> bool {
 
 fn watch(member: &MemberState, progress_notify: bool) -> Stream {
     let stream = member.watches.open();
-    stream.create(WatchCreateRequest { key: "k".into(), progress_notify, ..Default::default() });
+    stream.create(
+        WatchCreateRequest { key: "k".into(), progress_notify, ..Default::default() },
+        WatchUser::default(),
+    );
     stream
 }
 
@@ -119,7 +123,8 @@ fn a_compaction_waits_for_the_hub_and_cancels_only_a_watcher_that_lags() {
         let (mut store, member) = new_member();
         let mut thread = thread(&member, LONG);
         let (paused, unrelated) = (watch(&member, false), member.watches.open());
-        unrelated.create(WatchCreateRequest { key: "other".into(), ..Default::default() });
+        unrelated
+            .create(WatchCreateRequest { key: "other".into(), ..Default::default() }, WatchUser::default());
         settle(&mut thread);
         for _ in 0..40 {
             let commit = put(&mut store, vec![0; 1 << 20].into());
@@ -177,11 +182,9 @@ fn paused_streams_share_a_limit_and_get_all_their_events_later() {
         for revision in 2..300 {
             for (start_revision, (stream, held)) in (2..).zip(paused.iter().zip(&mut in_connections)) {
                 if revision == if starts_in_history { 290 } else { 2 } {
-                    stream.create(WatchCreateRequest {
-                        key: "k".into(),
-                        start_revision,
-                        ..Default::default()
-                    });
+                    let request =
+                        WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
+                    stream.create(request, WatchUser::default());
                 }
                 while let Poll::Ready(piece) = stream.poll_piece(&cx) {
                     held.extend(piece);
@@ -349,4 +352,66 @@ fn only_watchers_that_requested_progress_notifications_get_them() {
         settle(&mut thread);
         assert_eq!((told(&curious), told(&quiet)), (1, 0));
     }
+}
+
+/// Applies one request of root.
+fn apply(member: &mut Member, command: api::internal::request::Command) {
+    let (username, auth_revision) = ("root".into(), member.state.users.rules().revision());
+    let request =
+        api::internal::Request { command: Some(command), username, auth_revision, ..Default::default() };
+    member.apply(
+        1,
+        api::internal::Batch { requests: vec![request], ..Default::default() }.encode_to_vec().into(),
+    );
+}
+
+/// The hub may run long after the rules have changed, with requests that the old rules have permitted.
+#[test]
+fn a_late_hub_checks_the_rules_before_queued_events_and_creations() {
+    use api::internal::request::Command;
+    let mut member = Member::new(1, &Arc::default());
+    let state = Arc::clone(&member.state);
+    let mut thread = thread(&state, LONG);
+    let change = |member: &mut Member, change| {
+        apply(member, Command::AuthChange(api::internal::AuthChange { change: Some(change) }));
+    };
+    let open = |name: Option<&str>, is_authenticated| {
+        let (stream, user) =
+            (state.watches.open(), WatchUser { name: name.map(Arc::from), is_authenticated });
+        stream.create(WatchCreateRequest { key: "k".into(), ..Default::default() }, user);
+        stream
+    };
+    let has_ended = |stream: &Stream| {
+        responses(stream).iter().all(|response| response.events.is_empty() && !response.canceled)
+            && stream.poll_take(&Context::from_waker(Waker::noop())) == Poll::Ready(None)
+    };
+    for name in ["root", "ann"] {
+        change(
+            &mut member,
+            Change::UserAdd(pb::AuthUserAddRequest { name: name.into(), ..Default::default() }),
+        );
+        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: "root".into() };
+        change(&mut member, Change::UserGrantRole(grant));
+    }
+    let [anonymous, stranger, ann, root] =
+        [None, Some("x"), Some("ann"), Some("root")].map(|name| open(name, false));
+    settle(&mut thread);
+    let queued = open(None, false);
+    change(&mut member, Change::Enable(pb::AuthEnableRequest {}));
+    settle(&mut thread);
+    assert!([&anonymous, &stranger, &queued].into_iter().all(has_ended));
+    assert!(!has_ended(&ann), "a certificate has named this user");
+
+    let queued = open(Some("ann"), true);
+    change(&mut member, Change::UserDelete(pb::AuthUserDeleteRequest { name: "ann".into() }));
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    apply(&mut member, Command::Put(put.encode_to_vec().into()));
+    settle(&mut thread);
+    for stream in [ann, queued] {
+        assert_eq!(
+            Vec::from_iter(responses(&stream).into_iter().map(|response| response.cancel_reason)),
+            [DENIED]
+        );
+    }
+    assert_eq!(revisions(responses(&root)), [2]);
 }

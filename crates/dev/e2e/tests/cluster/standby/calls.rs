@@ -128,10 +128,14 @@ async fn a_standby_checks_permissions_and_takes_users_from_its_source(target: Ta
     }
     let kept = Session::login(&standby, "root", "secret").await;
     let ended = Session::login(&standby, "ann", "pw").await;
+    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let (mut revoked, _) = e2e::Watcher::open_by(&ended, create).await;
     for line in ["user delete ann", "user add ann:pw"] {
         succeeds(&admin, line).await;
     }
     succeeds(&root, "standby promote").await;
+    let canceled = revoked.next().await;
+    assert!(canceled.cancel_reason.ends_with("permission denied"), "{canceled:?}");
     standby.authenticate("bob", "pw").await.unwrap();
     kept.kv().range(get("a")).await.unwrap();
     assert_eq!(ended.kv().range(get("a")).await.unwrap_err().message(), "etcdserver: invalid auth token");

@@ -290,3 +290,19 @@ async fn a_kept_lease_outlives_a_longer_one_and_ends_after_its_keeper() {
     assert_eq!(next_delete().await, "kept");
     assert!(matches!(db.keep_alive(kept).await, Err(Error::LeaseNotFound(_))));
 }
+
+/// Regression: all local users could read the values in a directory that the application had created.
+#[tokio::test]
+async fn files_with_values_are_private_in_an_open_directory() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let dir = tempfile::tempdir().unwrap();
+    let open = |name| fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    let others = |name| fs::metadata(dir.path().join(name)).unwrap().permissions().mode() & 0o077;
+    open(".");
+    // The second round has the files of an earlier version.
+    for _ in 0..2 {
+        Db::open(&dir).await.unwrap().close().await.unwrap();
+        assert_eq!([".", JOURNAL, STATE].map(others), [0o055, 0, 0]);
+        [JOURNAL, STATE].into_iter().for_each(open);
+    }
+}

@@ -16,6 +16,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -196,10 +197,10 @@ impl Incoming {
     }
 }
 
-/// Creates a directory if it does not exist, and syncs its parent: otherwise a crash could lose the directory
+/// Creates a private directory if it does not exist, and syncs its parent: otherwise a crash could lose the directory
 /// with all its synced files.
 fn create_durable_dir(dir: &Path) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     durable::sync_name(dir)
 }
 

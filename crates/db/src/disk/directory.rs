@@ -26,7 +26,13 @@ impl Directory {
     pub(crate) fn lock(dir: &Path, gives_up: &dyn Fn() -> bool) -> Result<Self> {
         durable::create_dirs(dir, 0o700).map_err(failure("create", dir))?;
         match DirectoryLock::acquire(dir, LOCK, gives_up) {
-            Ok(lock) => Ok(Self { path: dir.to_owned(), _lock: lock }),
+            Ok(lock) => {
+                // The directory may belong to the application, and keeps its permissions.
+                for name in [JOURNAL, STATE] {
+                    durable::make_private(&dir.join(name));
+                }
+                Ok(Self { path: dir.to_owned(), _lock: lock })
+            }
             Err(TryLockError::Error(error)) => Err(failure("lock", dir)(error)),
             Err(TryLockError::WouldBlock) => Err(Error::InUse { path: dir.to_owned() }),
         }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use backend::WriteTx;
@@ -26,7 +26,8 @@ impl JournalFile {
         let (temporary, mut bytes) = (path.with_extension("tmp"), vec![0; JOURNAL_BYTES]);
         // Recovery searches for the first byte of the mark, which must differ from the zeros.
         bytes[..16].copy_from_slice(&[FORMAT, &(Host::REAL.random() | (1 << 63)).to_be_bytes()].concat());
-        let mut file = File::create(&temporary)?;
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         // After one large write the kernel may cache the file in large pieces, and sync a whole piece for each record.
         let written = bytes.chunks(FIRST_RECORD).try_for_each(|page| file.write_all(page));
         written

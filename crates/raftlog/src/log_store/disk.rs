@@ -206,7 +206,9 @@ impl RocksDisk {
     /// Writes wait while the buffers that are not flushed yet hold about `buffered_bytes_max`.
     pub(crate) fn open_within(dir: &Path, buffered_bytes_max: usize) -> Result<Self> {
         let path = dir.join("log");
-        durable::create_dirs(&path, 0o777).map_err(failed("creating the directory", dir))?;
+        durable::create_dirs(&path, 0o700).map_err(failed("creating the directory", dir))?;
+        // The entries have plain values, and `dir` may be open to all users, as a mount point is.
+        durable::make_private(&path);
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK));
         let mut file = file.map_err(failed("creating the lock file", dir))?;
         let has_format = lock(dir, &mut file, true)?;

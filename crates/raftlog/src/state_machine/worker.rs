@@ -1,6 +1,7 @@
 //! The thread that runs the application.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -262,12 +263,12 @@ fn with_membership(flushed: Applied, applied: &Applied) -> Result<Applied, Appli
     Ok(flushed)
 }
 
-/// Creates `dir` as an empty directory, deleting its old content.
+/// Creates `dir` as an empty, private directory, deleting its old content.
 fn empty(dir: &Path) -> std::io::Result<()> {
     if dir.exists() {
         durable::descriptors::retry(|| fs::remove_dir_all(dir))?;
     }
-    fs::create_dir_all(dir)
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
 fn failed(operation: &'static str, error: ApplicationError) -> Error {

@@ -10,7 +10,7 @@ mod partial_file;
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 #[doc(hidden)]
@@ -52,6 +52,19 @@ pub fn create_dirs(dir: &Path, mode: u32) -> io::Result<()> {
     let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::DirBuilder::new().recursive(true).mode(mode).create(dir)?;
     missing.into_iter().try_for_each(sync_name)
+}
+
+/// Takes all permissions from the group and from other users, if `path` exists.
+///
+/// A failure is only logged, because a process may use files that it does not own, and some file systems have no
+/// permissions.
+pub fn make_private(path: &Path) {
+    let Ok(mode) = fs::metadata(path).map(|found| found.permissions().mode()) else { return };
+    if mode & 0o077 != 0
+        && let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077))
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot close stored data to other users");
+    }
 }
 
 /// Syncs the directory that contains `path`. Until then a crash may lose a new name, and all synced data under it.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ impl Incoming {
         if !is_resumed && self.dir.exists() {
             fs::remove_dir_all(&self.dir).map_err(internal)?;
         }
-        fs::create_dir_all(&self.dir).map_err(internal)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(internal)?;
         let sizes: BTreeMap<_, _> = offer.files.iter().map(|file| (&file.name, file.size)).collect();
         let mut earlier = std::mem::take(&mut self.parts);
         for FileRecord { name, size } in list(&self.dir).map_err(internal)? {

@@ -73,6 +73,13 @@ pub fn from_process() -> Option<Launch> {
 }
 
 fn parse(mut arguments: Vec<OsString>) -> Launch {
+    // Errors and log lines quote addresses and paths.
+    if let Some(at) = arguments.iter().position(|argument| has_secret(&argument.to_string_lossy())) {
+        eprintln!(
+            "error: argument {at} has a URL with a user or a password, or a key instead of the path of its file"
+        );
+        return Launch::Done(ExitCode::FAILURE);
+    }
     let command = switches_everywhere(Arguments::command());
     if let Some(at) = position_of_start(&command, &arguments) {
         arguments[2..=at].rotate_right(1);
@@ -94,6 +101,15 @@ fn parse(mut arguments: Vec<OsString>) -> Launch {
             Launch::Done(ExitCode::FAILURE)
         }
     }
+}
+
+/// Whether an argument has PEM text, `SCHEME://USER@` or `USER:PASSWORD@HOST:PORT`. A proxy logs in nowhere.
+fn has_secret(argument: &str) -> bool {
+    let has_user = argument.rsplit_once('@').is_some_and(|(before, after)| {
+        let is_socket = before.contains("unix:") || before.contains("unixs:");
+        !is_socket && (before.contains("://") || (before.contains(':') && after.contains(':')))
+    });
+    has_user || argument.contains("-----BEGIN")
 }
 
 /// Finds the subcommand `start` among the flags: etcd accepts its flags before it, too.
@@ -240,6 +256,19 @@ mod tests {
             for at in 1..=flags.len() {
                 assert_eq!(parsed(at), parsed(0));
             }
+        }
+    }
+
+    #[test]
+    fn only_credentials_and_keys_count_as_secrets() {
+        for secret in ["--endpoints=a:1,http://u:p@b:1", "u:p@a:1", "https://token@a", "--key=-----BEGIN KEY"]
+        {
+            assert!(has_secret(secret), "{secret}");
+        }
+        for harmless in
+            ["--endpoints=http://a:1", "unix://@etcd:1", "--namespace=team:a@b/", "/run/etcd@1/ca.pem"]
+        {
+            assert!(!has_secret(harmless), "{harmless}");
         }
     }
 

@@ -1,4 +1,6 @@
 //! Parses `--auth-token`: the kind of token, followed for JWTs by options, separated by commas.
+//!
+//! No error quotes an option, because users put keys there by mistake.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,18 +37,18 @@ pub(super) fn parse(spec: &str) -> Result<Kind> {
         "" if options.is_empty() => Ok(Kind::None),
         "simple" => Ok(Kind::Simple),
         "jwt" => jwt(&options).map(Kind::Jwt),
-        _ => Err(invalid(format!("unknown token type {kind:?}"))),
+        _ => Err(invalid("the token type must be simple or jwt".to_owned())),
     }
 }
 
 fn pairs(options: Option<&str>) -> Result<Vec<(&str, &str)>> {
     let mut pairs: Vec<(&str, &str)> = Vec::new();
-    for option in options.into_iter().flat_map(|options| options.split(',')) {
+    for (number, option) in (1..).zip(options.into_iter().flat_map(|options| options.split(','))) {
         let Some((name, value)) = option.split_once('=').filter(|(_, value)| !value.contains('=')) else {
-            return Err(invalid(format!("{option:?} is not NAME=VALUE")));
+            return Err(invalid(format!("option {number} is not NAME=VALUE")));
         };
         if pairs.iter().any(|(other, _)| *other == name) {
-            return Err(invalid(format!("{name} is given twice")));
+            return Err(invalid(format!("option {number} repeats the name of an earlier one")));
         }
         pairs.push((name, value));
     }
@@ -62,7 +64,7 @@ fn jwt(options: &[(&str, &str)]) -> Result<JwtOptions> {
             "priv-key" => private_key = Some(PathBuf::from(value)),
             "ttl" => {
                 ttl = parse_duration(value)
-                    .ok_or_else(|| invalid(format!("ttl={value} is not a positive duration")))?;
+                    .ok_or_else(|| invalid("ttl is not a positive duration".to_owned()))?;
             }
             // Unknown options are ignored, as in etcd.
             _ => {}
@@ -92,7 +94,7 @@ fn parse_algorithm(name: &str) -> Result<Algorithm> {
     let known = ALGORITHMS.iter().find(|(known, _)| *known == name);
     known.map(|(_, algorithm)| *algorithm).ok_or_else(|| {
         let names: Vec<&str> = ALGORITHMS.iter().map(|(name, _)| *name).collect();
-        invalid(format!("sign-method={name} is not supported; use one of {}", names.join(", ")))
+        invalid(format!("this sign-method is not supported; use one of {}", names.join(", ")))
     })
 }
 
@@ -153,6 +155,6 @@ mod tests {
             assert!(error.starts_with("auth: invalid auth options: "), "{spec}: {error}");
         }
         let error = parse("jwt,sign-method=ES512").unwrap_err().to_string();
-        assert!(error.contains("sign-method=ES512 is not supported; use one of HS256, "), "{error}");
+        assert!(error.contains("this sign-method is not supported; use one of HS256, "), "{error}");
     }
 }

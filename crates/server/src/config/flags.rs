@@ -26,6 +26,7 @@ mod notices;
 #[cfg(test)]
 mod reference;
 mod restore;
+mod secrets;
 mod standby;
 mod startup;
 mod table;
@@ -89,7 +90,7 @@ pub(crate) fn commit() -> &'static str {
 /// # Errors
 /// The help, the version or an error was printed, and the process must exit with this code.
 pub fn settings_from_process() -> Result<(Settings, StartupNotices), ExitCode> {
-    match environment().and_then(|environment| parse(std::env::args().skip(1), &environment)) {
+    match environment().and_then(|environment| parse(arguments()?.into_iter(), &environment)) {
         Ok(Parsed::Settings(settings, notices)) => Ok((*settings, notices)),
         Ok(Parsed::Say(text)) => {
             // Fails if the reader, such as `head`, has read enough.
@@ -129,6 +130,14 @@ fn only_config((settings, mut notices): (Settings, StartupNotices)) -> Launch {
         notices.push(StartupNotice::NotInConfig(flag));
     }
     Launch::Run(Box::new(settings.config), notices)
+}
+
+/// The arguments of this process. `std::env::args` would panic with the text of an invalid one.
+fn arguments() -> Result<Vec<String>, Refusal> {
+    let decode = |(number, argument): (usize, std::ffi::OsString)| {
+        argument.into_string().map_err(|_| Refusal::usage(format!("argument {number} is not UTF-8 text")))
+    };
+    std::env::args_os().enumerate().skip(1).map(decode).collect()
 }
 
 /// The `ETCD_*` variables of this process.
@@ -182,8 +191,9 @@ impl Refusal {
 const SHORT_HELP: &str = include_str!("flags/short_help.txt");
 
 fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -> Result<Parsed, Refusal> {
-    let args: Vec<_> = std::iter::once("etcd-rs".to_owned()).chain(args.map(doubled_dash)).collect();
-    let matches = match command().try_get_matches_from(&args) {
+    let command = command();
+    let args = with_two_dashes(&command, args)?;
+    let matches = match command.try_get_matches_from(&args) {
         Ok(matches) => matches,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             let is_short = args.iter().any(|arg| arg == "-h");
@@ -197,12 +207,35 @@ fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -
     configure(&matches, environment).map(|(settings, notices)| Parsed::Settings(Box::new(settings), notices))
 }
 
-/// Go's flags also accept a single dash: `-name`.
-fn doubled_dash(arg: String) -> String {
-    match arg.strip_prefix('-') {
-        Some(rest) if rest.len() > 1 && !rest.starts_with('-') => format!("-{arg}"),
-        _ => arg,
+/// Returns the command line for clap. Go's flags also accept a single dash: `-name`.
+///
+/// # Errors
+/// A word that is no flag follows a secret. It may be the rest of that secret, so clap must not quote it.
+fn with_two_dashes(
+    command: &Command,
+    mut args: impl Iterator<Item = String>,
+) -> Result<Vec<String>, Refusal> {
+    let (mut line, mut previous) = (vec!["etcd-rs".to_owned()], "");
+    while let Some(arg) = args.next() {
+        let name =
+            arg.strip_prefix('-').map(|rest| rest.trim_start_matches('-').split('=').next().unwrap_or(rest));
+        let known = command.get_arguments().find(|known| name.is_some() && known.get_long() == name);
+        let is_help = matches!(name, Some("h" | "help"));
+        if known.is_none() && !is_help && (secrets::is_secret(previous) || arg.starts_with("-----")) {
+            return Err(Refusal::usage(format!(
+                "argument {} is not a valid flag; a value with blanks needs quotes",
+                line.len()
+            )));
+        }
+        previous = known.and_then(Arg::get_long).unwrap_or_default();
+        let takes_next = !arg.contains('=') && known.is_some_and(Arg::is_allow_hyphen_values_set);
+        let has_one_dash = name.is_some() && arg.len() > 2 && !arg.starts_with("--");
+        line.push(if has_one_dash { format!("-{arg}") } else { arg });
+        if takes_next {
+            line.extend(args.next());
+        }
     }
+    Ok(line)
 }
 
 fn command() -> Command {
@@ -273,7 +306,9 @@ fn refusal(error: &clap::Error) -> Refusal {
         ErrorKind::UnknownArgument if argument.starts_with('-') => {
             Refusal::usage(format!("flag provided but not defined: -{name}"))
         }
-        ErrorKind::UnknownArgument => Refusal::startup(format!("{argument:?} is not a valid flag")),
+        ErrorKind::UnknownArgument => {
+            Refusal::startup(format!("{:?} is not a valid flag", secrets::shown("", &argument)))
+        }
         ErrorKind::InvalidValue => Refusal::usage(format!("flag needs an argument: -{name}")),
         _ => Refusal::usage(error.to_string().trim_end()),
     }
@@ -290,19 +325,24 @@ fn configure(
         let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
         flag.set(&mut settings, value).map_err(|why| {
             let kind = if flag.kind == Kind::Switch { "boolean value" } else { "value" };
+            let value = secrets::shown(flag.name, value);
             Refusal::bad_value(format!("invalid {kind} {value:?} for flag -{}: {why}", flag.name))
         })?;
         given.add(flag, value);
     }
     for flag in legacy::FLAGS {
         let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
+        let shown = secrets::shown(flag.name, value);
         let refused =
-            |why| Refusal::bad_value(format!("invalid value {value:?} for flag -{}: {why}", flag.name));
+            |why| Refusal::bad_value(format!("invalid value {shown:?} for flag -{}: {why}", flag.name));
         flag.set(&mut settings, value).map_err(refused)?;
         notices.push(StartupNotice::Unneeded { flag: flag.name.to_owned(), why: flag.help });
     }
     let typed = matches.get_many::<String>("config-file").and_then(Iterator::last);
     let typed = typed.filter(|path| !bare(path).is_empty()).or_else(|| variable(environment, CONFIG_FILE));
+    if typed.is_some_and(|path| path.trim().contains('\n')) {
+        return Err(Refusal::startup("--config-file takes the path of a file, not its content"));
+    }
     let from_file = typed.map(|path| path_in_use(path, bare(path))).transpose().map_err(Refusal::startup)?;
     let mut lines = file::KeyLines::new();
     if let Some(path) = from_file {
@@ -346,6 +386,10 @@ struct Given {
 
 impl Given {
     fn add(&mut self, flag: &Flag, value: &str) {
+        // An unset retention must not turn off the compaction of the v2 API.
+        if flag.name == "auto-compaction-retention" && bare(value).is_empty() {
+            return;
+        }
         self.names.push(flag.name);
         if flag.name == "name" {
             self.typed_name = Some(value.to_owned());
@@ -388,10 +432,11 @@ fn apply_variables(
                  (either unset environment variable or disable flag)"
             )));
         }
+        let shown = secrets::shown(flag.name, value);
         flag.set(settings, value)
-            .map_err(|why| Refusal::startup(format!("invalid value {value:?} for {name}: {why}")))?;
+            .map_err(|why| Refusal::startup(format!("invalid value {shown:?} for {name}: {why}")))?;
         given.add(flag, value);
-        notices.push(StartupNotice::Used { name, value: value.clone() });
+        notices.push(StartupNotice::Used { name, value: shown });
     }
     let known: Vec<String> = table::all().map(|flag| variable_name(flag.name)).collect();
     for (name, _) in environment.iter().filter(|(name, _)| !known.contains(name) && name != CONFIG_FILE) {
@@ -468,7 +513,8 @@ fn derive(config: &mut Config, given: &Given, notices: &mut StartupNotices) -> R
     }
     if config.name == default.name {
         notices.push(StartupNotice::DefaultName);
-    } else if config.initial_cluster == default.initial_cluster {
+    } else if config.initial_cluster == default.initial_cluster && !config.name.is_empty() {
+        // As in etcd, an empty name bootstraps no cluster: its data directory is not the intended one.
         let members: Vec<String> =
             config.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name)).collect();
         config.initial_cluster = members.join(",");
@@ -549,6 +595,41 @@ mod tests {
             assert_eq!((config.name.as_str(), config.data_dir.to_str().unwrap()), ("a", "a.etcd"));
             assert_eq!(config.initial_cluster, "a=http://localhost:2380");
         }
+    }
+
+    /// Regression: `--quota-backend-bytes -100` was read as `--100`.
+    #[test]
+    fn a_value_may_begin_with_a_dash() {
+        let config = run(&["--quota-backend-bytes", "-100", "-pre-vote", "-name", "-ab"], &[]).unwrap();
+        assert_eq!((config.quota_backend_bytes, config.name.as_str()), (None, "-ab"));
+    }
+
+    /// Regression: these values stopped the member, although etcd serves with them.
+    #[test]
+    fn empty_values_and_negative_durations_have_etcds_effect() {
+        let effect = |args: &[&str]| format!("{:?}", run(args, &[]).unwrap());
+        let empty = [
+            "--listen-client-urls=",
+            "--advertise-client-urls=",
+            "--listen-peer-urls=",
+            "--initial-advertise-peer-urls=",
+            "--auto-compaction-retention=",
+            "--log-level=",
+            "--log-format=",
+            "--log-outputs=",
+            "--metrics=",
+            "--log-rotation-config-json=",
+            "--distributed-tracing-address=",
+        ];
+        assert_eq!(effect(&empty), effect(&[]));
+        assert_eq!(effect(&["--grpc-keepalive-interval=-1s"]), effect(&["--grpc-keepalive-interval=0"]));
+        assert_eq!(effect(&["--log-level=warning"]), effect(&["--log-level=warn"]));
+        for refused in
+            ["--initial-cluster-state=", "--client-cert-auth=", "--auto-compaction-mode=", "--max-txn-ops="]
+        {
+            assert!(run(&[refused], &[]).is_err(), "{refused}");
+        }
+        assert!(run(&["--name="], &[]).unwrap().initial_cluster.starts_with("default="));
     }
 
     #[test]

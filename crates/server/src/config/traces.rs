@@ -50,6 +50,9 @@ impl Tracing {
     /// # Errors
     /// The address is not one of a gRPC server without TLS.
     pub(crate) fn url(&self) -> Result<String> {
+        if self.address.contains('@') {
+            return Err(Error::config("--distributed-tracing-address must not contain a user or a password"));
+        }
         let refuse = |why: &str| {
             let address = &self.address;
             Err(Error::config(format!("--distributed-tracing-address {address:?} {why}")))

@@ -6,7 +6,10 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
+
+const NO_CREDENTIALS: &str = "a URL must not contain a user or a password";
 
 /// The scheme of a URL: whether it uses TLS, and TCP or a Unix socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,9 +56,12 @@ pub(crate) struct Url {
 }
 
 impl Url {
-    /// Parses a URL. The errors are those of etcd.
+    /// Parses a URL. The errors are those of etcd, but never quote credentials.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
+        if credentials(text).is_some() {
+            return Err(NO_CREDENTIALS.to_owned());
+        }
         let (scheme, rest) = text.split_once(':').unwrap_or(("", text));
         let lower = scheme.to_ascii_lowercase();
         let scheme = match lower.as_str() {
@@ -91,7 +97,9 @@ impl Url {
     /// # Errors
     /// The error of the first invalid URL.
     pub(crate) fn parse_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>, String> {
-        let mut urls = texts.into_iter().map(Self::parse).collect::<Result<Vec<_>, _>>()?;
+        let texts = Vec::from_iter(texts);
+        let urls = texts.iter().copied().map(Self::parse).collect::<Result<Vec<_>, _>>();
+        let mut urls = urls.map_err(|why| safe_error(&texts.join(","), why))?;
         if urls.is_empty() {
             return Err("no valid URLs given".to_owned());
         }
@@ -144,6 +152,33 @@ impl Url {
         let ip: IpAddr = ip.parse().map_err(|_| format!("expected IP in URL for binding ({self})"))?;
         Ok(Address::Tcp(SocketAddr::new(ip, self.port)))
     }
+}
+
+/// Finds `USER:PASSWORD@` in a URL or a list of URLs, which may be malformed. A password may have any character, so the
+/// range extends to the last `@`.
+fn credentials(text: &str) -> Option<Range<usize>> {
+    let (before, _) = text.rsplit_once('@')?;
+    // The path of a socket may have an `@`.
+    if (before.contains("unix:") || before.contains("unixs:")) && !before.contains("http") {
+        return None;
+    }
+    let is_without_scheme = || before.split('@').next().is_some_and(|user| user.contains(':'));
+    let start = before.find("://").map(|scheme| scheme + 3).or_else(|| is_without_scheme().then_some(0))?;
+    Some(start..before.len() + 1)
+}
+
+/// Returns a URL, or a list of URLs, with `replacement` in place of `USER:PASSWORD@`.
+pub(crate) fn replace_credentials(text: &str, replacement: &str) -> String {
+    let mut replaced = text.to_owned();
+    if let Some(range) = credentials(text) {
+        replaced.replace_range(range, replacement);
+    }
+    replaced
+}
+
+/// Returns `why` a text with URLs is invalid, unless that error could quote a part of a password.
+pub(crate) fn safe_error(text: &str, why: String) -> String {
+    if credentials(text).is_some() { NO_CREDENTIALS.to_owned() } else { why }
 }
 
 /// Splits `host:port`. An IPv6 host is in brackets.

@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 16 * 1024;
 /// Fails if the flags for tokens are invalid.
 pub(crate) fn tokens(config: &Config) -> Result<Tokens, Error> {
     let tokens = Tokens::parse(&config.auth_token, config.auth_token_ttl)
-        .map_err(|error| Error::config(format!("--auth-token {:?}: {error}", config.auth_token)))?;
+        .map_err(|error| Error::config(format!("--auth-token: {error}")))?;
     if tokens.is_simple() {
         tracing::warn!("simple token is not cryptographically signed");
     }

@@ -46,8 +46,11 @@ impl Keys {
 
 impl Files {
     fn read(options: &JwtOptions) -> Result<Self> {
-        let read = |path: &Option<_>| path.as_deref().map(read).transpose();
-        Ok(Self { private: read(&options.private_key)?, public: read(&options.public_key)? })
+        let read = |which, path: &Option<_>| path.as_deref().map(|path| read(which, path)).transpose();
+        Ok(Self {
+            private: read("priv-key", &options.private_key)?,
+            public: read("pub-key", &options.public_key)?,
+        })
     }
 
     fn digest(&self) -> Digest {
@@ -111,8 +114,9 @@ fn public_key(family: AlgorithmFamily, pem: &[u8]) -> jsonwebtoken::errors::Resu
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))
+/// The error names the option instead of the path, which may be the key itself.
+fn read(which: &str, path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).map_err(|error| invalid(format!("cannot read the file that {which} names: {error}")))
 }
 
 /// Says which keys the algorithm needs.

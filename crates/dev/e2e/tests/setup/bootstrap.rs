@@ -485,7 +485,7 @@ async fn reads_a_configuration_file(target: Target) {
     fs::write(server.directory.path().join("bad.yml"), "max-txn-ops: many\n").unwrap();
     let text = match target {
         Target::Real => "error unmarshaling JSON",
-        _ => "bad.yml: line 1: invalid value \"many\" for max-txn-ops: must be a whole number",
+        _ => "bad.yml: line 1: invalid value for max-txn-ops: must be a whole number",
     };
     server.refuses(&["--config-file=bad.yml"], text).await;
     server.refuses(&["--config-file=none.yml"], "open none.yml: no such file or directory").await;

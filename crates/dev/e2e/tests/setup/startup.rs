@@ -243,7 +243,57 @@ async fn logs_a_failed_start_as_fatal(target: Target) {
     server.says(&[r#""level":"fatal""#, "ddress already in use"]).await;
 }
 
+/// Templates write a setting that is not set as an empty text.
+async fn serves_with_empty_settings(target: Target) {
+    if !target.is_since("3.7", "the settings that may be empty") {
+        return;
+    }
+    let names = "auto-compaction-retention backend-bbolt-freelist-type cert-file client-crl-file discovery-srv \
+                 discovery-token distributed-tracing-address host-whitelist initial-cluster-token key-file \
+                 listen-client-http-urls listen-metrics-urls log-format log-level log-rotation-config-json metrics \
+                 peer-trusted-ca-file tls-max-version tls-min-version trusted-ca-file wal-dir";
+    let mut server = Server::new(target, "a");
+    let mut flags: Vec<String> = names.split_whitespace().map(|name| format!("--{name}=")).collect();
+    flags.push(initial_cluster(std::slice::from_ref(&server)));
+    server.start(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    server.serves().await;
+}
+
+/// The unit tests of the flags have all settings. This test has the whole output of each program.
+#[test]
+fn a_failed_start_prints_no_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("key"), "-----BEGIN PRIVATE KEY----- s3cr3t -----END PRIVATE KEY-----")
+        .unwrap();
+    fs::write(directory.path().join("password"), b"s3cr3t\xff").unwrap();
+    let member = "--listen-peer-urls=http://127.0.0.1:0 --listen-client-urls=http://127.0.0.1:0 \
+                  --advertise-client-urls=http://127.0.0.1:1 --log-level=debug";
+    for (arguments, cause) in [
+        (
+            format!("{member} --auth-token jwt,sign-method=HS256,priv-key=s3cr3t"),
+            "the file that priv-key names",
+        ),
+        (format!("{member} --auth-token=jwt,sign-method=RS256,priv-key=key"), "priv-key is not a key"),
+        (format!("{member} --auth-root-password-file=password"), "password is not UTF-8"),
+        (
+            format!("{member} --data-dir=new --initial-cluster=default=http://a:s3cr3t@localhost:1"),
+            "a password",
+        ),
+        ("--config-file=key".to_owned(), "key: line 1"),
+        ("gateway start --endpoints=http://a:s3cr3t@127.0.0.1:1".to_owned(), "a password"),
+        ("grpc-proxy start --endpoints a:s3cr3t@127.0.0.1:1".to_owned(), "a password"),
+    ] {
+        let mut command = program(Target::Binary);
+        command.args(arguments.split_whitespace()).current_dir(directory.path());
+        let output = command.env("ETCD_ROOT_PASSWORD", "s3cr3t").output().unwrap();
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(!output.status.success() && printed.contains(cause), "{arguments}: {printed}");
+        assert!(!printed.contains("s3cr3t"), "{arguments}: {printed}");
+    }
+}
+
 on_both! {
+    empty_settings_are_defaults(target) e2e::run_alone(serves_with_empty_settings(target));
     the_log_begins_with_the_version_and_the_settings(target) e2e::run_alone(logs_its_settings(target));
     the_log_tells_whether_a_member_still_belongs_to_its_cluster(target) e2e::run_alone(logs_whether_it_is_still_a_member(target));
     a_failed_start_is_fatal(target) e2e::run_alone(logs_a_failed_start_as_fatal(target));

@@ -9,7 +9,7 @@ use api::{ClusterId, MemberId};
 use super::{MemberRecord, resolve, srv};
 use crate::cluster::ids::{id_of, member_id};
 use crate::config::Config;
-use crate::config::url::Url;
+use crate::config::url::{self, Url};
 use crate::error::{Error, Result};
 
 /// The timeout for resolving the host names in URLs.
@@ -67,6 +67,10 @@ impl InitialCluster {
     /// Parses a comma-separated list of `name=url` pairs. Spaces are ignored. A name may occur several times,
     /// with different URLs.
     pub(crate) fn parse(text: &str) -> std::result::Result<Self, String> {
+        Self::parse_pairs(text).map_err(|why| url::safe_error(text, why))
+    }
+
+    fn parse_pairs(text: &str) -> std::result::Result<Self, String> {
         let mut named: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
             let (name, url) =
@@ -145,7 +149,7 @@ impl InitialCluster {
     }
 
     /// The name and the URLs of each member.
-    pub(super) fn by_name(&self) -> impl Iterator<Item = (&str, &[Url])> {
+    pub(crate) fn by_name(&self) -> impl Iterator<Item = (&str, &[Url])> {
         self.0.iter().map(|(name, urls)| (name.as_str(), urls.as_slice()))
     }
 }

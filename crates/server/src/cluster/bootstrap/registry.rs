@@ -14,7 +14,7 @@ use api::MemberId;
 use client::{Client, ConnectOptions, SortOrder, SortTarget, TlsOptions};
 
 use super::InitialCluster;
-use crate::config::Registry;
+use crate::config::{Registry, url};
 use crate::error::Error;
 
 /// The maximum pause between attempts, in seconds. The pauses double up to this.
@@ -62,7 +62,7 @@ pub(super) async fn join(
     loop {
         match attempt(registry, id, own).await {
             Ok(cluster) => return parsed(&cluster),
-            Err(AttemptError::Refused(why)) => return Err(advised(why, registry)),
+            Err(AttemptError::Refused(why)) => return Err(advised(why)),
             Err(AttemptError::Unreachable(error)) => {
                 pause = (pause * 2).min(PAUSE_MAX);
                 tracing::warn!(
@@ -80,15 +80,15 @@ fn failed(why: &str) -> Error {
     Error::config(format!("failed to join discovery cluster ({why})"))
 }
 
-/// Adds advice to an error of the registry.
-fn advised(why: &str, registry: &Registry) -> Error {
-    let token = &registry.token;
+/// Adds advice to an error of the registry. It omits the token, which lets others join the cluster.
+fn advised(why: &str) -> Error {
     let advice = match why {
-        FULL => format!(
-            "all members of the cluster with discovery token {token:?} are registered already; \
-             generate a new token for a new cluster"
-        ),
-        _ => format!("write the number of initial members to the key {}", size_key(registry)),
+        FULL => {
+            "all members of the cluster with this --discovery-token are registered already; generate a new token for a new cluster"
+        }
+        _ => {
+            "write the number of initial members to the key /_etcd/registry/TOKEN/_config/size, with the --discovery-token as TOKEN"
+        }
     };
     Error::config(format!("{}: {advice}", failed(why)))
 }
@@ -147,7 +147,9 @@ fn member(key: &[u8], value: &[u8]) -> Option<(String, String)> {
             Some((key.to_owned(), value.to_owned()))
         }
         Err(error) => {
-            tracing::warn!(key, error, "failed to parse cluster member: discovery: invalid peer URL");
+            // The rest of the key has the token.
+            let id = key.rsplit('/').next();
+            tracing::warn!(id, error, "failed to parse cluster member: discovery: invalid peer URL");
             None
         }
     }
@@ -188,8 +190,10 @@ fn members_prefix(registry: &Registry) -> String {
 
 fn options(registry: &Registry) -> ConnectOptions {
     let endpoints = registry.endpoints.iter().map(|endpoint| {
+        // A client ignores the credentials in a URL, but its errors would quote them.
+        let endpoint = url::replace_credentials(endpoint, "");
         let bare = !endpoint.contains("://") && !endpoint.starts_with("unix");
-        if bare && !registry.insecure_transport { format!("https://{endpoint}") } else { endpoint.clone() }
+        if bare && !registry.insecure_transport { format!("https://{endpoint}") } else { endpoint }
     });
     let mut options = ConnectOptions::new(endpoints)
         .connect_timeout(registry.dial_timeout)
@@ -239,16 +243,16 @@ mod tests {
 
     #[test]
     fn an_error_of_the_registry_contains_advice() {
-        let registry = Registry { token: "t".to_owned(), ..Registry::default() };
         assert_eq!(
-            advised(FULL, &registry).to_string(),
+            advised(FULL).to_string(),
             "failed to join discovery cluster (discovery: cluster is full): all members of the cluster with \
-             discovery token \"t\" are registered already; generate a new token for a new cluster"
+             this --discovery-token are registered already; generate a new token for a new cluster"
         );
-        let unknown = advised("discovery: size key not found", &registry).to_string();
+        let unknown = advised("discovery: size key not found").to_string();
         assert!(
-            unknown
-                .ends_with("write the number of initial members to the key /_etcd/registry/t/_config/size")
+            unknown.contains(
+                "write the number of initial members to the key /_etcd/registry/TOKEN/_config/size"
+            )
         );
     }
 

@@ -4,6 +4,8 @@
 //! last value of a repeated key counts. TLS and discovery have their own sections. Lists can be written as
 //! YAML lists or separated by commas. Durations have a unit; etcd's may also be in nanoseconds.
 //!
+//! The file may hold passwords, so errors name the line and the key, but not the value.
+//!
 //! ```yaml
 //! name: node1
 //! listen-peer-urls: http://10.0.0.1:2380
@@ -14,13 +16,15 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) mod fuzzing;
+mod misplaced;
 mod yaml;
 
 use std::collections::BTreeMap;
 
 use super::Given;
-use super::table::{self, Flag, Kind};
-use super::value::number;
+use super::secrets::HIDDEN;
+use super::table::{self, Flag, Kind, flag, flags};
+use super::value::{list, number, put};
 use crate::config::Settings;
 use yaml::{Map, Node, Value, parse};
 
@@ -42,6 +46,7 @@ const SECTIONS: &[Section] = &[
             ("client-cert-auth", "client-cert-auth"),
             ("trusted-ca-file", "trusted-ca-file"),
             ("auto-tls", "auto-tls"),
+            ("allowed-cn", "client-cert-allowed-cn"),
             ("allowed-hostname", "client-cert-allowed-hostname"),
         ],
     },
@@ -93,15 +98,16 @@ const SECTIONS: &[Section] = &[
 
 /// Flags that are not allowed in the file. etcd ignores the last two in a file, and its own sample file
 /// contains them.
-const FLAGS_ONLY: &[&str] = &[
-    "config-file",
-    "client-crl-file",
-    "peer-crl-file",
-    "raft-read-timeout",
-    "raft-write-timeout",
-    "discovery-fallback",
-    "v2-deprecation",
-];
+const FLAGS_ONLY: &[&str] =
+    &["config-file", "raft-read-timeout", "raft-write-timeout", "discovery-fallback", "v2-deprecation"];
+
+/// Settings for which etcd has a key, but no flag.
+const FILE_ONLY: &[Flag] = flags! {
+    "client-cert-allowed-cn", Kind::List, "", [client_tls.settings.allowed_cns: list], "";
+};
+
+/// Keys whose empty value etcd ignores only in the file. So it does for all lists of URLs.
+const EMPTY_IS_UNSET: &[&str] = &["initial-cluster-state", "enable-v2"];
 
 /// The contents of a configuration file.
 #[derive(Debug)]
@@ -156,25 +162,43 @@ fn contents(text: &str) -> Result<Contents, String> {
     found.search(&keys, &mut Vec::new())?;
     let (mut settings, mut given) = (Settings::default(), Given::default());
     // The table has old names first, so that current names override them.
-    for flag in table::all() {
+    for flag in all_flags() {
         for (_, path, node) in found.flags.iter().filter(|(found, ..)| found.name == flag.name) {
-            let value = word(&node.value);
-            let text = as_typed(flag, &node.value).map_err(|why| refused(path, node.line, value, why))?;
-            flag.set(&mut settings, &text)
-                .map_err(|why| refused(path, node.line, value.or(Some(&text)), &why))?;
+            let text = as_typed(flag, &node.value).map_err(|why| refused(path, node.line, why))?;
+            flag.set(&mut settings, &text).map_err(|why| refused(path, node.line, &why))?;
             given.add(flag, &text);
         }
     }
+    for (path, node) in &found.unknown {
+        misplaced::check(path, node, &given)?;
+    }
+    let unknown = found.unknown.iter().map(|(path, node)| (shown_key(path), node.line)).collect();
     let mut lines: KeyLines = found.flags.iter().map(|(flag, _, node)| (flag.name, node.line)).collect();
     lines.sort_by_key(|(_, line)| *line);
-    Ok(Contents { settings, given, unknown: found.unknown, lines })
+    Ok(Contents { settings, given, unknown, lines })
+}
+
+fn all_flags() -> impl Iterator<Item = &'static Flag> {
+    table::all().chain(FILE_ONLY)
+}
+
+/// Names an unknown key. A missing blank or quote turns a part of a password into a key.
+fn shown_key(path: &[&str]) -> String {
+    let is_name = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+    let mut shown = path.to_vec();
+    if let [sections @ .., key] = &mut shown[..]
+        && (!is_name(key) || sections.last().is_some_and(|section| section.eq_ignore_ascii_case("auth")))
+    {
+        *key = HIDDEN;
+    }
+    shown.join(".")
 }
 
 /// The keys of a file that have a value.
 #[derive(Default)]
 struct Found<'a> {
     flags: Vec<(&'static Flag, String, &'a Node)>,
-    unknown: Vec<(String, u64)>,
+    unknown: Vec<(Vec<&'a str>, &'a Node)>,
 }
 
 impl<'a> Found<'a> {
@@ -189,16 +213,16 @@ impl<'a> Found<'a> {
                 }
                 let Value::Map(keys) = &node.value else {
                     let why = "must have keys of its own, indented below it";
-                    return Err(refused(&path.join("."), node.line, word(&node.value), why));
+                    return Err(refused(&path.join("."), node.line, why));
                 };
                 self.search(keys, path)?;
             } else if let Some(flag) = flag_of(path) {
-                // As in etcd, an empty list of URLs is ignored.
-                if flag.kind != Kind::Urls || node.value != Value::Scalar(String::new()) {
+                let may_be_empty = flag.kind == Kind::Urls || EMPTY_IS_UNSET.contains(&flag.name);
+                if !may_be_empty || node.value != Value::Scalar(String::new()) {
                     self.flags.push((flag, path.join("."), node));
                 }
             } else {
-                self.unknown.push((path.join("."), node.line));
+                self.unknown.push((path.clone(), node));
             }
             path.pop();
         }
@@ -206,9 +230,8 @@ impl<'a> Found<'a> {
     }
 }
 
-fn refused(path: &str, line: u64, value: Option<&str>, why: &str) -> String {
-    let value = value.map(|text| format!(" {text:?}")).unwrap_or_default();
-    format!("line {line}: invalid value{value} for {path}: {why}")
+fn refused(path: &str, line: u64, why: &str) -> String {
+    format!("line {line}: invalid value for {path}: {why}")
 }
 
 fn is_section(path: &[&str]) -> bool {
@@ -224,7 +247,7 @@ fn flag_of(path: &[&str]) -> Option<&'static Flag> {
         let section = SECTIONS.iter().find(|section| same(section.path, outer))?;
         section.keys.iter().find(|(known, _)| known.eq_ignore_ascii_case(key)).map(|(_, flag)| *flag)
     };
-    table::all().find(|flag| flag.name.eq_ignore_ascii_case(name.unwrap_or_default()))
+    all_flags().find(|flag| flag.name.eq_ignore_ascii_case(name.unwrap_or_default()))
 }
 
 /// Whether a flag is allowed only in a section, or not in the file at all.
@@ -258,6 +281,21 @@ fn as_typed(flag: &Flag, value: &Value) -> Result<String, &'static str> {
 
 fn word(value: &Value) -> Option<&str> {
     if let Value::Scalar(text) = value { Some(text) } else { None }
+}
+
+/// The path of the key that sets a flag.
+fn path_of(flag: &str) -> Vec<&str> {
+    let inside = |section: &Section| {
+        let (key, _) = section.keys.iter().find(|(_, known)| *known == flag)?;
+        Some(section.path.iter().copied().chain([*key]).collect())
+    };
+    SECTIONS.iter().find_map(inside).unwrap_or_else(|| vec![flag])
+}
+
+/// A file that sets one flag.
+#[cfg(test)]
+pub(super) fn with_setting(flag: &str, value: &str) -> String {
+    path_of(flag).iter().rfold(format!("{value:?}"), |inner, key| format!("{{{key}: {inner}}}"))
 }
 
 #[cfg(test)]

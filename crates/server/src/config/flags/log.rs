@@ -19,7 +19,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "log-outputs", Kind::List, "default", [log_outputs: outputs],
         "Where to log: stderr (also default), stdout, systemd/journal, or paths of files.";
     "enable-log-rotation", Kind::Switch, "false", [enable_log_rotation: boolean],
-        "Rotate the log file. --log-outputs must then be one file.";
+        "Rotate the log file. --log-outputs must then have one file.";
     "log-rotation-config-json", Kind::Text, r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
         [log_rotation: rotation],
         "When to rotate (maxsize in MB), how many days and how many files to keep (0: all). File names are in UTC.";
@@ -39,12 +39,12 @@ fn level(value: &str) -> Result<LevelFilter, String> {
     Ok(match value {
         "debug" => LevelFilter::DEBUG,
         "info" => LevelFilter::INFO,
-        "warn" => LevelFilter::WARN,
+        "warn" | "warning" => LevelFilter::WARN,
         _ => LevelFilter::ERROR,
     })
 }
 
-const LEVELS: &[&str] = &["debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
+const LEVELS: &[&str] = &["debug", "info", "warn", "warning", "error", "dpanic", "panic", "fatal"];
 
 /// Parses outputs that are separated by commas, and removes duplicates.
 fn outputs(value: &str) -> Result<Vec<LogOutput>, String> {
@@ -79,7 +79,8 @@ fn rotation(value: &str) -> Result<LogRotation, String> {
 
 /// `backups` is the default of `maxbackups`.
 fn rotation_keeping(backups: usize, value: &str) -> Result<LogRotation, String> {
-    let written: RotationJson = serde_json::from_str(value).map_err(|error| {
+    // Go matches the names in any case.
+    let written: RotationJson = serde_json::from_str(&value.to_lowercase()).map_err(|error| {
         let what = if error.is_data() { "invalid" } else { "improperly formatted" };
         format!("{what} log rotation config: {error}")
     })?;
@@ -111,7 +112,7 @@ mod tests {
     fn log_rotation_settings_are_parsed_from_json() {
         let default = LogRotation::default();
         assert_eq!(rotation("{}"), Ok(default));
-        let some = r#"{"maxsize": 1, "maxage": 2, "maxbackups": 3, "localtime": true, "compress": true}"#;
+        let some = r#"{"MaxSize": 1, "maxAge": 2, "maxbackups": 3, "localtime": true, "compress": true}"#;
         let expected = LogRotation { max_bytes: 1024 * 1024, max_days: 2, max_backups: 3, compress: true };
         assert_eq!(rotation(some), Ok(expected));
         assert!(rotation("{").unwrap_err().starts_with("improperly formatted log rotation config: "));

@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use super::table::{HIDDEN, SECRETS};
-use super::{startup, variable_name};
+use super::startup;
 
 /// The largest recommended request limit, as in etcd. Larger requests delay all others.
 pub(super) const REQUEST_BYTES_RECOMMENDED: usize = 10 * 1024 * 1024;
@@ -26,7 +25,7 @@ pub(super) enum StartupNotice {
     FromFile(PathBuf),
     /// The file contains an unknown key. Its value may be secret and is not logged.
     UnknownKey { key: String, line: u64 },
-    /// An environment variable was used.
+    /// An environment variable was used. The value is without secrets.
     Used { name: String, value: String },
     /// The name of an unknown variable that begins with `ETCD_`. Its value may be a secret of another program
     /// and is not logged.
@@ -99,7 +98,7 @@ impl StartupNotice {
             }
             Self::Used { name, value } => tracing::info!(
                 variable_name = name,
-                variable_value = if is_secret(name) { HIDDEN } else { value.as_str() },
+                variable_value = value,
                 "recognized and used environment variable"
             ),
             Self::Unrecognized(name) => {
@@ -133,10 +132,6 @@ impl StartupNotice {
             }
         }
     }
-}
-
-fn is_secret(variable: &str) -> bool {
-    SECRETS.iter().any(|flag| variable_name(flag) == variable)
 }
 
 #[cfg(test)]

@@ -2,9 +2,18 @@
 
 use super::table::{Flag, Kind, flag, flags};
 use super::value::{list, path, put, text};
+use crate::config::url;
+
+/// Rejects credentials while the list is one text, because a password may have a comma.
+fn source_urls(value: &str) -> Result<Vec<String>, String> {
+    if url::replace_credentials(value, "") != value {
+        return Err("a URL must not contain a user".to_owned());
+    }
+    list(value)
+}
 
 pub(super) const FLAGS: &[Flag] = flags! {
-    "standby-of", Kind::List, "", [standby.of: list],
+    "standby-of", Kind::List, "", [standby.of: source_urls],
         "Client URLs of an etcd or etcd-rs. A new cluster replicates that source, and forwards writes to it \
          until `standby promote` (only in etcd-rs, like the flags below).";
     "standby-cacert", Kind::Path, "", [standby.cacert: path],

@@ -1,21 +1,25 @@
 //! The type of flags, and the table of all flags by section.
 
+use api::GoDuration;
+
+use super::secrets;
 use super::value::{bare, choice, path_in_use, size};
-use crate::config::Settings;
+use crate::config::{Settings, url};
 
-/// Flags whose values are never logged. The user and the URLs may include a password, and the token lets
-/// others join the cluster.
-pub(super) const SECRETS: &[&str] = &[
-    "discovery-user",
-    "discovery-password",
-    "discovery-token",
-    "discovery-endpoints",
-    "standby-user",
-    "standby-password",
+/// Flags with a default that an empty value selects, as in etcd. Templates write empty values for unset variables.
+const EMPTY_IS_DEFAULT: &[&str] = &[
+    "advertise-client-urls",
+    "auto-compaction-retention",
+    "distributed-tracing-address",
+    "initial-advertise-peer-urls",
+    "listen-client-urls",
+    "listen-peer-urls",
+    "log-format",
+    "log-level",
+    "log-outputs",
+    "log-rotation-config-json",
+    "metrics",
 ];
-
-/// What the log shows in place of a secret value.
-pub(super) const HIDDEN: &str = "(not shown)";
 
 /// Applies the text of a flag to the settings. The error says which values are allowed.
 pub(super) type Set = fn(&mut Settings, &str) -> Result<(), String>;
@@ -102,11 +106,26 @@ impl Flag {
     pub(super) fn set(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
         let has_password =
             self.name.ends_with("-password") || (self.name.ends_with("-user") && value.contains(':'));
-        let value = match self.kind {
+        if has_password {
             // Blanks and quotes may be part of a password.
-            _ if has_password => value.trim_end_matches(['\r', '\n']),
-            Kind::Path => path_in_use(value, bare(value))?,
-            _ => bare(value),
+            return (self.change)(settings, value.trim_end_matches(['\r', '\n']));
+        }
+        secrets::check(self.name, value)?;
+        self.set_bare(settings, value).map_err(|why| url::safe_error(value, why))
+    }
+
+    fn set_bare(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
+        let is_negative = |text| GoDuration::parse(text).is_ok_and(|duration| duration.to_std().is_none());
+        let value = match (self.kind, bare(value)) {
+            // Later errors quote the path.
+            (Kind::Path, bare) if bare.contains("://") && bare.contains('@') => {
+                return Err("must be a path".to_owned());
+            }
+            (Kind::Path, bare) => path_in_use(value, bare)?,
+            (_, "") if EMPTY_IS_DEFAULT.contains(&self.name) => self.default,
+            // etcd tests whether its durations are above zero.
+            (Kind::Duration, text) if self.is_in_config && is_negative(text) => "0s",
+            (_, bare) => bare,
         };
         match self.kind {
             // If the default is empty, an empty value selects it.

@@ -92,52 +92,52 @@ fn an_empty_file_selects_all_defaults() {
 }
 
 #[test]
+fn only_an_empty_document_may_follow_the_first() {
+    assert_eq!(contents("---\nname: 1.10\n---\n").unwrap().settings.config.name, "1.10");
+    assert!(refusal("name: a\n---\nname: b\n").starts_with("line 3: the file has a second YAML document"));
+}
+
+#[test]
 fn errors_contain_the_line_and_the_allowed_values() {
     for (text, expected) in [
         (
             "name: a\ngrpc-keepalive-timeout: soon\n",
-            "line 2: invalid value \"soon\" for grpc-keepalive-timeout: \
+            "line 2: invalid value for grpc-keepalive-timeout: \
              must be a duration with a unit, such as 100ms, 30s or 1h30m",
         ),
         (
             "watch-leaderless-timeout: 30",
-            "line 1: invalid value \"30\" for watch-leaderless-timeout: \
+            "line 1: invalid value for watch-leaderless-timeout: \
              must be a duration with a unit, such as 100ms, 30s or 1h30m",
         ),
-        (
-            "election-timeout: 1.5",
-            "line 1: invalid value \"1.5\" for election-timeout: must be a whole number",
-        ),
-        ("election-timeout: -5", "line 1: invalid value \"-5\" for election-timeout: must not be negative"),
+        ("election-timeout: 1.5", "line 1: invalid value for election-timeout: must be a whole number"),
+        ("election-timeout: -5", "line 1: invalid value for election-timeout: must not be negative"),
         ("election-timeout: [5]", "line 1: invalid value for election-timeout: must be a single value"),
-        (
-            "force-new-cluster: maybe",
-            "line 1: invalid value \"maybe\" for force-new-cluster: must be true or false",
-        ),
+        ("force-new-cluster: maybe", "line 1: invalid value for force-new-cluster: must be true or false"),
         (
             "initial-cluster-state: old",
-            "line 1: invalid value \"old\" for initial-cluster-state: must be one of: new, existing",
+            "line 1: invalid value for initial-cluster-state: must be one of: new, existing",
         ),
         (
             "listen-peer-urls: http://127.0.0.1",
-            "line 1: invalid value \"http://127.0.0.1\" for listen-peer-urls: \
+            "line 1: invalid value for listen-peer-urls: \
              URL address does not have the form \"host:port\": http://127.0.0.1",
         ),
         (
             "auth-token: token",
-            "line 1: invalid value \"token\" for auth-token: must be simple, or jwt with its options",
+            "line 1: invalid value for auth-token: must be simple, or jwt with its options",
         ),
         (
             "\n\npeer-transport-security:\n  # a comment\n  client-cert-auth: 5\n",
-            "line 5: invalid value \"5\" for peer-transport-security.client-cert-auth: must be true or false",
+            "line 5: invalid value for peer-transport-security.client-cert-auth: must be true or false",
         ),
         (
             "quota-backend-bytes: 99999999999999999999",
-            "line 1: invalid value \"99999999999999999999\" for quota-backend-bytes: is too large",
+            "line 1: invalid value for quota-backend-bytes: is too large",
         ),
         (
             "peer-transport-security: true",
-            "line 1: invalid value \"true\" for peer-transport-security: must have keys of its own, indented below it",
+            "line 1: invalid value for peer-transport-security: must have keys of its own, indented below it",
         ),
     ] {
         assert_eq!(refusal(text), expected);
@@ -149,7 +149,7 @@ fn errors_contain_the_line_and_the_allowed_values() {
 fn unknown_cipher_suites_are_refused_with_their_line_and_the_supported_names() {
     for value in ["FOO,TLS_AES_128_GCM_SHA256", "[FOO, TLS_AES_128_GCM_SHA256]"] {
         let refused = refusal(&format!("name: a\ncipher-suites: {value}"));
-        let expected = "line 2: invalid value \"FOO,TLS_AES_128_GCM_SHA256\" for cipher-suites: \
+        let expected = "line 2: invalid value for cipher-suites: \
                         unexpected TLS cipher suite \"FOO\" (supported for TLS 1.2: TLS_ECDHE_";
         assert!(refused.starts_with(expected), "{refused}");
     }
@@ -210,7 +210,56 @@ fn invalid_yaml_is_refused_with_its_line() {
 #[test]
 fn keys_of_sections_are_flags_and_only_valid_there() {
     for (key, flag) in SECTIONS.iter().flat_map(|section| section.keys) {
-        assert!(table::all().any(|known| known.name == *flag), "{key}");
+        assert!(all_flags().any(|known| known.name == *flag), "{key}");
         assert!(flag_of(&[flag]).is_none(), "{flag}");
     }
+}
+
+/// Regression: such a key was only logged, so clients without a certificate could write.
+#[test]
+fn a_restriction_in_the_wrong_place_is_refused() {
+    for (text, place) in [
+        ("client-cert-auth: true", "client-cert-auth, indented below client-transport-security"),
+        ("Trusted_CA_File: /ca", "trusted-ca-file, indented below client-transport-security"),
+        ("trusted-ca-file: /ca\nclient-transport-security: {trusted-ca-file: /other}", "below client-"),
+        ("client-cert-auth: true\npeer-transport-security: {client-cert-auth: true}", "below client-"),
+        ("peer-client-cert-auth: yes", "client-cert-auth, indented below peer-transport-security"),
+        ("peer-cert-allowed-cn: [a]", "allowed-cn, indented below peer-transport-security"),
+        ("peer-transport-security: {peer-trusted-ca-file: /ca}", "trusted-ca-file, indented below peer-"),
+        ("client-transport-security: {client-cert-allowed-hostname: a}", "allowed-hostname, indented"),
+        ("peer-transport-security: {crl-file: /crl}", "peer-crl-file at the top level"),
+    ] {
+        let refused = refusal(text);
+        assert!(refused.starts_with("line 1: ") && refused.contains(place), "{refused}");
+    }
+}
+
+#[test]
+fn a_misplaced_key_that_would_restrict_nothing_more_is_ignored() {
+    for text in [
+        "client-cert-auth: false",
+        "trusted-ca-file: \"\"",
+        "peer-cert-allowed-cn: []",
+        "client-cert-auth: yes\nclient-transport-security: {client-cert-auth: true}",
+        "peer-cert-allowed-cn: a,b\npeer-transport-security: {allowed-cn: [a, b]}",
+    ] {
+        assert_eq!(contents(text).unwrap().unknown.len(), 1, "{text}");
+    }
+}
+
+/// Regression: these keys were ignored, so the member admitted revoked certificates and all common names.
+#[test]
+fn revocation_lists_and_the_common_names_of_clients_are_read() {
+    let text = "client-crl-file: /a\npeer-crl-file: /b\nclient-transport-security: {allowed-cn: [c]}";
+    let config = contents(text).unwrap().settings.config;
+    let (client, peer) = (config.client_tls.settings, config.peer_tls.settings);
+    assert_eq!((client.crl_file, peer.crl_file), (Some("/a".into()), Some("/b".into())));
+    assert_eq!(client.allowed_cns, ["c"]);
+}
+
+#[test]
+fn an_empty_cluster_state_is_the_default_but_an_empty_switch_of_tls_is_refused() {
+    let config = contents("initial-cluster-state: ''\nenable-v2: ''\nlog-level: ''").unwrap().settings.config;
+    assert_eq!(config.initial_cluster_state, ClusterState::New);
+    assert!(refusal("client-transport-security: {client-cert-auth: ''}").ends_with("must be true or false"));
 }

@@ -45,7 +45,19 @@ pub(super) fn parse(text: &str) -> Result<Map, String> {
     };
     // Some editors on Windows write a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    match serde_saphyr::from_str_with_options::<Value>(text, options) {
+    let mut documents = serde_saphyr::from_str_multiple_with_options::<Value, Vec<_>>(text, options);
+    // Templates end a file with `---`. etcd ignores all later documents, but their settings may restrict access.
+    if let Ok(documents) = &mut documents {
+        documents.retain(|document| *document != Value::Null);
+        if let Some(second) = documents.get(1) {
+            let line =
+                if let Value::Map(keys) = second { keys.first().map_or(1, |(_, node)| node.line) } else { 1 };
+            return Err(format!(
+                "line {line}: the file has a second YAML document; remove the \"---\" before it"
+            ));
+        }
+    }
+    match documents.map(|mut documents| documents.pop().unwrap_or(Value::Null)) {
         Ok(Value::Map(mut keys)) => {
             keys.iter_mut().for_each(|(_, node)| node.spell(text));
             Ok(keys)
@@ -55,8 +67,13 @@ pub(super) fn parse(text: &str) -> Result<Map, String> {
             Err("line 1: the file must consist of lines such as \"name: infra0\"".to_owned())
         }
         Err(error) => {
-            let line = error.location().map_or(0, |location| location.line());
-            Err(format!("line {line}: invalid YAML: {}", error.without_snippet()))
+            let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
+            // Some messages go on with a quotation from the file, which may hold a password.
+            let message = error.without_snippet().to_string();
+            let cause =
+                message.split(['`', '"', '[']).next().and_then(|cause| cause.split(" at line ").next());
+            let cause = cause.unwrap_or_default().trim_end_matches([' ', ':']);
+            Err(format!("line {line}: invalid YAML: {cause}, in column {column}"))
         }
     }
 }

@@ -1,0 +1,78 @@
+//! Keeps secrets in the settings out of errors and the log.
+
+use crate::config::url;
+
+/// Flags whose values are never shown. The user and the URLs may include a password, and the token lets
+/// others join the cluster.
+const SECRET_FLAGS: &[&str] = &[
+    "discovery-user",
+    "discovery-password",
+    "discovery-token",
+    "discovery-endpoints",
+    "standby-user",
+    "standby-password",
+];
+
+/// What errors and the log show in place of a secret.
+pub(super) const HIDDEN: &str = "(not shown)";
+
+/// Whether the value of a flag, or a part that has lost its quotes, may be a secret.
+pub(super) fn is_secret(flag: &str) -> bool {
+    SECRET_FLAGS.contains(&flag) || flag == "auth-token"
+}
+
+/// Returns the value of a flag as errors and the log may show it. The flag may be unknown.
+pub(super) fn shown(flag: &str, value: &str) -> String {
+    if flag == "auth-token" {
+        // Users put a key where the options take the path of its file.
+        return match value.split_once(',') {
+            None if matches!(value, "" | "simple" | "jwt") => value.to_owned(),
+            Some((kind @ ("simple" | "jwt"), _)) => format!("{kind},{HIDDEN}"),
+            _ => HIDDEN.to_owned(),
+        };
+    }
+    if is_secret(flag) || check(flag, value).is_err() {
+        return HIDDEN.to_owned();
+    }
+    let value = url::replace_credentials(value, &format!("{HIDDEN}@"));
+    // The query of a bucket's URL may have a signature.
+    match value.split_once('?') {
+        Some((url, _)) if url.contains("://") => format!("{url}?{HIDDEN}"),
+        _ => value,
+    }
+}
+
+/// Rejects a value that has got a secret by mistake, because later errors quote paths and names.
+///
+/// # Errors
+/// The value is a key, or includes further lines of an environment file.
+pub(super) fn check(flag: &str, value: &str) -> Result<(), String> {
+    let is_hex_key = value.trim().len() == 64 && value.trim().bytes().all(|byte| byte.is_ascii_hexdigit());
+    if value.contains("-----BEGIN") || (flag == "backup-key-file" && is_hex_key) {
+        return Err("has a key or a certificate; give the path of its file".to_owned());
+    }
+    if value.lines().skip(1).any(|line| line.contains("ETCD_")) {
+        return Err("includes the next lines of an environment file; close its quotes".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns the arguments of a process as the log may show them.
+pub(super) fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut flag = String::new();
+    let show = |argument: String| {
+        let before = std::mem::take(&mut flag);
+        if !argument.starts_with('-') || is_secret(&before) || check(&before, &argument).is_err() {
+            return shown(&before, &argument);
+        }
+        if let Some((name, value)) = argument.split_once('=') {
+            return format!("{name}={}", shown(name.trim_start_matches('-'), value));
+        }
+        argument.trim_start_matches('-').clone_into(&mut flag);
+        argument
+    };
+    arguments.map(show).collect()
+}
+
+#[cfg(test)]
+mod tests;

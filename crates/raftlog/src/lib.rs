@@ -209,7 +209,7 @@ pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
 pub use host::Host;
 pub use leader::leadership::Leadership;
 pub use leader::transfer::{Progress, TransferError};
-pub use log_store::check::check_log;
+pub use log_store::check::{check_log, read_memberships};
 pub use log_store::memory::MemoryLog;
 pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 pub use node::{Node, Status};

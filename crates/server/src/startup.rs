@@ -2,12 +2,14 @@
 
 mod check_files;
 mod environment;
+mod forced_start;
 mod memory_limit;
 mod peer_log;
 mod ports;
 mod program;
 mod root_password;
 mod running_member;
+mod sole_member;
 mod start;
 mod starting;
 pub(crate) mod systemd;
@@ -96,6 +98,10 @@ impl Server {
     pub async fn start_with_in(settings: Settings, environment: Environment) -> Result<Self> {
         let config = &settings.config;
         config.check()?;
+        // Before the first file is written: a generated certificate would create the data directory.
+        for dir in std::iter::once(&config.data_dir).chain(&config.wal_dir) {
+            ::migrate::data_dir::check_no_comment(dir)?;
+        }
         let capacity = Capacity::of_process()?;
         let security = Security::prepare(config)?;
         let ports = Ports::bind(config, &security, capacity, environment.network.as_deref())?;

@@ -20,6 +20,9 @@ const FORMAT: u32 = 1;
 /// If this file exists, the member has diverged and its data must not be served. It contains the reason.
 const DIVERGED: &str = "DIVERGED";
 
+/// Exists from a start with `--force-new-cluster` until the next start without it.
+const FORCED: &str = "FORCED";
+
 /// Contains the location of the log, and exists once the log was created. So a missing log can be
 /// distinguished from one that does not exist yet.
 const LOG: &str = "LOG_DIR";
@@ -109,22 +112,22 @@ impl Origin {
 }
 
 impl DataDir {
-    /// Creates the directories if necessary, locks them, and rejects a newer format.
+    /// Creates the directories if necessary, locks them, and rejects a newer format. The record of a
+    /// [forced start](Self::was_forced) ends here, however far this start gets.
     ///
     /// # Errors
     /// Fails if the directory cannot be created or read, is in use, contains the data of etcd or an unfinished
     /// restore, or has diverged.
     pub fn open(data_dir: &Path) -> Result<Self> {
-        Self::open_unless_diverged(data_dir, true)
+        let opened = Self::open_to_force(data_dir)?;
+        remove_synced(&opened.member.join(FORCED))?;
+        opened.check_not_diverged()?;
+        Ok(opened)
     }
 
     /// Like [`open`](Self::open), for a member that forces a new cluster: no majority is left from which its data
     /// could differ.
     pub fn open_to_force(data_dir: &Path) -> Result<Self> {
-        Self::open_unless_diverged(data_dir, false)
-    }
-
-    fn open_unless_diverged(data_dir: &Path, refuses_diverged: bool) -> Result<Self> {
         let member = data_dir.join("member");
         unfinished::check_none(data_dir)?;
         check_unmixed(data_dir)?;
@@ -136,14 +139,11 @@ impl DataDir {
             )));
         }
         private_dir(data_dir)?;
+        // A copy, or a directory that an operator has created, may be open to other users.
+        durable::make_private(&member);
         private_dir(&member)?;
         let lock = lock(&member)?;
         keep_etcd_out(&member);
-        let mark = member.join(DIVERGED);
-        if refuses_diverged && mark.exists() {
-            let why = fs::read_to_string(&mark).map_err(Error::io(format!("read {}", mark.display())))?;
-            return Err(Error::Diverged(why.trim_end().to_owned()));
-        }
         let format = member.join("FORMAT");
         let initialized = format.exists();
         if initialized {
@@ -156,13 +156,26 @@ impl DataDir {
         Ok(Self { state: member.join("state"), member, initialized, lock })
     }
 
-    /// Lets a diverged member start again, after it has become the only member.
-    pub fn unfence(&self) -> Result<()> {
+    /// # Errors
+    /// Fails if the member has diverged, so that its data must not be served.
+    pub fn check_not_diverged(&self) -> Result<()> {
         let mark = self.member.join(DIVERGED);
-        match fs::remove_file(&mark) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(Error::io(format!("remove {}", mark.display()))),
+        if !mark.exists() {
+            return Ok(());
         }
+        let why = fs::read_to_string(&mark).map_err(Error::io(format!("read {}", mark.display())))?;
+        Err(Error::Diverged(why.trim_end().to_owned()))
+    }
+
+    /// Whether a start has forced a new cluster, and all later ones had that setting, too.
+    pub fn was_forced(&self) -> bool {
+        self.member.join(FORCED).exists()
+    }
+
+    /// Records that this member has become the only one. If it had diverged, it may start again.
+    pub fn remember_forced(&self) -> Result<()> {
+        remove_synced(&self.member.join(DIVERGED))?;
+        if self.was_forced() { Ok(()) } else { write_synced(&self.member.join(FORCED), b"") }
     }
 
     /// The directory of the log, which may be outside the data directory.
@@ -372,7 +385,8 @@ fn check_format(path: &Path) -> Result<()> {
 /// a directory with all its synced files.
 pub fn private_dir(path: &Path) -> Result<()> {
     use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-    let missing = path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
+    check_no_comment(path)?;
+    let missing = missing_dirs(path).count();
     let make = || {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         // A previous start may have created the last directory but stopped before the sync.
@@ -392,6 +406,30 @@ pub fn private_dir(path: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Rejects a missing directory whose name includes a comment. systemd and Docker keep the comment of the line
+/// `ETCD_DATA_DIR=DIR # comment`, so the member would serve an empty store beside its data. After a closing quote, systemd
+/// drops the blank before the `#`.
+///
+/// # Errors
+/// The name of `path`, or of a missing parent, has a `#` and white space.
+pub fn check_no_comment(path: &Path) -> Result<()> {
+    let mut names = missing_dirs(path).filter_map(Path::file_name).map(|name| name.to_string_lossy());
+    if !names.any(|name| name.contains('#') && name.contains(char::is_whitespace)) {
+        return Ok(());
+    }
+    let path = path.to_string_lossy();
+    Err(Error::DataDir(format!(
+        "the directory \"{}#...\" does not exist, and its name seems to include a comment. Move the comment of that \
+         setting to a line of its own. If the name is right, create the directory",
+        path.split('#').next().unwrap_or_default()
+    )))
+}
+
+/// The directory and its parents, as far as they do not exist.
+fn missing_dirs(path: &Path) -> impl Iterator<Item = &Path> {
+    path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists())
+}
+
 /// Syncs the parent of a directory, if this user may read it.
 fn sync_name(dir: &Path) -> std::io::Result<()> {
     match durable::sync_name(dir) {
@@ -405,9 +443,43 @@ fn write_synced(path: &Path, content: &[u8]) -> Result<()> {
     durable::write(path, content, 0o666).map_err(Error::io(format!("write {}", path.display())))
 }
 
+/// Removes a file durably, if it exists.
+fn remove_synced(path: &Path) -> Result<()> {
+    match fs::remove_file(path).and_then(|()| durable::sync_name(path)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(Error::io(format!("remove {}", path.display()))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A diverged member has no other way to force a cluster a second time.
+    #[test]
+    fn a_plain_start_ends_the_record_of_a_forced_one_even_if_it_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        DataDir::open_to_force(dir.path()).unwrap().remember_forced().unwrap();
+        assert!(DataDir::open_to_force(dir.path()).unwrap().was_forced());
+        fence(dir.path(), "why").unwrap();
+        assert!(matches!(DataDir::open(dir.path()), Err(Error::Diverged(_))));
+        assert!(!DataDir::open_to_force(dir.path()).unwrap().was_forced());
+    }
+
+    /// Regression: `ETCD_DATA_DIR=DIR # comment` opened a new, empty store.
+    #[test]
+    fn a_directory_with_a_comment_in_its_name_is_used_but_never_created() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a # on the SSD", "a\t#SSD", "a# on the SSD", "a # see /etc/notes", "a/ # SSD"] {
+            let refused = DataDir::open(&dir.path().join(name)).unwrap_err().to_string();
+            assert!(refused.contains("seems to include a comment"), "{name}: {refused}");
+        }
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        fs::create_dir(dir.path().join("disk #2")).unwrap();
+        for name in ["disk #2", "disk #2/new", "member#1", "two words"] {
+            DataDir::open(&dir.path().join(name)).unwrap();
+        }
+    }
 
     #[test]
     fn identity_and_origin_are_stored() {

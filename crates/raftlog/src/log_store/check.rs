@@ -12,6 +12,8 @@ use crate::error::{Error, Result};
 use crate::failure::Failure;
 use crate::log_store::replay;
 use crate::log_store::sole_voter::SoleVoter;
+use crate::types::membership::Membership;
+use crate::types::record;
 
 /// Checks that the log of `config` has everything that it acknowledged, and fits a state that has applied
 /// `state`. This changes no file. Returns whether there is a log that was used.
@@ -30,13 +32,56 @@ pub async fn check_log(config: &Config, state: &Applied) -> Result<bool> {
             None => Ok(false),
         };
     };
+    read_stopped(disk, config, async |log| {
+        check_open(log, config, state).await?;
+        Ok(log.positions().last.is_some())
+    })
+    .await
+}
+
+/// Returns the membership of `state`, and then those in the later entries of a stopped member's log, whether they are
+/// committed or not. This changes no file. After a crash, the state alone may have an outdated membership.
+///
+/// # Errors
+///
+/// Fails if the log is in use or damaged.
+pub async fn read_memberships(config: &Config, state: &Applied) -> Result<Vec<Membership>> {
+    match RocksDisk::open_read_only(config.log_dir.as_ref().unwrap_or(&config.dir))? {
+        Some(disk) => read_stopped(disk, config, async |log| memberships(log, state).await).await,
+        None => Ok(Vec::new()),
+    }
+}
+
+/// The membership of `state`, and then those in the later entries of `log`.
+pub(crate) async fn memberships(log: &LogStore, state: &Applied) -> Result<Vec<Membership>> {
+    let mut memberships = Vec::new();
+    if let Some(stored) = state.membership.as_deref() {
+        let stored = record::decode_stored_membership(stored).map_err(|e| Error::Core(e.to_string()))?;
+        memberships.push(Membership::of_raft(stored.membership()));
+    }
+    let end = log.positions().last.map_or(0, |last| last.index + 1);
+    let mut next = state.last.map_or(0, |last| last.index + 1);
+    while next < end {
+        let entries = log.read(next, end).await?;
+        next = entries.last().map_or(end, |entry| entry.index + 1);
+        let changes = entries.iter().filter_map(|entry| entry.payload.membership.as_deref());
+        memberships.extend(changes.map(Membership::of_raft));
+    }
+    Ok(memberships)
+}
+
+async fn read_stopped<T>(
+    disk: RocksDisk,
+    config: &Config,
+    read: impl AsyncFnOnce(&LogStore) -> Result<T>,
+) -> Result<T> {
     let sole_voter = Arc::new(SoleVoter::new(config.id));
     let (log, writer) =
         LogStore::open(Host::REAL, Arc::new(disk), 0, Failure::new(), sole_voter, Arc::default())?;
-    let checked = check_open(&log, config, state).await;
+    let found = read(&log).await;
     log.close();
     writer.join().await.map_err(|_| Error::Core("the writer panicked".to_owned()))?;
-    checked.map(|()| log.positions().last.is_some())
+    found
 }
 
 /// Whether a cluster is [created](crate::node::founding) from this state.

@@ -20,36 +20,23 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use crate::application::Applied;
 use crate::config::Member;
 use crate::error::{Error, Result};
-use crate::log_store::LogStore;
-use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership, record};
+use crate::log_store::{LogStore, check};
+use crate::types::{self, CommittedLeaderId, Data, LogEntry, Payload, RaftMembership};
 
 /// Changes `log` so that replaying it makes member `id` the only one. Does nothing if the log was never used.
 pub(crate) async fn force(
     log: &mut LogStore,
     applied: &Applied,
     id: u64,
-    mut member: Member,
+    member: Member,
     data: Bytes,
 ) -> Result<()> {
     let Some(end) = log.positions().last else { return Ok(()) };
     let failed = |error: std::io::Error| Error::Core(format!("cannot force a new cluster: {error}"));
-    if let Some(known) = applied.membership.as_deref() {
-        let known = record::decode_stored_membership(known).map_err(|e| Error::Core(e.to_string()))?;
-        if let Some(known) = known.membership().get_node(&id) {
-            member = known.clone();
-        }
-    }
-    // The log may have newer URLs. The snapshot with which this member joined may not list it at all.
-    let mut next = applied.last.map_or(0, |last| last.index + 1);
-    while next <= end.index {
-        let entries = log.read(next, end.index + 1).await?;
-        next = entries.last().map_or(end.index, |entry| entry.index) + 1;
-        if let Some(known) =
-            entries.iter().rev().find_map(|entry| entry.payload.membership.as_ref()?.get_node(&id))
-        {
-            member = known.clone();
-        }
-    }
+    // The log may have newer URLs than the state. The snapshot with which this member joined may not list it at all.
+    let memberships = check::memberships(log, applied).await?;
+    let member =
+        memberships.into_iter().rev().find_map(|mut known| known.members.remove(&id)).unwrap_or(member);
     tracing::warn!(member = %format!("{id:x}"), after = %end, "forcing a new cluster with this member only");
     let membership = RaftMembership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))
         .map_err(|error| Error::Core(error.to_string()))?;

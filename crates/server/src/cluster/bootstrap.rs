@@ -9,7 +9,8 @@
 //!                                                   └► restorer: the new cluster has the data of the backup
 //! ```
 //!
-//! A new cluster is refused if the other initial members already know this member: then it has lost its data.
+//! A new cluster is refused if the other initial members already know this member, or if a cluster calls the only
+//! initial member: then it has lost its data.
 //!
 //! Without `--auto-join`, the rules, their order and the messages are etcd's (`server/etcdserver/bootstrap.go`).
 
@@ -119,6 +120,9 @@ async fn found(
     }
     let members = cluster.members(token)?;
     check_standby(config, members.len())?;
+    if members.len() == 1 {
+        founders::listen(config, peers.empty()).await?;
+    }
     let cluster_id = initial_cluster::cluster_id(&members);
     peers.found(cluster_id, members.clone());
     let identity = Identity::new(member_id, cluster_id);

@@ -11,20 +11,44 @@ use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use raftlog::{Applied, Membership};
 
 use crate::config::Config;
 use crate::error::{Error, Result};
 
-/// Returns the size of the state.
-///
+/// What the check has found. The default is a member without files.
+#[derive(Default)]
+pub(super) struct CheckedFiles {
+    pub(super) state_size: Size,
+    /// The settings of a log that was used, and the position of the state.
+    log: Option<(raftlog::Config, Applied)>,
+}
+
+impl CheckedFiles {
+    /// The id of the member, if it has a log.
+    pub(super) fn member_id(&self) -> Option<u64> {
+        self.log.as_ref().map(|(config, _)| config.id)
+    }
+
+    /// Reads the membership of the state and all later ones. The log must not be open yet.
+    pub(super) async fn memberships(&self) -> Result<Vec<Membership>> {
+        let Some((config, applied)) = self.log.clone() else { return Ok(Vec::new()) };
+        let runtime = tokio::runtime::Handle::current();
+        let read = move || runtime.block_on(raftlog::read_memberships(&config, &applied));
+        let read = host::Host::REAL.blocking(read).await;
+        read.map_err(|_| Error::Task { name: "start", how: "panicked" })?
+            .map_err(|error| explain(error.into()))
+    }
+}
+
 /// # Errors
 /// Fails if a file is damaged or missing. The error names the way back.
-pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
+pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<CheckedFiles> {
     let stored = data_dir.identity().and_then(|identity| Ok((identity, data_dir.origin()?)));
     let (identity, origin) = match stored.map_err(Error::from) {
         Ok((Some(identity), origin)) => (identity, origin),
         // The first start stores the identity before it creates the state.
-        Ok((None, _)) if !data_dir.state.exists() => return Ok(Size::default()),
+        Ok((None, _)) if !data_dir.state.exists() => return Ok(CheckedFiles::default()),
         Ok((None, _)) => {
             return Err(refusal(format!("{} is missing", data_dir.member.join("IDENTITY").display())));
         }
@@ -37,7 +61,11 @@ pub(super) async fn check(config: &Config, data_dir: &DataDir) -> Result<Size> {
     check_databases(data_dir, identity.member_id, log).await.map_err(explain)
 }
 
-async fn check_databases(data_dir: &DataDir, member: MemberId, mut log: raftlog::Config) -> Result<Size> {
+async fn check_databases(
+    data_dir: &DataDir,
+    member: MemberId,
+    mut log: raftlog::Config,
+) -> Result<CheckedFiles> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
     let applied = ::migrate::log_position(&meta.unwrap_or_default());
@@ -54,7 +82,8 @@ async fn check_databases(data_dir: &DataDir, member: MemberId, mut log: raftlog:
     {
         return Err(refusal(format!("the MANIFEST in {} lacks table files", data_dir.state.display())));
     }
-    Ok(state.map(|state| state.size()).transpose()?.unwrap_or_default())
+    let state_size = state.map(|state| state.size()).transpose()?.unwrap_or_default();
+    Ok(CheckedFiles { state_size, log: has_log.then_some((log, applied)) })
 }
 
 /// Refuses a log from another life than the state, and stores no incarnation.

@@ -15,12 +15,13 @@ use raftlog::{Dial, MemoryLog, Node};
 use resources::MemoryLimits;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::check_files::CheckedFiles;
 use super::ports::Ports;
 use super::root_password::RootPassword;
 use super::running_member::{GONE, RunningMember, Threads};
 use super::starting::{Joined, Serving, Starting, limits};
 use super::tasks::Tasks;
-use super::{Environment, Server, check_files};
+use super::{Environment, Server, check_files, forced_start, sole_member};
 use crate::apply::Applier;
 use crate::audit::{AuditFile, AuditLog};
 use crate::cluster::bootstrap;
@@ -82,7 +83,7 @@ async fn open(
     ports: Ports,
     source_dialer: &SourceDialer,
 ) -> Result<(RunningMember, Starting)> {
-    let config = Arc::new(settings.config.clone());
+    let mut config = Arc::new(settings.config.clone());
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
     let mut restorer = bootstrap::Restorer::new(settings, host)?;
     if given_state.is_none() {
@@ -91,21 +92,25 @@ async fn open(
     Box::pin(bootstrap::retire_old_data(&config, host, &*dial, ports.peers.empty(), &mut restorer)).await?;
     let open_dir = if config.force_new_cluster { DataDir::open_to_force } else { DataDir::open };
     let mut data_dir = open_dir(&config.data_dir)?;
-    let mut state_size = Size::default();
-    if given_state.is_none() {
+    let (has_files, mut files) = (given_state.is_none(), CheckedFiles::default());
+    if has_files {
         let (config, runtime) = (Arc::clone(&config), tokio::runtime::Handle::current());
         // The check reads the whole log.
         let checked = host::Host::REAL.blocking(move || {
             data_dir.check_log(config.wal_dir.as_deref())?;
-            let size = runtime.block_on(check_files::check(&config, &data_dir))?;
+            let files = runtime.block_on(check_files::check(&config, &data_dir))?;
             // The remains of a snapshot may fill the disk, so nothing is written before this.
             raftlog::clear_snapshots(&data_dir.member)?;
             DiskBackend::clear_remains(&data_dir.state)?;
-            Ok::<_, Error>((data_dir, size))
+            Ok::<_, Error>((data_dir, files))
         });
-        (data_dir, state_size) =
-            checked.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
+        (data_dir, files) = checked.await.map_err(|_| Error::Task { name: "start", how: "panicked" })??;
     }
+    if config.force_new_cluster && forced_start::is_forgotten(&data_dir, &files).await? {
+        data_dir.check_not_diverged()?;
+        Arc::make_mut(&mut config).force_new_cluster = false;
+    }
+    let state_size = files.state_size;
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
     // Earlier versions kept disk space in this file. It does not exist any more after the first start.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
@@ -136,6 +141,9 @@ async fn open(
     if parts.member.members.role() == MemberRole::Removed && !config.force_new_cluster {
         return Err(Error::Removed);
     }
+    if has_files {
+        sole_member::check(&config, &parts.member, &origin, &files).await?;
+    }
     let members = &parts.member.members;
     versions::check(members.version().as_deref(), members.downgrade().as_deref())?;
     announce(&config, &data_dir, &parts.member);
@@ -146,8 +154,9 @@ async fn open(
         let audit = AuditLog::start(host, id, revision, file, &settings.audit_reads, budget.audit)?;
         member.audit.get_or_init(|| Arc::new(audit));
     }
+    let settings = Settings { config: Config::clone(&config), ..settings.clone() };
     let (mut server, starting) =
-        open_log(settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
+        open_log(&settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
     Ok((server, starting))
 }
@@ -226,7 +235,7 @@ async fn open_log(
     let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());
     if config.force_new_cluster {
         // The forced membership is durable now.
-        recorded = recorded.and_then(|()| data_dir.unfence());
+        recorded = recorded.and_then(|()| data_dir.remember_forced());
     }
     if let Err(error) = recorded {
         drop(node.shutdown().await);
@@ -435,6 +444,41 @@ mod tests {
         let server = Server::start(config).await.unwrap();
         assert!(!reserve.exists());
         server.shutdown().await.unwrap();
+    }
+
+    /// Regression: all local users could read the log in an existing `--wal-dir`.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn values_are_private_inside_open_directories() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { wal_dir: Some(dir.path().join("wal")), ..Config::on_free_ports(dir.path()) };
+        let open = |name| {
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+            fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+        };
+        let names = ["data", "wal", "data/member", "wal/log"];
+        // The second round has the directories of an earlier version, or of a copy.
+        for opened in [2, 4] {
+            names.into_iter().take(opened).for_each(open);
+            Server::start(config.clone()).await.unwrap().shutdown().await.unwrap();
+            let modes =
+                names.map(|name| fs::metadata(dir.path().join(name)).unwrap().permissions().mode() & 0o777);
+            assert_eq!(modes, [0o755, 0o755, 0o700, 0o700]);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_comment_in_a_directory_is_refused_before_anything_is_created() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut config, commented) = (Config::on_free_ports(dir.path()), dir.path().join("disk # the SSD"));
+        config.client_tls.auto = true;
+        for config in [
+            Config { data_dir: commented.clone(), ..config.clone() },
+            Config { wal_dir: Some(commented), ..config },
+        ] {
+            assert!(refuses(&config).await.contains("seems to include a comment"));
+        }
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     /// If the last step of a start failed, the log and its lock stayed open until the process ended.

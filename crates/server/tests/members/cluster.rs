@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::status;
-use etcd_rs_server::{ClusterState, Config, Error, Server};
+use etcd_rs_server::{ClusterState, Config, Error, Server, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -100,6 +100,14 @@ impl Cluster {
     pub(crate) async fn join(&mut self, name: &str) {
         let server = Box::pin(Server::start(self.config(name, ClusterState::Existing))).await.unwrap();
         self.runs(name, server).await;
+    }
+
+    /// Adds and starts these voters, one after the other.
+    pub(crate) async fn grow(&mut self, through: &str, names: &[&str]) {
+        for name in names {
+            retry_while_unhealthy(async || self.add(through, name, false).await).await.unwrap();
+            self.join(name).await;
+        }
     }
 
     pub(crate) fn client(&self, name: &str) -> &Client {
@@ -209,6 +217,15 @@ impl Cluster {
             server.shutdown().await.unwrap();
         }
     }
+}
+
+/// Returns the error of a start that must fail, when its peer port is free again.
+pub(crate) async fn refusal(settings: impl Into<Settings>) -> String {
+    let settings = settings.into();
+    let address = settings.config.listen_peer_urls[0].trim_start_matches("http://").to_owned();
+    let error = Box::pin(Server::start_with(settings)).await.unwrap_err();
+    eventually(async || std::net::TcpListener::bind(&address).is_ok()).await;
+    error.to_string()
 }
 
 /// Requests a path over HTTP/1, and returns the response with its headers.

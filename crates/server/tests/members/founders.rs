@@ -2,7 +2,7 @@
 
 use etcd_rs_server::{ClusterState, Config, Server};
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, eventually, get, peer_url, retry_while_unhealthy};
+use crate::cluster::{Cluster, TEST_TIMEOUT, eventually, get, peer_url, refusal, retry_while_unhealthy};
 use crate::common::own_address;
 
 /// After a power failure all members start at the same time, and none can respond at first. A member that
@@ -79,5 +79,60 @@ async fn livez_succeeds_during_bootstrap() {
     cluster.runs("a", a.unwrap()).await;
     cluster.runs("b", b.unwrap()).await;
     cluster.put("a", "both").await.unwrap();
+    cluster.end().await;
+}
+
+/// Regression: the first member of a grown cluster lost its disk, and served an empty store.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_initial_member_without_data_exits_while_its_cluster_calls() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    let (first, id) = (cluster.config("a", ClusterState::New), cluster.id("a").await);
+    cluster.grow("a", &["b", "c"]).await;
+    cluster.stop("a").await;
+    std::fs::remove_dir_all(&first.data_dir).unwrap();
+    let refused = refusal(first.clone()).await;
+    assert!(refused.contains("an existing cluster calls it from http://"), "{refused}");
+
+    // The refusal has stored nothing, and the address is free after the removal.
+    cluster.leader().await;
+    retry_while_unhealthy(async || cluster.remove("b", id).await).await.unwrap();
+    eventually(async || match Box::pin(Server::start(first.clone())).await {
+        Ok(server) => server.shutdown().await.is_ok(),
+        Err(_) => false,
+    })
+    .await;
+    cluster.end().await;
+}
+
+/// Regression: three hosts that were restored without the cluster flags became three clusters.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_always_alone_exits_if_the_list_has_only_others() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    let alone = cluster.config("a", ClusterState::New);
+    let with_list = |list: &str| Config { initial_cluster: list.to_owned(), ..alone.clone() };
+    let others = with_list("a=http://127.0.0.1:1,b=http://127.0.0.1:2");
+    cluster.stop("a").await;
+    let refused = refusal(others.clone()).await;
+    assert!(refused.contains("but --initial-cluster lists other members"), "{refused}");
+
+    for list in ["a=http://127.0.0.1:1".to_owned(), alone.initial_cluster.clone() + ",b=http://127.0.0.1:2"] {
+        cluster.start_all(vec![with_list(&list)]).await;
+        cluster.stop("a").await;
+    }
+    // A forced cluster may have any list, also at its next start.
+    for force_new_cluster in [true, false] {
+        cluster.start_all(vec![Config { force_new_cluster, ..others.clone() }]).await;
+        cluster.stop("a").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shrunk_cluster_starts_with_any_list() {
+    let mut cluster = Cluster::start(&["a"]).await;
+    let learner = cluster.add("a", "b", true).await.unwrap();
+    retry_while_unhealthy(async || cluster.remove("a", learner.id).await).await.unwrap();
+    cluster.stop("a").await;
+    let initial_cluster = "a=http://127.0.0.1:1,b=http://127.0.0.1:2".to_owned();
+    cluster.start_all(vec![Config { initial_cluster, ..cluster.config("a", ClusterState::New) }]).await;
     cluster.end().await;
 }

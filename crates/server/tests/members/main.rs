@@ -8,6 +8,7 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod divergence;
+mod forced;
 mod founders;
 mod options;
 mod quotas;

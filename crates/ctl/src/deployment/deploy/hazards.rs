@@ -11,7 +11,7 @@ pub(super) fn check(plan: &HostPlan<'_>, census: &Census, directory: &str) -> Ou
     let (host, installed, wanted) = (plan.host, &plan.member.installed, &plan.member.target.variables);
     if wanted.get(FORCE).is_some_and(|value| go::parse_bool(value) == Ok(true)) {
         return Err(host.failure(&format!(
-            "{FORCE} would split the cluster at each start. Remove it; recovery.md shows its use"
+            "{FORCE} would split the cluster at the next start. Remove it; recovery.md shows its use"
         )));
     }
     // Only a file that was edited on the host can still have a request.

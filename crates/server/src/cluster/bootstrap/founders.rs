@@ -7,6 +7,8 @@
 //!
 //! An initial member that belongs to another cluster counts as not responding. Nothing is stored until this
 //! check succeeds, so the member can be restarted with other flags.
+//!
+//! A sole initial member has nobody to ask, although its cluster may have grown. It [listens](listen) for calls instead.
 
 use std::time::Duration;
 
@@ -15,6 +17,8 @@ use futures_util::future::join_all;
 use raftlog::Dial;
 
 use super::{InitialCluster, already_bootstrapped, remote, served_by_etcd};
+use crate::cluster::peer::EmptyPort;
+use crate::config::Config;
 use crate::config::url::Url;
 use crate::error::{Error, Result};
 use crate::state::Identity;
@@ -96,6 +100,41 @@ pub(super) async fn agree(
     Ok(())
 }
 
+/// Waits until a cluster that counts on a member at this address must have called it. Each member greets the others
+/// once per election timeout, also without a leader. If no call arrives, the start looks like a first one.
+///
+/// # Errors
+/// Fails if a cluster calls.
+pub(super) async fn listen(config: &Config, port: &EmptyPort) -> Result<()> {
+    if !can_be_called(config) {
+        return Ok(());
+    }
+    let window = config.election_timeout + config.heartbeat_interval;
+    while !port.was_called() {
+        let left = window.saturating_sub(port.quiet_for());
+        if left.is_zero() {
+            return Ok(());
+        }
+        tokio::time::sleep(left.min(PAUSE)).await;
+    }
+    let callers: Vec<String> = port.callers().iter().map(Url::to_string).collect();
+    let from = if callers.is_empty() { String::new() } else { format!(" from {}", callers.join(",")) };
+    Err(Error::config(format!(
+        "this member has no data, but an existing cluster calls it{from}. If its disk is not mounted, mount it. If its data \
+         is lost, start it with --auto-join; or set --initial-cluster-state=existing, and then run `member remove` and \
+         `member add`. To bootstrap a new cluster at this address, first remove the old member from its cluster"
+    )))
+}
+
+/// Whether a cluster on other hosts can know the address of this member.
+fn can_be_called(config: &Config) -> bool {
+    let is_free_port = |url: &Url| url.port() == 0 && !url.scheme().is_unix();
+    let parsed = |urls: &[String]| Vec::from_iter(urls.iter().filter_map(|url| Url::parse(url).ok()));
+    let advertised = parsed(&config.initial_advertise_peer_urls);
+    advertised.iter().any(|url| url.host() != "localhost" && !is_free_port(url))
+        && !parsed(&config.listen_peer_urls).iter().all(is_free_port)
+}
+
 fn tell_of_other_clusters(founders: &[(&str, &[Url])], answers: &[FounderResponse], own: ClusterId) {
     for ((name, _), answer) in founders.iter().zip(answers) {
         if let FounderResponse::Elsewhere(other) = answer {
@@ -133,4 +172,31 @@ async fn ask(dial: &dyn Dial, urls: &[Url], own: Identity) -> FounderResponse {
         }
     }
     FounderResponse::Silence(last_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_member_with_a_reachable_address_listens() {
+        for (listened, advertised, waits) in [
+            ("http://127.0.0.1:2380", "http://localhost:2380", false),
+            ("http://127.0.0.1:0", "http://127.0.0.1:0", false),
+            ("http://127.0.0.1:0", "http://a.test:2380", false),
+            ("http://127.0.0.1:2380", "http://127.0.0.1:2380", true),
+            ("http://0.0.0.0:2380", "http://a.test:2380", true),
+        ] {
+            let config = Config {
+                listen_peer_urls: vec![listened.to_owned()],
+                initial_advertise_peer_urls: vec![advertised.to_owned()],
+                ..Config::default()
+            };
+            let start = Instant::now();
+            listen(&config, &EmptyPort::default()).await.unwrap();
+            assert_eq!(start.elapsed().as_secs(), u64::from(waits), "{listened} {advertised}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! What the peer port tells and hears while a member with `--auto-join` has no data.
+//! What the peer port tells and hears while a member has no data.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,13 +23,19 @@ struct Heard {
     own: Option<EmptyMember>,
     /// The time of the last call from a cluster, or else of the opening of the port.
     called: Instant,
+    was_called: bool,
     /// The URLs that callers have reported, the newest last.
     callers: VecDeque<Url>,
 }
 
 impl Default for EmptyPort {
     fn default() -> Self {
-        Self(Mutex::new(Heard { own: None, called: Instant::now(), callers: VecDeque::new() }))
+        Self(Mutex::new(Heard {
+            own: None,
+            called: Instant::now(),
+            was_called: false,
+            callers: VecDeque::new(),
+        }))
     }
 }
 
@@ -50,7 +56,7 @@ impl EmptyPort {
     /// Records a raft call, which shows that a cluster counts on a member at this address.
     pub(super) fn record_call(&self, headers: &HeaderMap) {
         let heard = &mut *self.heard();
-        heard.called = Instant::now();
+        (heard.called, heard.was_called) = (Instant::now(), true);
         for url in PeerService::caller_urls(headers).filter_map(|url| Url::parse(url).ok()) {
             if !heard.callers.contains(&url) {
                 heard.callers.push_back(url);
@@ -59,6 +65,10 @@ impl EmptyPort {
                 heard.callers.pop_front();
             }
         }
+    }
+
+    pub(crate) fn was_called(&self) -> bool {
+        self.heard().was_called
     }
 
     pub(crate) fn callers(&self) -> Vec<Url> {

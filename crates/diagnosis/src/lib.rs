@@ -33,5 +33,7 @@ pub use rules::backup::{BackupFacts, SavedEnd};
 pub use rules::{OUTSIDE, is_filling};
 #[doc(hidden)]
 pub use scrape::Scrape;
+/// Tells the fence of a standby from another alarm.
+pub use state::standby::Fence;
 #[doc(hidden)]
 pub use visits::{Obstacle, Responder, Visit};

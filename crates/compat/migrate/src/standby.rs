@@ -2,6 +2,7 @@
 //! the revisions that it has missed.
 
 mod gap;
+mod outdated;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,6 +17,7 @@ use snapshot::buckets::{ALARM, AUTH, AUTH_ROLES, AUTH_USERS};
 use state::Standby;
 
 pub use self::gap::gap;
+pub use self::outdated::OutdatedKeys;
 use crate::error::{Error, Result};
 use crate::{Founder, import};
 

@@ -2,6 +2,7 @@
 
 use api::MemberId;
 use api::etcdserverpb::AlarmResponse;
+use diagnosis::Fence;
 
 use super::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -15,7 +16,7 @@ static LIST: Command = Command::new("list", "", "Lists all alarms", run!(list));
 
 static DISARM: Command = Command::new("disarm", "", "Disarms all alarms", run!(disarm)).flags(&[Flag::bool(
     "force",
-    "also lift a fence set by a promoted standby; stop that cluster permanently first",
+    "also lift a fence; first stop the cluster that has taken over, permanently",
 )]);
 
 async fn list(invocation: Invocation) -> Outcome {
@@ -29,16 +30,27 @@ async fn disarm(invocation: Invocation) -> Outcome {
     no_arguments(&invocation, "disarm")?;
     let force = invocation.parsed.on("force");
     let (session, client) = invocation.connect().await?;
-    let forced = async {
-        let mut alarms = Vec::new();
+    let disarmed = async {
+        let (mut alarms, mut has_fence) = (Vec::new(), false);
         for raised in client.alarms().await?.alarms {
-            alarms.extend(client.force_disarm(MemberId::new(raised.member_id), raised.alarm()).await?.alarms);
+            let (member, alarm) = (MemberId::new(raised.member_id), raised.alarm());
+            match Fence::of(&raised) {
+                None => alarms.extend(client.disarm(member, alarm).await?.alarms),
+                Some(_) if force => alarms.extend(client.force_disarm(member, alarm).await?.alarms),
+                // An etcd would not refuse.
+                Some(_) => has_fence = true,
+            }
         }
-        Ok(AlarmResponse { header: None, alarms })
+        Ok((AlarmResponse { header: None, alarms }, has_fence))
     };
-    let response =
-        session.within(async { if force { forced.await } else { client.disarm_all().await } }).await?;
-    session.print(&Answer::Alarms(&response))
+    let (response, has_fence) = session.within(disarmed).await?;
+    session.print(&Answer::Alarms(&response))?;
+    if has_fence {
+        return Err(Failure::error("the fence stays, because another cluster may have taken over").with_hint(
+            "If no other cluster will take writes, run `etcd-rs-ctl alarm disarm --force`. See docs/standby.md.",
+        ));
+    }
+    Ok(())
 }
 
 fn no_arguments(invocation: &Invocation, command: &str) -> Outcome {

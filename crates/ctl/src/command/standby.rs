@@ -51,8 +51,7 @@ static PROMOTE: Command =
         .long(
             "Compares the data, fences the source with the alarm CORRUPT, waits for its last\n\
          revision, and takes over the writes. If that fails, the source accepts writes\n\
-         again. Do not disarm the alarm of the old source: both clusters would accept writes.\n\
-         If the old source is an etcd, stop it right after the promotion. This cluster\n\
+         again. If the old source is an etcd, stop it right after the promotion. This cluster\n\
          keeps the old source fenced until `standby forget`.",
         )
         .flags(&[
@@ -65,7 +64,7 @@ static PROMOTE: Command =
 
 static FENCE: Command = Command::new("fence", "", "Makes this cluster reject writes", run!(fence)).long(
     "A snapshot then has all writes, and a cluster that is restored from it rejects\n\
-     writes, too, until `standby follow`. `alarm disarm` lifts the fence.\n\
+     writes, too, until `standby follow`. `alarm disarm --force` lifts the fence.\n\
      \n\
      For a rollback to etcd, see \"Roll back online\" in docs/migration.md.",
 );

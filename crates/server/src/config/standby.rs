@@ -26,10 +26,10 @@ pub struct StandbyOptions {
     pub password: String,
 }
 
-/// Shows only the URLs, since the user may include a password.
+/// Shows no field, since the user and an unchecked URL may include a password.
 impl fmt::Debug for StandbyOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StandbyOptions").field("of", &self.of).finish_non_exhaustive()
+        f.debug_struct("StandbyOptions").finish_non_exhaustive()
     }
 }
 
@@ -47,16 +47,24 @@ impl StandbyOptions {
     /// Completes endpoints as `--endpoints` of a client takes them. Without a scheme they use TLS if there are TLS files.
     pub(crate) fn urls(&self, endpoints: &[String]) -> std::result::Result<Vec<String>, String> {
         let scheme = if self.has_tls() { "https" } else { "http" };
+        // A password may have a comma. No error quotes a URL, because an invalid one may have a secret anywhere.
+        if endpoints.iter().any(|list| list.contains('@')) {
+            return Err("a URL must not contain a user; set --standby-user".to_owned());
+        }
         let mut urls = Vec::new();
         let endpoints = endpoints.iter().flat_map(|list| list.split(','));
-        for endpoint in endpoints.map(|one| one.trim().trim_end_matches('/')).filter(|one| !one.is_empty()) {
-            if endpoint.contains('@') {
-                return Err("a URL must not contain a user; set --standby-user".to_owned());
-            }
+        let endpoints = endpoints.map(|one| one.trim().trim_end_matches('/')).filter(|one| !one.is_empty());
+        for (number, endpoint) in (1..).zip(endpoints) {
             let has_scheme =
                 endpoint.contains("://") || endpoint.starts_with("unix:") || endpoint.starts_with("unixs:");
             let url =
-                Url::parse(&if has_scheme { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") })?;
+                Url::parse(&if has_scheme { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") });
+            let url = url.ok().filter(|_| !endpoint.contains(['?', '#'])).ok_or_else(|| {
+                format!(
+                    "URL {number} must have the form host:port, without a path or a query, and no other scheme than \
+                     http, https, unix or unixs"
+                )
+            })?;
             if !urls.contains(&url.to_string()) {
                 urls.push(url.to_string());
             }
@@ -103,9 +111,16 @@ mod tests {
         assert_eq!(StandbyOptions::default().urls(&typed).unwrap(), ["http://a:1", "http://b:2"]);
         let with_tls = StandbyOptions { cacert: Some("ca".into()), ..StandbyOptions::default() };
         assert_eq!(with_tls.urls(&typed).unwrap(), ["https://a:1", "http://b:2"]);
-        for (wrong, cause) in
-            [("a", "host:port"), ("ftp://a:1", "scheme"), ("http://root:hidden@a:1", "--standby-user")]
-        {
+        for (wrong, cause) in [
+            ("a", "host:port"),
+            ("ftp://a:1", "scheme"),
+            ("http://root:hidden@a:1", "--standby-user"),
+            ("http://root:hidden,more@a:1", "--standby-user"),
+            ("a:1,http://root:hidden", "URL 2"),
+            ("http://a:1/hidden", "path"),
+            ("http://a:1?token=hidden", "query"),
+            ("http://a?token=hidden:1", "query"),
+        ] {
             let error = with_tls.urls(&[wrong.to_owned()]).unwrap_err();
             assert!(error.contains(cause) && !error.contains("hidden"), "{error}");
         }

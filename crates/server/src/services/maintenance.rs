@@ -20,6 +20,7 @@ use crate::cluster::peer_client;
 use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking};
 use crate::maintenance::rewrite;
+use crate::standby::Standby;
 use crate::state::MemberState;
 
 pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
@@ -95,7 +96,7 @@ pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes
     if request.action != i32::from(AlarmAction::Get) {
         server.root(caller).await?;
     }
-    let request = server.standby.admit_alarm(request).await?;
+    let request = Standby::admit_alarm(request)?;
     match server.member.proposals.propose(caller.command(Command::alarm(&request))).await? {
         Output::Alarms { revision, mut alarms } => {
             alarms.extend(Box::pin(server.standby.forward_alarm(&request)).await?);

@@ -75,25 +75,20 @@ impl Standby {
         }
     }
 
-    /// Refuses to disarm the fences of a cluster that has taken over. A caller who means it names the fence with the
-    /// type NONE, which no routine does. Returns the request to propose.
-    pub(crate) async fn admit_alarm(&self, request: AlarmRequest) -> Result<AlarmRequest, Failure> {
+    /// Refuses to disarm a fence. A caller who means it names the fence with the type NONE, which no routine does. Returns
+    /// the request to propose.
+    pub(crate) fn admit_alarm(request: AlarmRequest) -> Result<AlarmRequest, Failure> {
         let alarm = AlarmType::Corrupt.into();
-        let fence = Fence::of(&AlarmMember { member_id: request.member_id, alarm });
-        let Some(fence) = fence.filter(|_| request.action() == AlarmAction::Deactivate) else {
-            return Ok(request);
-        };
-        if request.alarm == i32::from(AlarmType::None) {
-            return Ok(AlarmRequest { alarm, ..request });
+        let is_fence = Fence::of(&AlarmMember { member_id: request.member_id, alarm }).is_some();
+        match request.alarm {
+            _ if !is_fence || request.action() != AlarmAction::Deactivate => Ok(request),
+            named if named == i32::from(AlarmType::None) => Ok(AlarmRequest { alarm, ..request }),
+            _ => Err(Failure::precondition(
+                "etcd-rs: this alarm is a fence, so another cluster may have taken over. `etcd-rs-ctl standby follow` \
+                 makes this cluster its standby. If no other cluster will take writes, use `etcd-rs-ctl alarm disarm \
+                 --force`",
+            )),
         }
-        self.learn_role().await?;
-        if self.member.alarms.fences().contains(&Fence::seal(fence.tag)) {
-            return Err(Failure::precondition(
-                "etcd-rs: this alarm is a fence, and another cluster has taken over. `etcd-rs-ctl standby follow` makes \
-                 this cluster its standby. If that cluster will never run again, use `etcd-rs-ctl alarm disarm --force`",
-            ));
-        }
-        Ok(request)
     }
 }
 

@@ -4,21 +4,25 @@
 //! no reader sees a state between, and watches that have missed events end as after any compaction. The entry names
 //! the revision that it follows, so a late one has no effect.
 //!
-//! That entry deletes each key that the source lacks, and a source that was restored from old data lacks keys, too.
-//! So the life of the source decides:
+//! That entry deletes each key that the source lacks, and a source with old data lacks keys, too. So the standby stops
+//! if the source has another life than the noted one. A life is read before the history that confirms it, and after the
+//! snapshot that it vouches for. So a restore between two calls can only make the standby stop.
 //!
-//! | life | the standby |
+//! An etcd has no life, and a rolled back volume keeps its life. So the leader first saves the keys that the entry deletes
+//! or overwrites:
+//!
+//! | the source has | the file |
 //! |---|---|
-//! | the noted one | continues |
-//! | another | stops with its data |
-//! | unknown, as that of an etcd | saves its state to a file, and continues |
+//! | a later version of each of these keys | replaces that of the last such gap, so that a busy source does not fill the disk |
+//! | no later version of some key | stays |
 //!
-//! A life is read before the history that confirms it, and after the snapshot that it vouches for. So a restore between
-//! two calls can only make the standby stop.
+//! The file is complete before the entry is proposed, and is written only from the state that the entry follows. So a late
+//! entry of an earlier attempt, or of an earlier leader, has its file, too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ::migrate::standby::OutdatedKeys;
 use ::state::Life;
 use ::state::standby::SourceNotes;
 use api::internal::standby_command::Step;
@@ -46,8 +50,8 @@ impl Standby {
         Ok((life, is_same))
     }
 
-    /// Stops the standby, and fails, if the source has another life. Returns whether it surely has the same.
-    async fn check_life(&self, member: &SourceMember) -> Result<bool, Failure> {
+    /// Stops the standby, and fails, if the source has another life.
+    async fn check_life(&self, member: &SourceMember) -> Result<(), Failure> {
         let (_, is_same) = self.life_of(&member.source, member.generation).await?;
         if is_same == Some(false) {
             let reason = format!(
@@ -57,28 +61,38 @@ impl Standby {
             self.propose(member.generation, Step::Stop(reason.clone())).await?;
             return Err(Failure::precondition(reason));
         }
-        Ok(is_same.is_some())
+        Ok(())
     }
 
-    /// Saves the state, which has this revision, and tells the operator. Any earlier file may be the only copy of some
-    /// keys, so all of them stay.
-    async fn keep_state(&self, generation: u64, revision: i64) -> Result<(), Failure> {
+    /// Saves the outdated keys of the state, which must have this revision, and tells the operator.
+    async fn keep(&self, generation: u64, revision: i64, keys: OutdatedKeys) -> Result<(), Failure> {
         let (member, id) = (Arc::clone(&self.member), self.member.member_id);
-        let path = member.data_dir.join(format!("standby-{:06x}-revision-{revision}.db", self.record().tag));
+        let (count, has_losses) = (keys.count(), keys.has_losses);
+        let name = if has_losses { format!("revision-{revision}") } else { "overwritten".to_owned() };
+        let path = member.data_dir.join(format!("standby-{:06x}-{name}.db", self.record().tag));
         let kept = format!(
-            "the standby has skipped compacted revisions, and cannot tell whether its source was restored; member {id} \
-             has kept a copy of revision {revision} as the snapshot {}",
+            "the standby has skipped compacted revisions, which deleted or overwrote {count} of its keys; member {id} has \
+             kept these keys of revision {revision} as the snapshot {}",
             path.display()
         );
-        // An earlier attempt may have saved it, and its late entry may change the state now.
-        let saved = move || match path.exists() {
-            true => Ok(()),
-            false => snapshot_file::save(&*member.backend.get(), member.host, &member.data_dir, &path),
+        let saved = move || {
+            let failed = |error: &dyn std::error::Error| Failure::unknown(error.to_string());
+            let backend = member.backend.get();
+            let state = backend.read().map_err(|error| failed(&error))?;
+            // The late entry of an earlier attempt may have changed the state.
+            if mvcc::Export::new(&*state).map_err(|error| failed(&error))?.revision() != revision {
+                return Err(Failure::precondition(format!(
+                    "the standby is no longer at revision {revision}"
+                )));
+            }
+            snapshot_file::save(&keys.select(&*state), member.host, &member.data_dir, &path)
         };
         blocking(self.member.host, saved).await??;
-        tracing::warn!(detail = kept, "kept a copy of the standby");
-        self.propose(generation, SourceNotes { kept: Some(kept), ..SourceNotes::default() }.into_step())
-            .await?;
+        tracing::warn!(detail = kept, "kept the outdated keys of the standby");
+        if has_losses {
+            let notes = SourceNotes { kept: Some(kept), ..SourceNotes::default() };
+            self.propose(generation, notes.into_step()).await?;
+        }
         Ok(())
     }
 
@@ -98,10 +112,11 @@ impl Standby {
         let step = match found.map_err(|error| Failure::unknown(error.to_string()))? {
             Err(reason) => Step::Stop(reason),
             // The next follower can resume.
-            Ok(gap) if gap.revision <= gap.after => return Ok(()),
-            Ok(mut gap) => {
-                if !self.check_life(member).await? {
-                    self.keep_state(member.generation, gap.after).await?;
+            Ok((gap, _)) if gap.revision <= gap.after => return Ok(()),
+            Ok((mut gap, keys)) => {
+                self.check_life(member).await?;
+                if keys.count() > 0 {
+                    self.keep(member.generation, gap.after, keys).await?;
                 }
                 tracing::warn!(
                     from = gap.after,

@@ -1,14 +1,16 @@
 //! Keeps the old source of a primary fenced.
 //!
-//! An etcd-rs gets a [seal](Fence::seal), and then refuses `alarm disarm`. An etcd cannot refuse, so the guard raises a
-//! fence again. The guard looks first, and then learns from a quorum that its own cluster still takes writes. A request
-//! that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a standby.
+//! An etcd-rs refuses `alarm disarm`, that of 0.1.6 only once it has a [seal](Fence::seal). An etcd cannot refuse, so the
+//! guard raises a fence again. The guard looks first, and then learns from a quorum that its own cluster still takes
+//! writes. A request that arrives after a later handover only raises an obsolete fence, which this cluster disarms as a
+//! standby.
 //!
 //! An etcd drops its fence on `alarm disarm` and, before 3.6, whenever NOSPACE is raised or disarmed.
 //!
 //! Another cluster may get the URLs of the old source, and so its id, at any time. So each look must identify the old
 //! source again: by a fence of this cluster, by its life, or by its [keys](key_sample). In doubt the guard only alerts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::state::STANDBY_NOTES;
@@ -29,6 +31,8 @@ use crate::grpc::Failure;
 
 /// The guard ends when the old source has not responded for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// A URL that leads to this cluster is skipped for this long. A name or a load balancer may lead to the old source again.
+const OWN_URL_PAUSE: Duration = Duration::from_secs(600);
 
 impl Standby {
     /// What is wrong with the old source, while it responds.
@@ -72,10 +76,17 @@ impl Standby {
     /// in contact with it until now.
     pub(super) async fn guard(&self, record: &StandbyRecord, mut is_known: bool) {
         let Some(old) = self.member.standby.old_source(record.generation) else { return };
-        let mut responded = Instant::now();
+        let (mut responded, mut own_urls) = (Instant::now(), BTreeMap::<&String, Instant>::new());
         for url in old.urls.iter().cycle().take_while(|_| self.is_guarding(record)) {
+            let was_own = own_urls.get(url).is_some_and(|found| found.elapsed() < OWN_URL_PAUSE);
             let watched = async {
-                let source = self.link.dialer.connect(url).await?;
+                let source = if was_own { None } else { self.connect_unless_own(url, record).await? };
+                let Some(source) = source else {
+                    if !was_own && own_urls.insert(url, Instant::now()).is_none() {
+                        tracing::info!(url, "a URL of the old source leads to this cluster; skipping it");
+                    }
+                    return Err(Failure::precondition("the URL leads to this cluster"));
+                };
                 if source.cluster() != old.cluster_id && self.is_restored_primary(&source).await? {
                     responded = Instant::now();
                     self.alert(
@@ -110,6 +121,29 @@ impl Standby {
         }
         self.breach.send_replace(None);
         tracing::info!("stopped watching the old source");
+    }
+
+    /// Connects to a URL of the old source. `None` if this cluster has taken that URL over, as after a migration on one host.
+    async fn connect_unless_own(&self, url: &str, record: &StandbyRecord) -> Result<Option<Source>, Failure> {
+        match self.link.dialer.connect(url).await {
+            // Two clusters may have the same id.
+            Ok(source) if source.cluster() == self.member.cluster_id.get() => {
+                let is_own = self.status_of(source.client()).await?.is_some_and(|it| it.tag == record.tag);
+                Ok((!is_own).then_some(source))
+            }
+            // This cluster may refuse the credentials for the source.
+            Err(_)
+                if self
+                    .member
+                    .members
+                    .list()
+                    .iter()
+                    .any(|it| it.client_ur_ls.iter().any(|own| own == url)) =>
+            {
+                Ok(None)
+            }
+            connected => connected.map(Some),
+        }
     }
 
     /// A restore gives the old source another id and other revisions. Nothing then proves whose backup it has restored, so

@@ -1,4 +1,4 @@
-//! The snapshots that a standby writes: downloads from its source, and copies of its own state.
+//! The snapshots that a standby writes: downloads from its source, and copies of its own keys.
 //!
 //! A member stops if its log finds the disk full. So a file is refused if it does not fit, and is given up if other
 //! writers take the space meanwhile.
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use backend::Backend;
+use backend::ReadTx;
 use boltdb::PageSieve;
 use changes::Source;
 use durable::{MissingSpace, PacedWriter};
@@ -138,8 +138,8 @@ fn is_revision(key: &[u8]) -> bool {
     matches!(key.len(), 17 | 18) && key[0] == 0 && key[8..].starts_with(b"_\0\0\0\0")
 }
 
-/// Saves the state at `path` in `directory`, as `snapshot save` does, completely or not at all. This blocks.
-pub(super) fn save(backend: &dyn Backend, host: Host, directory: &Path, path: &Path) -> Result<(), Failure> {
+/// Saves a state at `path` in `directory`, as `snapshot save` does, completely or not at all. This blocks.
+pub(super) fn save(state: &dyn ReadTx, host: Host, directory: &Path, path: &Path) -> Result<(), Failure> {
     let saved = || -> Result<(), Box<dyn std::error::Error>> {
         // A crash may have interrupted an earlier copy.
         for entry in fs::read_dir(directory)?.flatten() {
@@ -148,7 +148,7 @@ pub(super) fn save(backend: &dyn Backend, host: Host, directory: &Path, path: &P
             }
         }
         let out = SnapshotFile::create(host, directory)?;
-        let written = ::migrate::write_snapshot_with_hash(&*backend.read()?, |bytes| {
+        let written = ::migrate::write_snapshot_with_hash(state, |bytes| {
             tracing::info!(remaining_bytes = bytes, "the standby is writing a snapshot");
             let mut writer = out.writer();
             writer.reserve(bytes).map(|()| BufWriter::with_capacity(1 << 20, writer))

@@ -11,6 +11,7 @@ use prost::Message as _;
 use snapshot::buckets::{KEY, META, SCHEDULED_COMPACT_REV};
 use state::records::Gap;
 
+use super::OutdatedKeys;
 use crate::error::Result;
 use crate::import;
 
@@ -56,7 +57,7 @@ impl Survivors {
 
     /// Adds a delete at the first missed revision for each outdated key of the standby. So no later change takes an
     /// outdated value for its previous one.
-    fn into_changes(self, own: &ReadTxn) -> Result<Vec<(u32, KeyValue)>> {
+    fn into_changes(self, own: &ReadTxn, outdated: &mut OutdatedKeys) -> Result<Vec<(u32, KeyValue)>> {
         let first = own.revision() + 1;
         let taken = self.changed.values().filter(|(_, kv)| kv.mod_revision == first);
         let mut sub = taken.map(|(sub, _)| sub.saturating_add(1)).max().unwrap_or(0);
@@ -67,8 +68,16 @@ impl Survivors {
             for kv in page.kvs {
                 let key = KeyValue::decode(kv).map_err(|error| mvcc::Error::undecodable(&error))?.key;
                 options.key = [&key[..], b"\0"].concat().into();
-                let is_kept = own.lookup(&key).is_some_and(|meta| self.kept.contains(&meta.mod_revision));
-                if !is_kept && self.changed.get(&key).is_none_or(|(_, kv)| kv.mod_revision > first) {
+                let Some(meta) = own.lookup(&key).filter(|meta| !self.kept.contains(&meta.mod_revision))
+                else {
+                    continue;
+                };
+                let next = self.changed.get(&key).map(|(_, kv)| kv);
+                outdated.changes.insert(meta.mod_revision);
+                outdated.has_losses |= next.is_none_or(|kv| {
+                    kv.create_revision != meta.create_revision || kv.version <= meta.version
+                });
+                if next.is_none_or(|kv| kv.mod_revision > first) {
                     changes.push((sub, KeyValue { key, mod_revision: first, ..KeyValue::default() }));
                     sub = sub.saturating_add(1);
                 }
@@ -83,18 +92,23 @@ impl Survivors {
     }
 }
 
-/// The gap from the standby's keys to the compacted revision of a snapshot, without its leases. The inner error says why
-/// the standby cannot continue: the histories differ, or the changes exceed `bytes_max`.
+/// The gap from the standby's keys to the compacted revision of a snapshot, without its leases, and the keys
+/// that it makes outdated. The inner error says why the standby cannot continue: the histories differ, or the
+/// changes exceed `bytes_max`.
 ///
 /// # Errors
 /// The snapshot is damaged, or the keys cannot be read.
-pub fn gap(snapshot: File, own: &ReadTxn, bytes_max: usize) -> Result<std::result::Result<Gap, String>> {
+pub fn gap(
+    snapshot: File,
+    own: &ReadTxn,
+    bytes_max: usize,
+) -> Result<std::result::Result<(Gap, OutdatedKeys), String>> {
     let reader = Reader::new(snapshot)?;
     let compacted = reader.bucket(META)?.map(|meta| meta.get(SCHEDULED_COMPACT_REV)).transpose()?.flatten();
-    let mut gap = Gap::default();
+    let (mut gap, mut outdated) = (Gap::default(), OutdatedKeys::default());
     (gap.after, gap.revision) = (own.revision(), compacted.and_then(|at| place(&at)).map_or(0, |at| at.0));
     if gap.revision <= gap.after {
-        return Ok(Ok(gap));
+        return Ok(Ok((gap, outdated)));
     }
     let (mut survivors, mut is_raised) = (Survivors::default(), false);
     import::each(&reader, KEY, |record| {
@@ -111,9 +125,9 @@ pub fn gap(snapshot: File, own: &ReadTxn, bytes_max: usize) -> Result<std::resul
         if is_raised || !survivors.foreign.is_empty() {
             return Ok(Err(format!("the source was restored, and has compacted revision {}", gap.after)));
         }
-        (gap.subs, gap.changes) = survivors.into_changes(own)?.into_iter().unzip();
+        (gap.subs, gap.changes) = survivors.into_changes(own, &mut outdated)?.into_iter().unzip();
         if gap.encoded_len() <= bytes_max {
-            return Ok(Ok(gap));
+            return Ok(Ok((gap, outdated)));
         }
     }
     Ok(Err(format!(

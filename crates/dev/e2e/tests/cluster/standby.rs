@@ -8,6 +8,7 @@ mod promotion;
 mod restores;
 mod room;
 mod round_trip;
+mod secrets;
 
 use api::etcdserverpb as pb;
 use e2e::{Http, Member, Said, Shell, Target, eventually};

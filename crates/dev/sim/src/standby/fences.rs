@@ -62,7 +62,8 @@ pub(super) async fn give_up(world: &'static World) -> bool {
         for cluster in 0..=world.scenario.standbys.len() {
             let alarms = alarm(world, cluster, AlarmRequest::default()).await?;
             for fence in alarms.into_iter().filter(|alarm| alarm.member_id >> 40 == HANDOVER) {
-                alarm(world, cluster, disarming(fence)).await?;
+                // The type NONE is the force.
+                alarm(world, cluster, disarming(AlarmMember { alarm: 0, ..fence })).await?;
             }
         }
         Ok::<_, CallError>(())

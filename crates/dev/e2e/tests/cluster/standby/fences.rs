@@ -1,9 +1,10 @@
 //! The old source stays fenced.
 
+use api::etcdserverpb as pb;
 use e2e::{Member, Shell, Target, eventually};
 use etcd_rs_e2e as e2e;
 
-use super::{each_source, fails, logs, raise_no_space, reaches, standby_of, succeeds};
+use super::{each_source, fails, logs, metric, raise_no_space, reaches, standby_of, succeeds};
 
 each_source!(
     a_forced_promotion_fences_a_source_that_responds,
@@ -123,14 +124,37 @@ fn a_restored_source_causes_an_alert_and_an_unrelated_cluster_does_not() {
     });
 }
 
+/// Disarms each alarm, whatever it is.
+async fn disarm_as_etcdctl(member: &Member) -> Result<(), tonic::Status> {
+    let action = pb::alarm_request::AlarmAction::Deactivate.into();
+    for raised in member.maintenance().alarm(pb::AlarmRequest::default()).await?.into_inner().alarms {
+        member
+            .maintenance()
+            .alarm(pb::AlarmRequest { action, member_id: raised.member_id, alarm: raised.alarm })
+            .await?;
+    }
+    Ok(())
+}
+
+/// Our `alarm disarm` lifts the other alarms of a fenced cluster.
+async fn keeps_only_the_fence(member: &Member) {
+    let ctl = Shell::ours(member);
+    raise_no_space(member).await;
+    fails(&ctl, "alarm disarm", "alarm disarm --force").await;
+    let alarms = succeeds(&ctl, "alarm list").await;
+    assert!(alarms.contains("CORRUPT") && !alarms.contains("NOSPACE"), "{alarms}");
+}
+
 /// Regression: a routine `alarm disarm` made two clusters take writes.
 #[test]
 fn an_old_etcd_rs_lifts_its_fence_only_by_force() {
     e2e::run_alone(async {
         let source = Member::start(Target::Binary).await;
         let ctl = Shell::ours(&source);
-        // No other cluster has taken over yet.
-        for line in ["standby fence", "alarm disarm", "put k 1"] {
+        succeeds(&ctl, "standby fence").await;
+        assert!(disarm_as_etcdctl(&source).await.unwrap_err().message().contains("alarm disarm --force"));
+        keeps_only_the_fence(&source).await;
+        for line in ["alarm disarm --force", "put k 1"] {
             succeeds(&ctl, line).await;
         }
         let mut standby = standby_of(&source, &[]).await;
@@ -140,7 +164,7 @@ fn an_old_etcd_rs_lifts_its_fence_only_by_force() {
         })
         .await;
         standby.kill();
-        fails(&ctl, "alarm disarm", "alarm disarm --force").await;
+        assert!(disarm_as_etcdctl(&source).await.is_err());
         fails(&ctl, "put k lost", "corrupt cluster").await;
         succeeds(&ctl, "alarm disarm --force").await;
         source.put("k", "2").await;
@@ -159,10 +183,42 @@ fn an_old_etcd_is_fenced_again() {
         standby.stop("TERM").await;
         standby.launch().await;
         reaches(&standby, "etcd_rs_standby_fence_breached", "0").await;
-        succeeds(&Shell::ours(&source), "alarm disarm").await;
+        disarm_as_etcdctl(&source).await.unwrap();
         becomes_fenced(&source).await;
         alerts(&standby, "the old source").await;
         raise_no_space(&source).await;
         becomes_fenced(&source).await;
+        standby.kill();
+        keeps_only_the_fence(&source).await;
+    });
+}
+
+/// Regression: after a migration onto the same host, the guard dialed its own member every second.
+#[test]
+fn the_guard_skips_the_urls_of_its_own_cluster() {
+    e2e::run_alone(async {
+        let mut source = Member::start(Target::Binary).await;
+        let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, other_address) = (source.client_url().to_owned(), other.local_addr().unwrap());
+        // The guard dials the URLs in turn, so the second one counts its rounds.
+        let (dialed, mut rounds) = tokio::sync::watch::channel(0);
+        tokio::spawn(async move {
+            while other.accept().await.is_ok() {
+                dialed.send_modify(|count| *count += 1);
+            }
+        });
+        let mut standby = standby_of(&source, &[]).await;
+        let ctl = Shell::ours(&standby);
+        succeeds(&ctl, &format!("standby follow {url},http://{other_address}")).await;
+        succeeds(&ctl, "standby promote").await;
+        source.kill();
+        standby.stop("TERM").await;
+        standby.add_flags([format!("--listen-client-urls={},{url}", standby.client_url())]);
+        standby.launch().await;
+        logs(&standby, "a URL of the old source leads to this cluster").await;
+        let status = r#"grpc_server_started_total{grpc_method="Status",grpc_service="etcdserverpb.Maintenance",grpc_type="unary"}"#;
+        let (calls, round) = (metric(&standby, status).await.unwrap(), *rounds.borrow());
+        rounds.wait_for(|count| *count > round + 2).await.unwrap();
+        assert_eq!(metric(&standby, status).await.unwrap(), calls);
     });
 }

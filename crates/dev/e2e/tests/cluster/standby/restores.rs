@@ -1,7 +1,9 @@
 //! A restore of the source never costs the standby its data, and the same gap without a restore needs no operator.
 
 use std::fs;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use api::etcdserverpb as pb;
 use e2e::{Member, Shell, Target, get};
@@ -52,7 +54,7 @@ async fn keys_that_a_restored_source_lacks_survive(target: Target) {
         let found = standby.kv().range(pb::RangeRequest { serializable: true, ..get("late") }).await;
         return assert_eq!(found.unwrap().into_inner().count, 1);
     }
-    let status = status_says(&ctl, "has kept a copy of revision 3").await;
+    let status = status_says(&ctl, "has kept these keys of revision 3").await;
     let copy = copies(&standby).remove(0);
     assert!(status.contains(copy.to_str().unwrap()), "{status}");
     health_says(&standby, "true").await;
@@ -60,14 +62,73 @@ async fn keys_that_a_restored_source_lacks_survive(target: Target) {
 
     // A second gap leaves the first copy alone.
     standby.stop("TERM").await;
+    source.delete("last").await;
     make_gap(&source).await;
     standby.launch().await;
     standby.put("k", "1").await;
     assert_eq!(copies(&standby).len(), 2);
-    let (mut restored, output) = Member::restored(Target::Binary, &copy, &[]);
+    assert_eq!(restore(&copy).await.get("late").await.unwrap().value, "1");
+}
+
+async fn restore(copy: &Path) -> Member {
+    assert_eq!(copy.metadata().unwrap().mode() & 0o077, 0);
+    let (mut restored, output) = Member::restored(Target::Binary, copy, &[]);
     assert!(output.status.success(), "{output:?}");
     restored.launch().await;
-    assert_eq!(restored.get("late").await.unwrap().value, "1");
+    restored
+}
+
+/// Regression: a rolled back volume keeps the life of the source, so the standby erased the only copy of the later keys.
+#[test]
+fn keys_that_a_rolled_back_source_lacks_survive() {
+    e2e::run_alone(async {
+        let mut source = Member::start(Target::Binary).await;
+        source.put("untouched", "1").await;
+        source.put("rewritten", "old").await;
+        source.stop("TERM").await;
+        let (data, volume) = (source.data_dir(), source.scratch().join("volume"));
+        assert!(Command::new("cp").arg("-a").args([&data, &volume]).status().unwrap().success());
+        source.launch().await;
+        let mut standby = standby_of(&source, &[]).await;
+        for key in ["rewritten", "lost"] {
+            standby.put(key, "only").await;
+        }
+        status_says(&Shell::ours(&standby), "revision: 5").await;
+        standby.stop("TERM").await;
+        source.kill();
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&volume, &data).unwrap();
+        source.launch().await;
+        make_gap(&source).await;
+        source.put("rewritten", "new").await;
+        source.compact(source.revision().await).await;
+        standby.launch().await;
+        assert_eq!(standby.get("lost").await, None);
+        let restored = restore(&copies(&standby)[0]).await;
+        for key in ["rewritten", "lost"] {
+            assert_eq!(restored.get(key).await.unwrap().value, "only");
+        }
+        assert_eq!(restored.get("untouched").await, None);
+    });
+}
+
+#[test]
+fn gaps_with_only_newer_values_share_one_file() {
+    e2e::run_alone(async {
+        let source = Member::start(Target::Binary).await;
+        let mut standby = standby_of(&source, &[]).await;
+        // The first gap only creates the key.
+        for (value, files) in [("1", 0), ("2", 1), ("3", 1)] {
+            standby.stop("TERM").await;
+            source.put("k", "passing").await;
+            source.put("k", value).await;
+            source.compact(source.revision().await).await;
+            standby.launch().await;
+            assert_eq!(standby.get("k").await.unwrap().value, value);
+            assert_eq!(copies(&standby).len(), files);
+        }
+        assert_eq!(restore(&copies(&standby)[0]).await.get("k").await.unwrap().value, "2");
+    });
 }
 
 async fn a_restore_that_loses_nothing_does_not_stop_the_standby(target: Target) {
@@ -86,5 +147,5 @@ async fn a_restore_that_loses_nothing_does_not_stop_the_standby(target: Target) 
     make_gap(&source).await;
     standby.launch().await;
     assert_eq!(standby.get("late").await, None);
-    assert_eq!(copies(&standby).len(), usize::from(target == Target::Real));
+    assert_eq!(copies(&standby).len(), 1);
 }

@@ -53,17 +53,3 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, job: other}
       exp_annotations: {summary: "other: no snapshot was saved for two days."}
-
-- name: a copy begins to write to the same location
-  interval: 1m
-  input_series:
-  - {series: 'etcd_rs_backup_other_clusters{job="backup"}', values: 0x5 1x5}
-  alert_rule_test:
-  - {alertname: EtcdBackupShared, eval_time: 5m}
-  - alertname: EtcdBackupShared
-    eval_time: 7m
-    exp_alerts:
-    - exp_labels: {severity: critical, job: backup}
-      exp_annotations:
-        summary: "backup: another cluster writes to the same backup location."
-        description: The log of the backup names that cluster. Give each cluster its own location.

@@ -30,9 +30,3 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.job }}: no snapshot was saved for two days."
-  - alert: EtcdBackupShared
-    expr: max by (job) (etcd_rs_backup_other_clusters) > 0
-    labels: {severity: critical}
-    annotations:
-      summary: "{{ $labels.job }}: another cluster writes to the same backup location."
-      description: The log of the backup names that cluster. Give each cluster its own location.

@@ -20,6 +20,7 @@ fn target(name: &str) -> fn(&[u8]) {
         "backend_manifest" => backend::fuzzing::manifest,
         "backup_listing" => backup::fuzzing::listing,
         "backup_object" => backup::fuzzing::object,
+        "backup_response" => backup::fuzzing::response,
         "backup_segment" => backup::fuzzing::segment,
         "backup_text" => backup::fuzzing::text,
         "boltdb_database" => boltdb::fuzzing::database,

@@ -82,6 +82,8 @@ pub(crate) struct Chain {
     pub(crate) segments: Vec<Object>,
     /// When the last object was written, by the clock of the store. A copy of the backup has other times.
     pub(crate) written: i64,
+    /// When the first object was written, by the same clock.
+    pub(crate) first_written: i64,
     /// The highest revision and time up to the end of each block of segments. A route finds its start with them.
     reach: Vec<(i64, i64)>,
 }
@@ -115,9 +117,16 @@ impl CatalogBuilder {
 
     fn add_object(&mut self, object: Object, written: i64) -> &mut Chain {
         let id = object.name.chain;
-        let empty = || Chain { id, snapshots: Vec::new(), segments: Vec::new(), written, reach: Vec::new() };
+        let empty = || Chain {
+            id,
+            snapshots: Vec::new(),
+            segments: Vec::new(),
+            written,
+            first_written: written,
+            reach: Vec::new(),
+        };
         let chain = self.chains.entry(id).or_insert_with(empty);
-        chain.written = chain.written.max(written);
+        (chain.first_written, chain.written) = (chain.first_written.min(written), chain.written.max(written));
         if object.name.kind == Kind::Snapshot { &mut chain.snapshots } else { &mut chain.segments }
             .push(object);
         chain

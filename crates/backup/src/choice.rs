@@ -8,7 +8,7 @@ pub(crate) const LAG_MILLIS: i64 = 5000;
 /// A writer saves a segment within this many milliseconds, even if nothing changes.
 pub(crate) const SILENCE_MILLIS: i64 = 11 * 60_000;
 /// The distances at which a lineage counts as a later one. The lineages of older versions are random.
-const SUCCESSORS: std::ops::Range<u16> = 1..64;
+pub(crate) const SUCCESSORS: std::ops::Range<u16> = 1..64;
 pub(crate) const WRONG_CLOCK: &str =
     "the times contradict the order of the changes, so a clock is or was wrong";
 

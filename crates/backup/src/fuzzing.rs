@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::name::{Kind, Name};
 use crate::seal::{Opener, Sealer};
 use crate::segment::Segment;
+use crate::store::responses;
 use crate::{Catalog, Keys, Target, times};
 
 /// Opens the bytes as an object, which a changed seed must not be. As contents, they must come back.
@@ -41,6 +42,13 @@ pub fn listing(bytes: &[u8]) {
     assert!(snapshots == 0 || catalog.retained(i64::MAX).iter().any(|name| name.kind == Kind::Snapshot));
 }
 
+/// Reads the bytes as a cloud's listing, which may only lose entries, and as its error.
+pub fn response(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    assert!(responses::usable_listing(&text).ok().is_none_or(|page| page.len() <= text.len()));
+    assert!(!responses::summary(&text, &["secret".to_owned()]).contains("secret"));
+}
+
 /// Reads the bytes as a key file, a duration and a time. A time since 1970 must be read as it is written.
 pub fn text(bytes: &[u8]) {
     assert!(Keys::parse(bytes).ok().is_none_or(|keys| !keys.ids().is_empty()));
@@ -60,6 +68,7 @@ mod tests {
         smoke::run("backup_object", object);
         smoke::run("backup_segment", segment);
         smoke::run("backup_listing", listing);
+        smoke::run("backup_response", response);
         smoke::run("backup_text", text);
     }
 }

@@ -51,7 +51,11 @@ impl Keys {
     /// The file cannot be read, or is no key file.
     pub fn read(path: &Path) -> Result<Self> {
         let name = path.display();
-        let bytes = std::fs::read(path).map_err(Error::io(format!("cannot read the key file {name}")))?;
+        let bytes =
+            std::fs::read(path).map_err(|error| match Self::parse(path.as_os_str().as_encoded_bytes()) {
+                Ok(_) => Error::Invalid("a key was given in place of the name of the key file".to_owned()),
+                Err(_) => Error::io(format!("cannot read the key file {name}"))(error),
+            })?;
         let keys = Self::parse(&bytes).map_err(|error| Error::Invalid(format!("{name}: {error}")))?;
         Ok(Self { file: std::path::absolute(path).ok().filter(|path| path.is_file()), ..keys })
     }

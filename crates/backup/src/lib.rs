@@ -18,7 +18,8 @@
 //! - The backup falls more than 100,000 revisions behind an etcd, where catching up would delay writes.
 //!
 //! Times refer to the clock of the backup's host. A restore to a time never includes a later change, but may miss the
-//! last second. A lease that ended before the backup could read it is restored with the minimum TTL. Two processes
+//! last second. It fails if the backup did not observe the source at that time, unless nothing has changed meanwhile.
+//! A lease that ended before the backup could read it is restored with the minimum TTL. Two processes
 //! may save one cluster to one location; the changes are then saved twice.
 //!
 //! # Why a restored state is right
@@ -94,6 +95,7 @@ impl Backup {
     /// The backup in a store. `temp_dir` needs space for about twice the size of a snapshot.
     #[must_use]
     pub fn new(store: Store, keys: Keys, temp_dir: PathBuf) -> Self {
+        let store = if keys.first() == keys::Key::NONE { store.for_plain_objects() } else { store };
         Self { store, keys: Arc::new(keys), temp_dir, step: Arc::default() }
     }
 

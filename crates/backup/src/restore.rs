@@ -1,19 +1,25 @@
 //! Rebuilds the state of one point, or finds the last point before a broken object.
 
 use std::fs::File;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::catalog::{Chain, Route};
 use crate::choice::{ambiguous, furthest};
 use crate::name::{Name, Object};
 use crate::replica::{Limit, Replica};
-use crate::{Backup, Catalog, Error, Point, Result, Target, blocking, joined};
+use crate::{Backup, Catalog, Error, Point, Result, Target, blocking, joined, times};
 
 /// The number of segments that are read ahead. A day has thousands, and each request to a cloud takes a while.
 const READ_AHEAD: usize = 12;
+/// With its default interval, a running backup saves a change and the observation behind it within this time.
+const UPLOAD_WAIT: Duration = Duration::from_secs(10);
+/// Only a restore to the last minute waits for an upload.
+const RECENT_MILLIS: i64 = 60_000;
 
 /// What to restore.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +31,8 @@ pub struct RestoreOptions {
     pub chain: Option<String>,
     /// Whether to accept a history that does not have the `HashKV` that the source reported.
     pub skip_hash_check: bool,
+    /// Whether to accept the last observed state before a time whose revision the backup does not prove.
+    pub accept_older_state: bool,
 }
 
 /// The state of one point, in a temporary directory.
@@ -100,11 +108,14 @@ impl Backup {
     }
 
     async fn restore_point(&self, options: &RestoreOptions) -> Result<Restored> {
-        let mut catalog = self.catalog().await?;
+        let mut catalog = match options.target {
+            Target::Time(time) if !options.accept_older_state => self.catalog_reaching(time).await?,
+            _ => self.catalog().await?,
+        };
         let highest_revision = catalog.objects().map(|object| object.name.last).max().unwrap_or(0);
         options.chain.as_deref().map(|chain| catalog.select(chain)).transpose()?;
         let chains = catalog.candidates(options.target)?;
-        match self.reach(&chains, options).await {
+        match self.reach(&catalog, &chains, options).await {
             Ok(replica) => Ok(Restored { backup: self.clone(), replica, highest_revision }),
             Err(error @ Error::Broken { restorable: None, .. }) => {
                 let route = chains[0].route_to(options.target);
@@ -125,14 +136,35 @@ impl Backup {
         }
     }
 
+    /// The catalog, after a short wait for the upload that covers a recent time. A restore often follows its mistake at once.
+    async fn catalog_reaching(&self, time: i64) -> Result<Catalog> {
+        let is_recent =
+            (-times::millis(UPLOAD_WAIT)..RECENT_MILLIS).contains(&times::now().saturating_sub(time));
+        let deadline = Instant::now() + UPLOAD_WAIT;
+        loop {
+            let catalog = self.catalog().await?;
+            if !is_recent
+                || catalog.chains.iter().any(|it| it.last_time() >= time)
+                || Instant::now() >= deadline
+            {
+                return Ok(catalog);
+            }
+            self.show("waiting for the next upload", 0, 0);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     /// Restores the target from the best of its candidates.
-    async fn reach(&self, chains: &[&Chain], options: &RestoreOptions) -> Result<Replica> {
+    async fn reach(&self, catalog: &Catalog, chains: &[&Chain], options: &RestoreOptions) -> Result<Replica> {
         if let Target::Revision(revision) = options.target {
             return self.reach_revision(chains, revision, options).await;
         }
         self.compare_histories(chains, options).await?;
         if let Target::Time(time) = options.target {
             let sighting = self.sighting(chains, time).await?;
+            if sighting.obstacle.is_none() && !options.accept_older_state {
+                self.prove(catalog, chains, &sighting, time).await?;
+            }
             let (route, limit) =
                 (sighting.chain.route_to(options.target)?, Limit { revision: sighting.revision, time });
             return self.follow(&route, limit, sighting.obstacle, options).await;

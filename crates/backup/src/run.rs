@@ -144,6 +144,8 @@ struct Run {
     has_saved: bool,
     chain: Option<OpenChain>,
     predecessor: Option<Predecessor>,
+    /// The other clusters in the last listing.
+    neighbours: Neighbours,
     /// Why the last chain cannot be restored, until a new chain has a snapshot.
     damage: Option<Error>,
     spool: Spool,
@@ -166,7 +168,7 @@ impl Backup {
     ///
     /// # Errors
     /// At the start, the store cannot be listed or the source refuses the user. The backup is encrypted, and there is
-    /// no key. The temporary directory failed. At the stop, the store did not take the last changes, or has lost objects.
+    /// no key. An earlier cluster is saved there, too. The temporary directory failed. At the stop, the store did not take the last changes, or has lost objects.
     pub async fn run(
         &self,
         client: &Client,
@@ -179,14 +181,21 @@ impl Backup {
         let survey = async {
             let outline = self.store.outline().await?;
             check_encryption(self, &outline).await?;
+            for chain in &outline.chains {
+                // The folder may belong to another user, and that must not end the backup.
+                if let Err(error) = self.store.close_if_plain(chain).await {
+                    monitor.warn(&error.to_string());
+                }
+            }
             let chain = match outline.chains.iter().rfind(|chain| !times::is_future(chain.last_time())) {
                 Some(newest) => OpenChain::resume(self, newest, &monitor).await?,
                 None => None,
             };
             let predecessor = outline.chains.last().map(|it| Predecessor { chain: it.id, revision: None });
-            Result::<_>::Ok((Policy::new(self, &outline, &options).await?, chain, predecessor))
+            let neighbours = Neighbours::find(&outline, None, times::now());
+            Result::<_>::Ok((Policy::new(self, &outline, &options).await?, chain, predecessor, neighbours))
         };
-        let (policy, chain, predecessor) = tokio::select! {
+        let (policy, chain, predecessor, neighbours) = tokio::select! {
             found = survey => found?,
             () = &mut stop => return Ok(()),
         };
@@ -212,6 +221,7 @@ impl Backup {
             has_saved: false,
             chain,
             predecessor,
+            neighbours,
             damage: None,
             spool,
             snapshot: SnapshotState::Idle(now),
@@ -243,6 +253,9 @@ impl Run {
             let location = self.jobs.backup.store.location();
             return Err(Error::Store(format!("the last changes were not saved to {location}")));
         }
+        // Idle observations prove the revision of a time. Without them no change is lost, so this upload may fail.
+        self.seal(OpenChain::has_records).await?;
+        self.until(sleep_until(deadline.min(Instant::now() + STOP_RESERVE))).await?;
         if let Some(tail) = self.chain.as_ref().and_then(|chain| chain.tail)
             && let Ok(done) = timeout_at(deadline, self.audit_job(tail)).await
         {
@@ -516,7 +529,7 @@ impl Run {
                 self.is_opening = false;
                 match result {
                     Ok(_) if self.stopping.is_some() => {}
-                    Ok(link) => self.follow(*link),
+                    Ok(link) => self.follow(*link)?,
                     Err(error) => return self.lost(error).await,
                 }
             }
@@ -555,10 +568,12 @@ impl Run {
                 (self.is_tidying, self.next_rescue) =
                     (false, Instant::now() + 2 * self.options.audit_interval());
                 match result {
-                    Ok(neighbours) if neighbours.is_uncertain => {
-                        self.next_tidy = self.next_tidy.min(self.next_rescue);
+                    Ok(neighbours) => {
+                        if neighbours.is_uncertain {
+                            self.next_tidy = self.next_tidy.min(self.next_rescue);
+                        }
+                        self.neighbours = neighbours;
                     }
-                    Ok(_) => {}
                     Err(error @ Error::Invalid(_)) => return Err(error),
                     Err(error) => self.monitor.failed(Side::Store, &error.to_string()),
                 }
@@ -602,19 +617,23 @@ impl Run {
         Ok(())
     }
 
-    fn follow(&mut self, link: Link) {
+    fn follow(&mut self, link: Link) -> Result<()> {
+        let cluster = link.follower.start().cluster;
+        self.neighbours.admit(cluster, self.jobs.backup.store.location())?;
+        self.jobs.policy.consider_source(cluster, &self.monitor);
         if let Some(id) = link.new_chain {
             self.monitor.update(|status| status.chains += 1);
             self.chain = Some(OpenChain::new(id, link.follower.start().clone()));
         }
         // An audit may have ended the chain that the link was opened for.
-        let Some(chain) = &mut self.chain else { return };
+        let Some(chain) = &mut self.chain else { return Ok(()) };
         chain.skip_to(link.follower.start());
         let (endpoint, revision, time) =
             (&link.endpoint, chain.position.revision, times::format(chain.position.time));
         self.monitor
             .info(&format!("following {endpoint} after revision {revision} ({time}) in chain {}", chain.id));
         self.link = Some(link);
+        Ok(())
     }
 }
 

@@ -5,10 +5,12 @@ use changes::Record;
 use crate::catalog::Chain;
 use crate::choice::{LAG_MILLIS, WRONG_CLOCK, ambiguous};
 use crate::name::{Name, Object};
-use crate::{Backup, Catalog, ChainId, Error, Point, Result, Target};
+use crate::{Backup, Catalog, ChainId, Error, Point, Result, Target, times};
 
 /// A writer that runs has an observation in each period of this many milliseconds.
 const POLL_MILLIS: i64 = 1000;
+/// Between two observations that are further apart, no writer was following the source.
+const PAUSE_MILLIS: i64 = 2 * POLL_MILLIS;
 
 /// The last revision that one writer has seen up to some time.
 #[derive(Debug)]
@@ -47,6 +49,79 @@ impl Backup {
         }
     }
 
+    /// Fails unless the next observation shows that a sighting has the revision of a time: it has the same revision, or it
+    /// is the next poll. `candidates` have the history of the sighting.
+    pub(crate) async fn prove(
+        &self,
+        catalog: &Catalog,
+        candidates: &[&Chain],
+        seen: &Sighting<'_>,
+        time: i64,
+    ) -> Result<()> {
+        if seen.time >= time {
+            return Ok(());
+        }
+        let before = Point { chain: seen.chain.id, revision: seen.revision, time: seen.time };
+        let mut later = Vec::new();
+        for chain in &catalog.chains {
+            if chain.id.has_lineage_of(before.chain) || candidates.iter().any(|it| it.id == chain.id) {
+                later.extend(self.observations_after(chain, time).await?);
+            }
+        }
+        if later
+            .iter()
+            .any(|next| next.revision == before.revision || next.time - before.time <= PAUSE_MILLIS)
+        {
+            return Ok(());
+        }
+        let goes_on = catalog.chains.iter().any(|chain| chain.last_time() > time);
+        let (time, then) = (times::format(time), times::format(before.time));
+        let reason = match later.iter().min_by_key(|next| next.time) {
+            Some(next) => format!(
+                "the backup did not observe the cluster between {then} and {}, while it went from revision {} to {}",
+                times::format(next.time),
+                before.revision,
+                next.revision
+            ),
+            None if goes_on => format!("the backup has a gap after {then}"),
+            None => format!("the backup ends at {then}. For the newest point, omit --to-time"),
+        };
+        Err(Error::Invalid(format!(
+            "the revision of {time} is unknown: {reason}. For the last state that was observed before that time, use \
+             --to-revision {} --chain {}",
+            before.revision, before.chain
+        )))
+    }
+
+    /// The first observation after a time of each writer that had begun by then, and of the next snapshot.
+    async fn observations_after(&self, chain: &Chain, time: i64) -> Result<Vec<Point>> {
+        let snapshot = chain.snapshots.iter().map(|it| it.name).find(|name| name.since >= time);
+        let mut found: Vec<_> =
+            snapshot.map(|name| Point { time: name.since, ..name.end() }).into_iter().collect();
+        for object in chain.segments.iter().filter(|it| (it.name.since..it.name.until).contains(&time)) {
+            match self.next_observation(object, time).await {
+                Err(Error::Broken { .. }) => {}
+                next => found.extend(next?),
+            }
+        }
+        Ok(found)
+    }
+
+    /// The first observation of a segment after a time.
+    async fn next_observation(&self, object: &Object, time: i64) -> Result<Option<Point>> {
+        let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
+        while let Some(record) = segment.next_record()? {
+            match record {
+                Record::Revision(next) => revision = next.revision,
+                Record::Observation(next) if next.time > time => {
+                    return Ok(Some(Point { chain: object.name.chain, revision, time: next.time }));
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
     /// The observations of a chain before and after a time. They are far apart if no writer was following the source.
     /// There is no later one beyond the end of the chain, although revisions may follow the earlier one.
     ///
@@ -66,17 +141,7 @@ impl Backup {
         };
         let later = chain.segments.iter().filter(|it| it.name.until > time.max(it.name.since));
         let Some(object) = later.min_by_key(|it| it.name.until) else { return Ok(Some((before, None))) };
-        let (mut segment, mut revision) = (self.segment(object).await?, object.name.start);
-        while let Some(record) = segment.next_record()? {
-            match record {
-                Record::Revision(next) => revision = next.revision,
-                Record::Observation(next) if next.time > time => {
-                    return Ok(Some((before, Some(Point { chain: id, revision, time: next.time }))));
-                }
-                _ => {}
-            }
-        }
-        Ok(Some((before, None)))
+        Ok(Some((before, self.next_observation(object, time).await?)))
     }
 
     async fn sightings<'a>(&self, chains: &[&'a Chain], time: i64) -> Result<Vec<Sighting<'a>>> {

@@ -5,6 +5,9 @@ mod cloud;
 mod ends;
 mod listing;
 mod place;
+mod privacy;
+pub(crate) mod responses;
+mod secrets;
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;
@@ -44,6 +47,8 @@ pub struct Store {
     with_checksums: Arc<OnceLock<Arc<dyn ObjectStore>>>,
     location: Arc<str>,
     directory: Option<PathBuf>,
+    /// The absolute path of the directory, if the objects that are written there are not encrypted.
+    plain_directory: Option<PathBuf>,
 }
 
 impl Store {
@@ -54,7 +59,7 @@ impl Store {
     /// The location is invalid, or the directory does not exist.
     pub fn open(location: &str) -> Result<Self> {
         let invalid = |error: &dyn std::error::Error| {
-            Error::Invalid(format!("cannot open {location}: {}", causes(error)))
+            Error::Invalid(format!("cannot open {}: {}", Self::printable(location), causes(error)))
         };
         let (objects, directory): (Arc<dyn ObjectStore>, _) = match Place::parse(location)? {
             Place::Directory(path) => {
@@ -64,7 +69,18 @@ impl Store {
             }
             Place::Cloud(bucket) => (bucket.open(false).map_err(|error| invalid(&*error))?, None),
         };
-        Ok(Self { objects, with_checksums: Arc::default(), location: location.into(), directory })
+        Ok(Self::new(objects, location, directory))
+    }
+
+    fn new(objects: Arc<dyn ObjectStore>, location: &str, directory: Option<PathBuf>) -> Self {
+        let (location, with_checksums) = (location.into(), Arc::default());
+        Self { objects, with_checksums, location, directory, plain_directory: None }
+    }
+
+    /// A location for a message. Words replace it if it may have a password or a token.
+    #[must_use]
+    pub fn printable(location: &str) -> &str {
+        if place::may_have_secret(location) { "the location" } else { location }
     }
 
     /// Like [`open`](Self::open), but creates a missing directory, which only its owner can read.
@@ -79,7 +95,7 @@ impl Store {
             if let Err(error) = synced
                 && fs::read_dir(path).is_err()
             {
-                return Err(Error::io(format!("cannot create {path}"))(error));
+                return Err(Error::io(format!("cannot create {}", Self::printable(path)))(error));
             }
         }
         Self::open(location)
@@ -104,7 +120,7 @@ impl Store {
     }
 
     pub(crate) fn location(&self) -> &str {
-        &self.location
+        Self::printable(&self.location)
     }
 
     /// Limits the time of a request that carries this many bytes.
@@ -113,7 +129,7 @@ impl Store {
             return Ok(request.await);
         }
         let limit = REQUEST_TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_BYTES_PER_SECOND);
-        let late = |_| Error::Store(format!("{} has not responded within {limit:?}", self.location));
+        let late = |_| Error::Store(format!("{} has not responded within {limit:?}", self.location()));
         tokio::time::timeout(limit, request).await.map_err(late)
     }
 
@@ -138,6 +154,7 @@ impl Store {
 
     pub(crate) async fn put(&self, name: &Name, object: Bytes) -> Result<Stamp> {
         let bytes = object.len();
+        self.prepare_folder(name.chain).await?;
         let result = self.send(bytes, self.writer().put(&path(name), object.into())).await?;
         Ok(self.stamp(name, bytes as u64, &result).await)
     }
@@ -205,7 +222,7 @@ impl Store {
     }
 
     fn failed(&self, verb: &str, error: &dyn std::error::Error) -> Error {
-        Error::Store(format!("cannot {verb} {}: {}", self.location, causes(error)))
+        Error::Store(format!("cannot {verb} {}: {}", self.location(), causes(error)))
     }
 }
 
@@ -236,6 +253,7 @@ impl Backup {
         let store = &self.store;
         let length = file.metadata().map_err(self.temp_error())?.len();
         let part_bytes = part_bytes(length);
+        store.prepare_folder(name.chain).await?;
         let mut sealer = Sealer::new(&self.keys, &name.to_string());
         let (mut pending, mut offset, mut size) = (Vec::new(), 0, 0);
         let mut parts: Option<Box<dyn MultipartUpload>> = None;
@@ -290,7 +308,7 @@ fn path(name: &Name) -> Path {
     Path::from(name.to_string())
 }
 
-/// The text of an error, with the causes that the text does not include.
+/// The text of an error, with the causes that the text does not include, and without secrets.
 fn causes(error: &dyn std::error::Error) -> String {
     let (mut text, mut source) = (error.to_string(), error.source());
     while let Some(cause) = source {
@@ -299,7 +317,7 @@ fn causes(error: &dyn std::error::Error) -> String {
         }
         source = cause.source();
     }
-    text
+    secrets::hide(text)
 }
 
 #[cfg(test)]
@@ -319,8 +337,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_timeout_of_a_request_grows_with_its_size() {
         let objects = Arc::new(object_store::memory::InMemory::new());
-        let store =
-            Store { objects, with_checksums: Arc::default(), location: "memory".into(), directory: None };
+        let store = Store::new(objects, "memory", None);
         let slow = || tokio::time::sleep(Duration::from_secs(300));
         assert!(store.within(PART_BYTES, slow()).await.is_ok() && store.within(1000, slow()).await.is_err());
     }

@@ -1,6 +1,7 @@
 //! Restores from backups that are written here from a known history, with every fault of every object.
 
 mod chains;
+mod proofs;
 
 use std::fs;
 use std::path::PathBuf;
@@ -131,6 +132,16 @@ impl Saved {
 
     async fn restore(&self, target: Target) -> Result<Restored> {
         self.backup.restore(&RestoreOptions { target, ..RestoreOptions::default() }).await
+    }
+
+    /// The revision that was last observed before a time.
+    async fn observed_revision(&self, time: i64) -> Result<i64> {
+        let options = RestoreOptions {
+            target: Target::Time(time),
+            accept_older_state: true,
+            ..RestoreOptions::default()
+        };
+        Ok(self.backup.restore(&options).await?.point().revision)
     }
 
     /// Restores a target, checks that the state is that of the history, and returns its revision.

@@ -11,8 +11,8 @@ use changes::Position;
 use client::Client;
 
 use super::monitor::{Monitor, Side};
-use super::neighbours::{self, Neighbours};
-use super::policy::{Policy, check_encryption, recorded_retention};
+use super::neighbours::Neighbours;
+use super::policy::{Policy, check_encryption, cluster_retention};
 use crate::catalog::Chain;
 use crate::listed::{Listed, Stamp};
 use crate::name::{ChainId, Kind, Name, Object};
@@ -106,18 +106,16 @@ impl Jobs {
         blocking(move || store.delete_abandoned()).await;
         self.policy.consider_all(&self.backup, &outline, &self.monitor).await?;
         let (now, gap_max) = (self.policy.now(), times::millis(snapshot_interval).saturating_mul(2));
-        let neighbours = Neighbours::find(&outline, own, now);
         // The time of the retention lags after a jump of the clock.
-        self.monitor.other_writers(&Neighbours::find(&outline, own, times::now()).writers);
+        let neighbours = Neighbours::find(&outline, own, times::now());
+        own.map(|own| neighbours.admit(own.cluster, self.backup.store.location())).transpose()?;
+        self.monitor.other_writers(&neighbours.writers);
         let Some(retention) = self.policy.retention() else { return Ok(neighbours) };
-        let cutoff_max = neighbours.overlap_end.map_or(i64::MAX, |end| end - 1);
-        let expired = |millis| outline.expired(outline.cutoff(now, millis, gap_max).min(cutoff_max));
+        let expired = |millis| outline.expired(outline.cutoff(now, millis, gap_max));
         for (chain, mut expiry) in expired(retention.millis) {
-            if neighbours.spared.contains(&chain.id.cluster) {
-                continue;
-            }
-            if let Some(recent) = neighbours::recent_chain(&outline, own, chain.id.cluster, now) {
-                let recorded = recorded_retention(&self.backup, recent).await?;
+            // This process may serve a copy with a short retention, so another cluster keeps the one that it records.
+            if own.is_none_or(|own| own.cluster != chain.id.cluster) {
+                let recorded = cluster_retention(&self.backup, &outline, chain.id.cluster).await?;
                 let millis = recorded.map_or(i64::MAX, |it| it.millis).max(retention.millis);
                 let Some((_, later)) = expired(millis).into_iter().find(|(it, _)| it.id == chain.id) else {
                     continue;

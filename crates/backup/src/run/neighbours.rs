@@ -1,103 +1,156 @@
 //! Other clusters that are saved to the same location, such as a copy with the settings of production.
 //!
-//! An idle writer is silent for minutes, and meanwhile its cluster looks like one that a restore has replaced. So the
-//! retention of a process spares the chains of another cluster in two steps:
-//!
-//! | the other cluster | its chains |
-//! |---|---|
-//! | was saved until shortly before this one | keep the retention that they record, if that is longer |
-//! | was saved beside this one | stay, until a day after their last write |
+//! A location has one cluster at a time. A restore takes a later cluster for the successor of an earlier one, unless their
+//! chains overlap. So the later of two clusters that overlap is refused. It then neither writes nor deletes, and the
+//! overlap stays.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Catalog;
 use crate::catalog::Chain;
-use crate::choice::SILENCE_MILLIS;
+use crate::choice::{LAG_MILLIS, SILENCE_MILLIS, SUCCESSORS};
 use crate::name::ChainId;
-
-const DAY_MILLIS: i64 = 24 * 3_600_000;
+use crate::{Catalog, Error, Result};
 
 /// What a listing shows of other clusters.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Neighbours {
-    /// The clusters that are still saved here.
+    /// The clusters that are still saved beside this one.
     pub(super) writers: BTreeSet<u64>,
-    /// The clusters that were saved beside this one within a day. Their writer may only have failed.
-    pub(super) spared: BTreeSet<u64>,
-    /// Whether a cluster was saved until shortly before this one, so that its writer may only be idle.
+    /// Whether a cluster was saved until shortly before this one. An idle writer is silent for minutes, and meanwhile its
+    /// cluster looks like one that a restore has replaced.
     pub(super) is_uncertain: bool,
-    /// The earliest end of a chain that was saved beside this one within a day. Only the overlap tells a restore that this
-    /// cluster is not the successor of that one, so the retention must keep it.
-    pub(super) overlap_end: Option<i64>,
+    /// Each refused cluster, with an earlier one that it overlaps.
+    refused: BTreeMap<u64, u64>,
 }
 
 impl Neighbours {
     /// `own` is the open chain of this process.
     pub(super) fn find(outline: &Catalog, own: Option<ChainId>, now: i64) -> Self {
-        let Some(own) = outline.chains.iter().find(|chain| Some(chain.id) == own) else {
-            return Self::default();
-        };
-        let others = |within: i64| {
-            outline
-                .chains
-                .iter()
-                .filter(move |it| it.id.cluster != own.id.cluster && it.last_time() > now - within)
-        };
-        let overlapping = |within| others(within).filter(|it| it.last_time() > own.begin_time());
-        let writers: BTreeSet<u64> = overlapping(SILENCE_MILLIS).map(|it| it.id.cluster).collect();
-        Self {
-            is_uncertain: others(SILENCE_MILLIS).any(|it| !writers.contains(&it.id.cluster)),
-            overlap_end: overlapping(DAY_MILLIS).map(Chain::last_time).min(),
-            spared: overlapping(DAY_MILLIS).map(|it| it.id.cluster).collect(),
-            writers,
-        }
+        let mut found = Self { refused: refused(&outline.chains), ..Self::default() };
+        let Some(own) = outline.chains.iter().find(|chain| Some(chain.id) == own) else { return found };
+        let others = outline.chains.iter().filter(|it| it.id.cluster != own.id.cluster);
+        let recent: Vec<_> = others.filter(|it| it.last_time() > now - SILENCE_MILLIS).collect();
+        found.writers.extend(recent.iter().filter(|it| overlap(it, own)).map(|it| it.id.cluster));
+        found.is_uncertain = recent.iter().any(|it| !found.writers.contains(&it.id.cluster));
+        found
+    }
+
+    /// Fails with [`Error::Invalid`] if a cluster must not be saved here.
+    pub(super) fn admit(&self, cluster: u64, location: &str) -> Result<()> {
+        self.refused.get(&cluster).map_or(Ok(()), |earlier| {
+            Err(Error::Invalid(format!(
+                "{location} is the backup of cluster {earlier:x}, which was still saved there after this cluster, \
+                 {cluster:x}, had begun; give this cluster its own location"
+            )))
+        })
     }
 }
 
-/// The newest chain of a cluster, if that is not the cluster of `own`, and its writer may only be idle.
-pub(super) fn recent_chain(
-    outline: &Catalog,
-    own: Option<ChainId>,
-    cluster: u64,
-    now: i64,
-) -> Option<&Chain> {
-    let newest = outline.chains.iter().rfind(|it| it.id.cluster == cluster && !it.segments.is_empty())?;
-    let is_own = own.is_some_and(|own| own.cluster == cluster);
-    (!is_own && newest.last_time() > now - SILENCE_MILLIS).then_some(newest)
+fn refused(chains: &[Chain]) -> BTreeMap<u64, u64> {
+    // A cluster may begin a new chain at any time, so its first chain says when it came.
+    let mut firsts = BTreeMap::new();
+    for chain in chains {
+        let first = firsts.entry(chain.id.cluster).or_insert(chain);
+        if precedes(chain, first) {
+            *first = chain;
+        }
+    }
+    let pairs = chains.iter().flat_map(|early| chains.iter().map(move |late| (early, late)));
+    let clusters = pairs.filter_map(|(early, late)| {
+        let (first, second) = (early.id.cluster, late.id.cluster);
+        (first != second && precedes(firsts[&first], firsts[&second]) && overlap(early, late))
+            .then_some((second, first))
+    });
+    clusters.collect()
+}
+
+/// Whether one chain began before another. The lineages still show that after the retention has deleted the beginnings.
+fn precedes(one: &Chain, other: &Chain) -> bool {
+    let leads =
+        |from: &Chain, to: &Chain| SUCCESSORS.contains(&to.id.lineage().wrapping_sub(from.id.lineage()));
+    leads(one, other) || (!leads(other, one) && (one.begin_time(), one.id) < (other.begin_time(), other.id))
+}
+
+/// Whether the earlier of two chains went on after the later one had begun.
+fn overlap(one: &Chain, other: &Chain) -> bool {
+    let (early, late) = if precedes(one, other) { (one, other) } else { (other, one) };
+    let millis = early.last_time().saturating_sub(late.begin_time());
+    // A writer needs a moment to notice the fence of a promotion, but saves no revision that the successor lacks.
+    let is_handover = millis <= LAG_MILLIS && early.end().revision <= late.first_revision();
+    // The clocks of two writers may differ, and an upload may be late. So the names and the store must agree.
+    millis > 0 && early.written >= late.first_written && !is_handover
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::CatalogBuilder;
+    use crate::listed::{Listed, Stamp};
     use crate::name::{Kind, Name};
 
-    const MINUTE: i64 = 60_000;
+    /// The cluster, the lineage, the first and the last second, the only revision, and how far the writer's clock is ahead.
+    type Saved = (u64, u16, [i64; 2], i64, i64);
 
-    /// The chain of cluster 1 begins at minute 100. That of cluster 2 is older, and ends at `other_end`. Returns whether
-    /// cluster 2 is a writer, is spared, and may be idle.
-    fn look(other_end: i64, now: i64) -> [bool; 3] {
-        let (own, other) = (ChainId::in_lineage(1, 0), ChainId::in_lineage(2, 0));
-        let objects = [(own, 100, now), (other, 1, other_end)].into_iter().flat_map(|(chain, begin, end)| {
-            let (since, until) = (begin * MINUTE, end * MINUTE);
-            let snapshot = Name { chain, start: 1, last: 1, since, until: since, kind: Kind::Snapshot };
-            [snapshot, Name { last: 2, until, kind: Kind::Segment, ..snapshot }]
-        });
-        let outline = Catalog::new(objects.map(|name| (name.to_string(), 1)).collect());
-        let is_recent = |cluster| recent_chain(&outline, Some(own), cluster, now * MINUTE).is_some();
-        let found = Neighbours::find(&outline, Some(own), now * MINUTE);
-        assert!(!is_recent(1) && !found.spared.contains(&1));
-        assert_eq!(found.is_uncertain, is_recent(2) && found.writers.is_empty());
-        [found.writers.contains(&2), found.spared.contains(&2), is_recent(2)]
+    fn outline(chains: &[Saved]) -> Catalog {
+        let mut builder = CatalogBuilder::default();
+        for &(cluster, lineage, seconds, last, ahead) in chains {
+            let (chain, [since, until]) =
+                (ChainId::in_lineage(cluster, lineage), seconds.map(|it| it * 1000));
+            let snapshot = Name { chain, start: last, last, since, until: since, kind: Kind::Snapshot };
+            for name in [snapshot, Name { until, kind: Kind::Segment, ..snapshot }] {
+                builder.add(
+                    Listed::new(name.to_string(), 1, name.until - ahead * 1000, Stamp::default()).unwrap(),
+                );
+            }
+        }
+        builder.finish()
+    }
+
+    fn refused_clusters(chains: &[Saved]) -> Vec<u64> {
+        refused(&outline(chains).chains).into_keys().collect()
     }
 
     #[test]
-    fn only_a_cluster_that_is_saved_beside_this_one_is_spared() {
-        assert_eq!(look(105, 110), [true, true, true]);
-        // The other cluster is idle, or a restore has replaced it.
-        assert_eq!(look(99, 101), [false, false, true]);
-        assert_eq!(look(99, 120), [false, false, false]);
-        // Its writer has stopped.
-        assert_eq!(look(105, 120), [false, true, false]);
-        assert_eq!(look(105, 106 + 24 * 60), [false, false, false]);
+    fn the_later_of_two_clusters_that_overlap_is_refused() {
+        let copy = (2, 1, [100, 200], 5, 0);
+        for production in [
+            &[(1, 0, [10, 101], 9, 0)][..],
+            &[(1, 0, [10, 110], 3, 0)],
+            // The retention has deleted the beginning.
+            &[(1, 0, [500, 900], 9, 0)],
+            // The writer was away when the copy began.
+            &[(1, 0, [10, 50], 9, 0), (1, 2, [150, 300], 9, 0)],
+            // Earlier versions chose random lineages.
+            &[(1, 900, [10, 150], 9, 0)],
+        ] {
+            assert_eq!(refused_clusters(&[production, &[copy]].concat()), [2], "{production:?}");
+        }
+    }
+
+    #[test]
+    fn a_successor_is_admitted() {
+        let successor = (2, 1, [100, 200], 9, 0);
+        for others in [
+            &[(1, 0, [10, 99], 20, 0)][..],
+            // A promotion.
+            &[(1, 0, [10, 101], 9, 0)],
+            // The clock of the old writer was ahead, or its last upload was late.
+            &[(1, 0, [70, 150], 20, 60)],
+            &[(1, 0, [10, 90], 20, -60)],
+            // The first cluster has taken over again.
+            &[(1, 0, [10, 99], 9, 0), (1, 2, [201, 300], 9, 0)],
+        ] {
+            assert_eq!(refused_clusters(&[others, &[successor]].concat()), [0; 0], "{others:?}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_was_saved_until_shortly_before_may_be_idle() {
+        let look = |end, now: i64| {
+            let outline = outline(&[(1, 0, [10, end], 9, 0), (2, 1, [100, now], 5, 0)]);
+            let found = Neighbours::find(&outline, Some(outline.chains[1].id), now * 1000);
+            (found.writers.len(), found.is_uncertain)
+        };
+        assert_eq!([look(99, 110), look(105, 110), look(99, 1000)], [(0, true), (1, false), (0, false)]);
     }
 }

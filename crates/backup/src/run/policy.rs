@@ -3,6 +3,7 @@
 //! Each segment records the retention. A process that was not given one takes that of the newest segment. While it runs, a
 //! process only ever takes a longer retention from another process.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,8 @@ pub(super) struct Policy {
     /// `None` if it is unknown. Nothing is deleted then.
     retention: Mutex<Option<Retention>>,
     is_inherited: bool,
+    /// What each cluster had recorded at the start, if the retention is inherited.
+    recorded: BTreeMap<u64, Retention>,
     started: i64,
     /// The monotonic time of `started`.
     origin: Instant,
@@ -42,8 +45,19 @@ impl Policy {
             recorded
         };
         let (retention, is_inherited) = (Mutex::new(retention), options.inherit_retention);
-        let policy =
-            Self { retention, is_inherited, started, origin: Instant::now(), clock: Mutex::default() };
+        let clusters: BTreeSet<u64> = outline.chains.iter().map(|chain| chain.id.cluster).collect();
+        let mut recorded = BTreeMap::new();
+        for cluster in clusters.into_iter().filter(|_| is_inherited) {
+            recorded.extend(cluster_retention(backup, outline, cluster).await?.map(|it| (cluster, it)));
+        }
+        let policy = Self {
+            retention,
+            is_inherited,
+            recorded,
+            started,
+            origin: Instant::now(),
+            clock: Mutex::default(),
+        };
         policy.now();
         Ok(policy)
     }
@@ -68,6 +82,17 @@ impl Policy {
                 let window = GoDuration::from(Duration::from_millis(millis.unsigned_abs()));
                 monitor.info(&format!("the retention is {window}"));
             }
+        }
+    }
+
+    /// Returns to the retention that the source's cluster records, if the newest chain is that of a copy with a shorter one.
+    pub(super) fn consider_source(&self, cluster: u64, monitor: &Monitor) {
+        let Some(&recorded) = self.recorded.get(&cluster) else { return };
+        let mut own = self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        if own.is_some_and(|own| recorded.millis > own.millis) {
+            *own = Some(recorded);
+            drop(own);
+            self.log(monitor);
         }
     }
 
@@ -118,8 +143,20 @@ async fn newest_retention(backup: &Backup, outline: &Catalog) -> Result<Option<R
     Ok(longest)
 }
 
+/// The retention in the last segment of a cluster.
+pub(super) async fn cluster_retention(
+    backup: &Backup,
+    outline: &Catalog,
+    cluster: u64,
+) -> Result<Option<Retention>> {
+    match outline.chains.iter().rfind(|it| it.id.cluster == cluster && !it.segments.is_empty()) {
+        Some(newest) => recorded_retention(backup, newest).await,
+        None => Ok(None),
+    }
+}
+
 /// The retention in the last segment of a chain.
-pub(super) async fn recorded_retention(backup: &Backup, chain: &Chain) -> Result<Option<Retention>> {
+async fn recorded_retention(backup: &Backup, chain: &Chain) -> Result<Option<Retention>> {
     Ok(last_segment(backup, chain).await?.and_then(|segment| segment.header.retention))
 }
 

@@ -13,6 +13,8 @@ use object_store::client::{
 use object_store::{Certificate, ClientConfigKey, ClientOptions};
 use reqwest::{NoProxy, Proxy};
 
+use super::responses::CheckedClient;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The default has only the certificates of the system.
@@ -28,6 +30,9 @@ impl CaBundle {
         let path = std::env::var("AWS_CA_BUNDLE").unwrap_or_default().trim().to_owned();
         if path.is_empty() {
             return Ok(Self::default());
+        }
+        if path.contains("-----") {
+            return Err("AWS_CA_BUNDLE must name a file, but has text in PEM format".to_owned());
         }
         let text =
             std::fs::read(&path).map_err(|error| format!("AWS_CA_BUNDLE: cannot read {path}: {error}"))?;
@@ -50,7 +55,8 @@ impl CaBundle {
 impl HttpConnector for CaBundle {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let client = BundleClient::new(self.clone(), options.clone())?;
-        Ok(HttpClient::new(RenewingClient(Mutex::new(Arc::new(client)))))
+        let renewing = HttpClient::new(RenewingClient(Mutex::new(Arc::new(client))));
+        Ok(HttpClient::new(CheckedClient(renewing)))
     }
 }
 

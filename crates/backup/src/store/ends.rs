@@ -82,8 +82,7 @@ mod tests {
         // The number of segments, and the revisions in each.
         for (segments, step) in [(1, 0), (1, 500), (1000, 1), (2500, 7), (2500, 0)] {
             let objects = Arc::new(object_store::memory::InMemory::new());
-            let store =
-                Store { objects, with_checksums: Arc::default(), location: "memory".into(), directory: None };
+            let store = Store::new(objects, "memory", None);
             let (chain, kind) = (ChainId::random(7), Kind::Segment);
             for number in 0..segments {
                 let start = 2 + number * step;

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::Store;
 use crate::catalog::CatalogBuilder;
 use crate::listed::{Listed, Stamp, is_hidden};
-use crate::name::ChainId;
+use crate::name::{ChainId, Name};
 use crate::{Catalog, Result, blocking};
 
 /// The number of names that are passed on together, and the size of a cloud's message with as many names.
@@ -131,7 +131,8 @@ fn walk(root: &Path, folder: &str, first: &str, pages: &mpsc::Sender<Vec<Listed>
         if name.as_str() < first || is_hidden(&name) {
             continue;
         }
-        let is_foreign = folder.is_empty() && ChainId::parse(&name).is_none();
+        let is_foreign =
+            || ChainId::parse(&name).is_none() && Name::parse(&format!("{folder}{name}")).is_none();
         let added = existing(fs::metadata(entry.path())).and_then(|metadata| {
             let Some(metadata) = metadata else { return Ok(()) };
             if metadata.is_dir() && folder.is_empty() {
@@ -143,7 +144,7 @@ fn walk(root: &Path, folder: &str, first: &str, pages: &mpsc::Sender<Vec<Listed>
             page.extend(Listed::new(format!("{folder}{name}"), metadata.len(), written, stamp));
             Ok(())
         });
-        if !is_foreign {
+        if added.is_err() && !is_foreign() {
             added?;
         }
         if page.len() == PAGE_NAMES {

@@ -16,10 +16,7 @@ impl<'a> Place<'a> {
         let place = match location.split_once(':').filter(|(scheme, _)| is_scheme(scheme)) {
             None => Some(Self::Directory(location)),
             Some(("file", rest)) => rest.strip_prefix("//").map(Self::Directory),
-            Some((scheme @ ("s3" | "gs" | "az"), rest)) => rest.strip_prefix("//").and_then(|rest| {
-                let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-                is_plain_name(name).then_some(Self::Cloud(Bucket { scheme, name, prefix }))
-            }),
+            Some((scheme @ ("s3" | "gs" | "az"), rest)) => bucket(scheme, rest).map(Self::Cloud),
             Some(_) => None,
         };
         place.filter(|place| *place != Self::Directory("")).ok_or_else(|| invalid(location))
@@ -44,10 +41,45 @@ impl<'a> Place<'a> {
     }
 }
 
+/// Whether a prefix ends with a query that has a credential, such as a SAS token. It would become a part of each name.
+fn has_credential(prefix: &str) -> bool {
+    let query = prefix.split_once('?').unwrap_or_default().1.to_ascii_lowercase();
+    let mut names = query.split('&').filter_map(|pair| Some(pair.split_once('=')?.0));
+    names.any(|name| {
+        ["sig", "token", "secret", "key", "pass", "credential"].iter().any(|it| name.contains(it))
+    })
+}
+
+/// Whether a text may be a URL with a user or a query, or a connection string.
+pub(super) fn may_have_secret(location: &str) -> bool {
+    let is_bucket = |(scheme, rest)| matches!(scheme, "s3" | "gs" | "az") && bucket(scheme, rest).is_some();
+    if location.starts_with('/')
+        || location.starts_with("./")
+        || location.split_once(':').is_some_and(is_bucket)
+    {
+        return false;
+    }
+    location.contains(['@', '?', '=', '#']) || location.split(':').skip(1).any(|rest| !rest.starts_with('/'))
+}
+
+/// `rest` follows the colon.
+fn bucket<'a>(scheme: &'a str, rest: &'a str) -> Option<Bucket<'a>> {
+    let rest = rest.strip_prefix("//")?;
+    let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    (is_plain_name(name) && !has_credential(prefix)).then_some(Bucket { scheme, name, prefix })
+}
+
 fn invalid(location: &str) -> Error {
+    let (what, credentials) = match may_have_secret(location) {
+        true => (
+            "the given text".to_owned(),
+            ". Credentials belong into the variables AWS_*, GOOGLE_* or AZURE_*",
+        ),
+        false => (format!("{location:?}"), ""),
+    };
     Error::Invalid(format!(
-        "{location:?} is not a location; write /DIRECTORY, ./DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
-         az://CONTAINER/PREFIX, and the address of an S3 server into AWS_ENDPOINT_URL"
+        "{what} is not a location; write /DIRECTORY, ./DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or \
+         az://CONTAINER/PREFIX, and the address of an S3 server into AWS_ENDPOINT_URL{credentials}"
     ))
 }
 
@@ -68,6 +100,14 @@ mod tests {
                        s3//b|s3;//b|s3+http://b|s3://a b/x|s3://host:9000/b|10.0.0.1:/b|ann@host:b|~/b|${BACKUP}";
         for text in refused.split('|') {
             assert_eq!(read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_location_without_a_secret_is_shown() {
+        for text in ["/mnt/a@b:c", "./a=b", "store", "s3:/b", "s3://b/env=prod/ann@x?region=eu", "${BACKUP}"]
+        {
+            assert!(!may_have_secret(text), "{text}");
         }
     }
 }

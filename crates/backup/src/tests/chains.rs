@@ -56,7 +56,7 @@ async fn the_last_observation_has_the_revision_that_a_later_time_restores_wherev
         let saved = Saved::new(&[vec![history.snapshot(1)], history.segments(&[0, end])].concat());
         let catalog = saved.backup.catalog().await.unwrap();
         let found = saved.backup.observations_around(&catalog, history.chain, time).await.unwrap();
-        let restored = saved.revision(&history, Target::Time(time)).await.unwrap();
+        let restored = saved.observed_revision(time).await.unwrap();
         assert_eq!(found.map(|(last, next)| (last.revision, next)), Some((restored, None)), "{end}");
         untimed += usize::from(restored < catalog.ranges()[0].to.revision);
     }
@@ -122,7 +122,7 @@ async fn a_clock_that_was_ahead_does_not_hide_later_revisions() {
             assert_eq!(saved.revision(&second, target).await.unwrap(), LAST, "{ahead} {target:?}");
         }
         // A time after both chains looks the same if the second clock was behind. Its last revision is then too late.
-        let now = saved.revision(&second, Target::Time(times::now())).await;
+        let now = saved.observed_revision(times::now()).await;
         let is_refused = |error: Error| error.to_string().contains("a clock is or was wrong");
         assert_eq!(now.map_err(is_refused), if ahead == 600_000 { Err(true) } else { Ok(LAST) });
         assert_eq!(saved.revision(&first, Target::Time(observed(2))).await.unwrap(), 2);
@@ -167,6 +167,9 @@ async fn what_consoles_and_file_systems_create_is_not_foreign() {
     fs::write(store.join("lost+found/file"), "").unwrap();
     // Not even root can read this entry.
     std::os::unix::fs::symlink("loop", store.join("loop")).unwrap();
+    let folder = store.join(ChainId::random(7).directory());
+    fs::create_dir(&folder).unwrap();
+    std::os::unix::fs::symlink("loop", folder.join("loop")).unwrap();
     assert!(saved.backup.store.catalog().await.unwrap().strays().is_empty());
 }
 

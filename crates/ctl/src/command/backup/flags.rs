@@ -12,7 +12,7 @@ const TO_REVISION: Flag = Flag::int("to-revision", "use the state at this revisi
 const TO_TIME: Flag = Flag::string(
     "to-time",
     "",
-    "use the state at this time: 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" in UTC, or 10m for ten minutes ago",
+    "use the state at this time: 2026-12-24T10:15:00+01:00, \"2026-12-24 09:15\" in UTC, 10m for ten minutes ago, or now for the newest point",
 );
 
 pub(super) static RUN: [Flag; 7] = [

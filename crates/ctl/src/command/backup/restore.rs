@@ -54,11 +54,7 @@ pub(super) static KEYS: Command = Command::new(
 
 /// How far `--bump-revision` goes beyond the highest revision of the backup. The cluster may have run on without it.
 const BUMP_MARGIN: i64 = 1_000_000_000;
-/// A backup that runs has a time record for every second, and saves those within seconds if something changes.
-const TIME_DISTANCE_MILLIS_MAX: i64 = 15_000;
-/// After the end of the backup, the next upload may still bring changes. A point may miss one second anyway.
-const END_DISTANCE_MILLIS_MAX: i64 = 1000;
-/// If nothing changes, it saves them every ten minutes.
+/// A backup that runs saves an idle cluster every ten minutes.
 const IDLE_DISTANCE_MILLIS_MAX: i64 = 11 * 60_000;
 /// A larger file is not read to see whether it is a key file.
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -83,8 +79,8 @@ fn options(parsed: &Parsed) -> Outcome<RestoreOptions> {
             (Some(_), Some(_)) => return Err(Failure::bad_args("give either --to-time or --to-revision")),
             (None, Some(..=0)) => return Err(Failure::bad_args("--to-revision must be at least 1")),
             (None, Some(revision)) => Target::Revision(revision),
-            (Some(text), None) => Target::Time(time(text)?),
-            (None, None) => Target::Latest,
+            (Some(text), None) if text.trim() != "now" => Target::Time(time(text)?),
+            (_, None) => Target::Latest,
         };
     Ok(options)
 }
@@ -117,16 +113,10 @@ async fn restore(backup: &Backup, options: &RestoreOptions, signals: &mut Signal
              lost its data, choose a point before that; see `backup list`"
         ));
     }
-    let (wanted, distance_max) = match options.target {
-        Target::Time(time) if revision == highest => (time, END_DISTANCE_MILLIS_MAX),
-        Target::Time(time) => (time, TIME_DISTANCE_MILLIS_MAX),
-        Target::Latest => (times::now(), IDLE_DISTANCE_MILLIS_MAX),
-        _ => return Ok(restored),
-    };
-    let distance = wanted - restored.point().time;
-    if distance > distance_max {
+    let distance = times::now() - restored.point().time;
+    if options.target == Target::Latest && distance > IDLE_DISTANCE_MILLIS_MAX {
         err_line(format!(
-            "Warning: this state is {} older; in between, the cluster was idle or its changes are not in the backup",
+            "Warning: the newest point is {} old; later changes are not in the backup",
             span(distance)
         ));
     }

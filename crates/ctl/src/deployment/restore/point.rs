@@ -99,7 +99,17 @@ impl Choice {
         };
         // Each member lists the backup before it gives up its data.
         hosts[1..].iter().try_for_each(|host| list(host, own_location).map(drop))?;
-        let exported = self.export(host, &settings, source.unwrap_or(own_location), time)?;
+        let export = |time, revision, chain| {
+            export(host, &settings, source.unwrap_or(own_location), (time, revision, chain))
+        };
+        let mut exported = export(time, self.revision, self.chain.clone())?;
+        // After the end of the backup, only the members' data shows whether a time has later writes.
+        if source.is_none()
+            && let Some((revision, chain)) = exported.as_ref().err().and_then(|error| point_before_end(error))
+        {
+            exported = export(None, Some(revision), Some(chain))?;
+        }
+        let exported = exported.map_err(|error| host.failure(&error).with_hint("Nothing was changed."))?;
         let own_ends = list(host, own_location)?;
         let source_ends = source.map(|source| list(host, source)).transpose()?;
         let ends = source_ends.as_ref().unwrap_or(&own_ends);
@@ -142,36 +152,41 @@ impl Choice {
             is_backed_up: false,
         })
     }
+}
 
-    fn export(
-        &self,
-        host: &ClusterHost,
-        settings: &BTreeMap<String, String>,
-        location: &str,
-        time: Option<i64>,
-    ) -> Outcome<Value> {
-        let flags = [
-            ("key-file", settings.get("ETCD_BACKUP_KEY_FILE").cloned()),
-            ("to-time", time.map(times::format)),
-            ("to-revision", self.revision.map(|revision| revision.to_string())),
-            ("chain", self.chain.clone()),
-        ];
-        let flags: String = flags
-            .into_iter()
-            .filter_map(|(name, value)| Some(format!(" --{name}={}", shell_word(&value?))))
-            .collect();
-        let export =
-            as_service(settings, &format!("export {} \"$scratch/point.db\"{flags}", shell_word(location)));
-        let _shown = ElapsedTime::show("replaying the backup");
-        let response = host.try_run_job(&format!("{}{export}", scratch_directory(settings)))?;
-        for warning in response.stderr.lines().filter(|line| line.starts_with("Warning: users")) {
-            report(warning);
-        }
-        serde_json::from_str(&response.stdout).map_err(|_| {
-            let error = response.stderr.split_once("Error: ").map_or(&*response.stderr, |(_, error)| error);
-            host.failure(error).with_hint("Nothing was changed.")
-        })
+/// Exports the point of a time, a revision and a chain. The inner error says why the host cannot.
+fn export(
+    host: &ClusterHost,
+    settings: &BTreeMap<String, String>,
+    location: &str,
+    (time, revision, chain): (Option<i64>, Option<i64>, Option<String>),
+) -> Outcome<Result<Value, String>> {
+    let flags = [
+        ("key-file", settings.get("ETCD_BACKUP_KEY_FILE").cloned()),
+        ("to-time", time.map(times::format)),
+        ("to-revision", revision.map(|revision| revision.to_string())),
+        ("chain", chain),
+    ];
+    let flags: String = flags
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!(" --{name}={}", shell_word(&value?))))
+        .collect();
+    let export =
+        as_service(settings, &format!("export {} \"$scratch/point.db\"{flags}", shell_word(location)));
+    let _shown = ElapsedTime::show("replaying the backup");
+    let response = host.try_run_job(&format!("{}{export}", scratch_directory(settings)))?;
+    for warning in response.stderr.lines().filter(|line| line.starts_with("Warning: users")) {
+        report(warning);
     }
+    let error = response.stderr.split_once("Error: ").map_or(&*response.stderr, |(_, error)| error);
+    Ok(serde_json::from_str(&response.stdout).map_err(|_| error.to_owned()))
+}
+
+/// The revision and the chain that an export names if its time is after the end of the backup.
+fn point_before_end(error: &str) -> Option<(i64, String)> {
+    let flags = error.split_once("is unknown: the backup ends at ")?.1.split_once("--to-revision ")?.1;
+    let (revision, rest) = flags.split_once(" --chain ")?;
+    Some((revision.parse().ok()?, rest.split_whitespace().next()?.to_owned()))
 }
 
 fn parse_time(text: &str, now: i64) -> Outcome<i64> {

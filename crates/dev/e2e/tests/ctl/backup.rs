@@ -1,6 +1,7 @@
 //! `backup` against running members of etcd-rs and of a real etcd. The crate `backup` tests broken objects.
 
 mod check_cluster;
+mod clouds;
 mod commands;
 mod faults;
 mod freshness;
@@ -13,7 +14,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use api::etcdserverpb as pb;
-use etcd_rs_e2e::{Http, Member, Running, Said, Shell, eventually, programs};
+use etcd_rs_e2e::{Http, Member, Running, Said, Shell, Target, eventually, programs};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -160,7 +161,9 @@ async fn gauge(address: &str, name: &str) -> f64 {
 
 /// Raises or disarms the fence of a promotion.
 async fn fence(member: &Member, action: pb::alarm_request::AlarmAction) {
-    let (member_id, alarm) = (0xfe4c_ed00_0001_0001, pb::AlarmType::Corrupt.into());
+    let is_forced = action == pb::alarm_request::AlarmAction::Deactivate && member.target() != Target::Real;
+    let (member_id, alarm) =
+        (0xfe4c_ed00_0001_0001, if is_forced { pb::AlarmType::None } else { pb::AlarmType::Corrupt }.into());
     member.maintenance().alarm(pb::AlarmRequest { action: action.into(), member_id, alarm }).await.unwrap();
 }
 

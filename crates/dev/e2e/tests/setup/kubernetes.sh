@@ -162,9 +162,9 @@ start_backup() {
     etcd-rs-ctl backup run $BACKUP --key-file backup.key --interval 1s 2>logs/backup &
     wait_until is_backed_up 1
 }
-# Sets $BEFORE to the present. A restore to a time may miss the last second.
+# Sets $BEFORE to the newest time of the backup.
 is_restorable() { # TEXT
-    BEFORE=$(date -u +%FT%T.%NZ)
+    BEFORE=$(etcd-rs-ctl backup list "$BACKUP" | awk 'END { print $3 }')
     rm -f probe.db
     etcd-rs-ctl backup export "$BACKUP" --key-file backup.key --to-time "$BEFORE" probe.db >/dev/null && grep -q "$1" probe.db
 }

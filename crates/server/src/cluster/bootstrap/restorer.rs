@@ -222,7 +222,7 @@ impl<'a> Restorer<'a> {
         format!(
             "the backup has data{unused}. If this is a copy of another cluster, give it its own backup location first, or it \
              will write into {backup_location}. To restore the newest point of {}, {}. To begin empty, {}",
-            if restore_from.is_empty() { backup_location } else { restore_from },
+            export::printable(if restore_from.is_empty() { backup_location } else { restore_from }),
             command(""),
             command("@empty"),
         )
@@ -296,7 +296,10 @@ impl<'a> Restorer<'a> {
     /// Compares the member's data with the backup. The first member also exports the point. Pauses after a failure.
     pub(super) async fn check_backup(&mut self, data_dir: &DataDir, is_first: bool) {
         let plan = self.plan(Beginning::Requested);
-        tracing::info!(location = plan.location, "checking the backup before the data is moved aside");
+        tracing::info!(
+            location = export::printable(&plan.location),
+            "checking the backup before the data is moved aside"
+        );
         let mut checked = Box::pin(self.compare(&plan, data_dir)).await;
         if checked.is_ok() && is_first {
             checked = self.export(&plan, data_dir).await.map(drop);
@@ -411,7 +414,7 @@ impl<'a> Restorer<'a> {
             tracing::warn!(number, "founding an empty cluster, as requested");
             return Ok((identity, origin));
         }
-        tracing::info!(location = plan.location, "restoring the backup");
+        tracing::info!(location = export::printable(&plan.location), "restoring the backup");
         let Exported { snapshot, point, revisions_behind } = self.export(plan, data_dir).await?;
         // Each number that the backup lacks may belong to a cluster that has served with a raised revision.
         let margins = (number - plan.saved_number.unwrap_or(0)).max(1).cast_signed();

@@ -174,28 +174,42 @@ fn restore_keys_leaves_what_has_changed_since_its_start_or_its_preview() {
     });
 }
 
-/// Runs the command line of the systemd unit with its environment file, and with other paths and addresses.
-/// Regression: a restore to a time just after the last upload lacked the newest keys, without a warning.
+/// Regression: a restore to a time just after the last upload lacked the newest keys.
 #[test]
-fn a_time_after_the_end_of_the_backup_causes_a_warning() {
+fn a_time_after_the_end_of_the_backup_is_refused() {
     run(Target::Binary, async |member| {
         let backup = Backup::of(Shell::ours(&member));
-        backup.finish(backup.begin(&member, "").await, &member).await;
-        let end = backup.json("export @ out.db")["point"]["time"].as_str().unwrap().to_owned();
-        let warning = |time: &str| {
-            let said = backup.ask(&format!("restore-keys @ --prefix p/ --to-time {time}"));
-            assert!(said.out.contains("Would change"), "{said:?}");
-            let (_, warning) = said.err.split_once("Warning: this state is ")?;
-            Some(warning.to_owned())
-        };
-        assert_eq!(warning(&end), None);
+        let running = backup.begin(&member, "").await;
+        let newest = || backup.json("export @ out.db")["point"]["time"].as_str().unwrap().to_owned();
+        let (revision, before) = (member.revision().await, newest());
+        backup.finish(running, &member).await;
+        // A stop also saves the observations of an idle cluster.
+        let end = newest();
+        assert!(end > before);
         member.put("p/unsaved", "1").await;
-        let first = eventually("a warning", async || warning("now")).await;
-        // Inside the backup, only a gap of more than 15 s causes the warning.
-        assert!(first.split_once("s older").unwrap().0.parse::<u32>().unwrap() < 15, "{first}");
+        // A command waits for no upload if its time is that far ahead.
+        let later = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 50;
+        for command in ["export @ out.db", "restore-keys @ --prefix p/"] {
+            backup
+                .refuses(&format!("{command} --to-time {later}"), &format!("use --to-revision {revision} "));
+            for time in [&end, "now"] {
+                backup.says(&format!("{command} --to-time {time}"));
+            }
+        }
+
+        // A recent time waits for the next upload.
+        let _running = backup.start("");
+        eventually("an observation", async || (newest() > end).then_some(())).await;
+        let waiting = etcd_rs_e2e::Running::new(&mut backup.command("export @ out.db --to-time 0s"));
+        logs(&waiting, "--to-time is");
+        // A new lease causes an upload, but no revision.
+        member.grant(1, 1000).await;
+        let (status, _, log) = waiting.ended().await;
+        assert!(status.success(), "{log:?}");
     });
 }
 
+/// Runs the command line of the systemd unit with its environment file, and with other paths and addresses.
 #[test]
 fn the_systemd_unit_saves_a_backup() {
     run(Target::Binary, async |member| {

@@ -1,10 +1,13 @@
 //! A forgotten flag or an empty source destroys and exposes nothing.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+use std::process::Command;
 
-use etcd_rs_e2e::{Member, Shell, Target, eventually, free_port, run};
+use etcd_rs_e2e::{Member, Running, Shell, Target, eventually, run};
 
-use super::{Backup, gauge, logs, state};
+use super::{Backup, logs, state};
 
 #[test]
 fn encryption_and_retention_belong_to_the_backup() {
@@ -53,35 +56,73 @@ fn beside(backup: &Backup, member: &Member) -> Backup {
     other
 }
 
-/// Regression: a copy with a shorter retention deleted the old points of production.
+/// Regression: a copy with a shorter retention deleted the old points of production, and then passed for its successor.
 #[test]
-fn a_copy_keeps_the_points_of_production_and_raises_an_alert() {
+fn a_copy_keeps_the_points_of_production_and_exits() {
     run(Target::Binary, async |production| {
         let (backup, copy) = (Backup::of(Shell::ours(&production)), Member::start(Target::Binary).await);
         let running = backup.begin(&production, "--retention 30d --snapshot-interval 100ms").await;
         (0..2).for_each(|_| drop(logs(&running, "saved a snapshot")));
-        // Production is silent at first, as if a restore had replaced it.
-        running.signal("STOP");
-        let (points, staging) = (backup.objects("snapshot"), beside(&backup, &copy));
-        let metrics = format!("127.0.0.1:{}", free_port());
-        let copying =
-            staging.start(&format!("--retention 1ms --snapshot-interval 100ms --listen-metrics {metrics}"));
-        (0..2).for_each(|_| drop(logs(&copying, "old objects")));
-        assert!(gauge(&metrics, "other_clusters").await < 1.0);
-        running.signal("CONT");
-        production.put("later", "").await;
-        logs(&copying, "is saved to this location, too");
-        assert!(gauge(&metrics, "other_clusters").await > 0.0);
-        logs(&copying, "old objects");
-        assert!(points.iter().all(|point| point.exists()));
-
-        // Regression: the retention of the copy deleted the overlap, and production then restored the data of the copy.
         drop(running);
+        // Production is silent at first, as if a restore had replaced it.
+        let (points, staging) = (backup.objects("snapshot"), beside(&backup, &copy));
+        let copying = staging.start("--retention 1ms --snapshot-interval 100ms");
+        (0..2).for_each(|_| drop(logs(&copying, "old objects")));
+        assert!(points.iter().all(|point| point.exists()));
+        drop(copying);
+
+        let copying = staging.start("--retention 1d");
+        logs(&copying, "following");
         copy.put("newest", "").await;
-        logs(&copying, &format!("revision {} ", copy.revision().await));
-        (0..3).for_each(|_| drop(logs(&copying, "saved a snapshot")));
-        backup.refuses("export @ out.db", "two clusters were saved here");
-        logs(&backup.start(""), "the retention is 720h");
+        staging.saved(&copy).await;
+        let running = backup.start("");
+        logs(&running, "the retention is 720h");
+        logs(&running, "saved a snapshot");
+        // A cluster without a later revision might have handed over to production.
+        while copy.revision().await <= production.revision().await {
+            copy.put("more", "").await;
+        }
+        let (status, _, log) = copying.ended().await;
+        assert!(!status.success() && log.concat().contains("its own location"), "{log:?}");
+
+        // Production goes on, and the copy stays out even without it.
+        production.put("later", "").await;
+        backup.saved(&production).await;
+        drop(running);
+        let snapshots = backup.objects("snapshot");
+        staging.refuses("run @ --interval 100ms", "its own location");
+        assert_eq!(backup.objects("snapshot"), snapshots);
+        logs(&backup.start(""), "following");
+    });
+}
+
+/// Regression: each user could read an unencrypted backup in an existing directory.
+#[test]
+fn only_unencrypted_chains_are_closed_to_other_users() {
+    run(Target::Binary, async |member| {
+        let backup = Backup::of(Shell::ours(&member));
+        let open = |path: &Path| fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        let is_open = |path: &Path| path.metadata().unwrap().mode() & 0o077 != 0;
+        let save = |line: &str| {
+            let run = backup.command(line);
+            let mut command = Command::new("/bin/sh");
+            command.args(["-c", "umask 022; exec \"$@\"", "sh"]).arg(run.get_program()).args(run.get_args());
+            logs(&Running::new(command.env_clear().current_dir(backup.path(""))), "saved a snapshot");
+        };
+        fs::create_dir(backup.path("store")).unwrap();
+        open(&backup.path("store"));
+        save("run store --interval 100ms");
+        let plain = backup.objects("snapshot")[0].parent().unwrap().to_owned();
+        assert!(!is_open(&plain));
+        backup.says("export store out.db");
+        assert!(!is_open(&backup.path("out.db")));
+
+        // As an earlier version has left it.
+        open(&plain);
+        save("run @ --interval 100ms");
+        let encrypted =
+            backup.objects("snapshot").into_iter().find(|file| !file.starts_with(&plain)).unwrap();
+        assert!(!is_open(&plain) && encrypted.ancestors().take(3).all(is_open));
     });
 }
 

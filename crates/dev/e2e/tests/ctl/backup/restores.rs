@@ -74,8 +74,9 @@ fn an_export_to_a_time_has_no_later_change() {
         let running = backup.begin(&member, "").await;
         let before = state(&member).await;
         let time = eventually("a time record", async || {
-            let point = backup.json("export @ out.db --to-time now")["point"].clone();
-            (point["revision"] == before.0).then(|| point["time"].as_str().unwrap().to_owned())
+            let point = backup.json("export @ out.db --to-time now");
+            let time = point["point"]["time"].as_str().unwrap().to_owned();
+            (backup.export(&format!("--to-time {time}")) == before).then_some(time)
         })
         .await;
         member.delete("begun").await;

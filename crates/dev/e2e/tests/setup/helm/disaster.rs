@@ -212,7 +212,7 @@ fn a_request_for_a_time_waits_if_the_last_saved_write_has_no_time() {
             })
             .await;
             release.stop("etcd-backup");
-            if exported(&release, &[]) == revision && exported(&release, &["--to-time=now"]) < revision {
+            if exported(&release) == revision && timed(&release) < revision {
                 break;
             }
             release.upgrade(&[BACKUP, &values]);
@@ -227,15 +227,33 @@ fn a_request_for_a_time_waits_if_the_last_saved_write_has_no_time() {
     });
 }
 
-/// The revision that `backup export` reaches with these flags.
-fn exported(release: &Release, flags: &[&str]) -> u64 {
+fn export(release: &Release, flags: &[&str]) -> std::process::Output {
     let directory = tempfile::tempdir().unwrap();
     let mut export = Command::new(&programs().ctl);
     export.args(["backup", "export", "--write-out=json"]).args(flags).arg("--key-file");
     export.args([release.path("backup-key/backup.key"), release.path("bucket"), directory.path().join("db")]);
-    let output = export.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    serde_json::from_slice::<Value>(&output.stdout).unwrap()["point"]["revision"].as_u64().unwrap()
+    export.output().unwrap()
+}
+
+fn revision_of(export: &std::process::Output) -> u64 {
+    assert!(export.status.success(), "{export:?}");
+    serde_json::from_slice::<Value>(&export.stdout).unwrap()["point"]["revision"].as_u64().unwrap()
+}
+
+/// The newest revision of the backup.
+fn exported(release: &Release) -> u64 {
+    revision_of(&export(release, &[]))
+}
+
+/// The newest revision that has a time. An export names it when it refuses a later time.
+fn timed(release: &Release) -> u64 {
+    // An export waits for no upload if its time is that far ahead.
+    let later = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 50;
+    let output = export(release, &[&format!("--to-time=@{later}")]);
+    match String::from_utf8_lossy(&output.stderr).split_once("--to-revision ") {
+        Some((_, rest)) => rest.split(' ').next().unwrap().parse().unwrap(),
+        None => revision_of(&output),
+    }
 }
 
 /// The first request that a log advises.
@@ -249,7 +267,7 @@ fn a_stopped_backup_restores_an_idle_member_and_a_damaged_one() {
     run_alone(async {
         let mut release = install(SINGLE).await;
         let [_, revision] = position(&release).await;
-        let has_time = || exported(&release, &["--to-time=now"]) == revision;
+        let has_time = || timed(&release) == revision;
         eventually("a time for the write", async || has_time().then_some(())).await;
         release.stop("etcd-backup");
         release.upgrade_except(&[BACKUP, SINGLE, "restore.request=1@now"], &["etcd-backup"]);

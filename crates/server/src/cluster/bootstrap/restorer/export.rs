@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(feature = "program"), allow(unused, clippy::unused_async, reason = "each call only fails"))]
 
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,6 +27,15 @@ pub(super) struct Exported {
     pub(super) point: String,
     /// The distance to the highest revision that clients are known to have seen.
     pub(super) revisions_behind: i64,
+}
+
+/// A location for a message, without a password or a token.
+pub(super) fn printable(location: &str) -> &str {
+    #[cfg(feature = "program")]
+    let printable = Store::printable(location);
+    #[cfg(not(feature = "program"))]
+    let printable = "the location";
+    printable
 }
 
 /// The ids of the clusters that were saved to a location.
@@ -132,6 +142,8 @@ async fn write_snapshot(
     let (request, mut options) = (&plan.request, RestoreOptions::default());
     options.chain.clone_from(&request.chain);
     options.skip_hash_check = request.skip_hash_check;
+    // A request compares the point with the members' data instead.
+    options.accept_older_state = true;
     options.target = match requested_time(plan, now)? {
         Some(time) => Target::Time(time),
         None => request.revision.map_or(Target::Latest, Target::Revision),
@@ -154,7 +166,8 @@ async fn write_snapshot(
     }
     let snapshot = directory.join("snapshot.db");
     let failed = |source| backup::Error::Io { what: format!("cannot create {}", snapshot.display()), source };
-    restored.write(std::fs::File::create_new(&snapshot).map_err(failed)?).await?;
+    let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&snapshot);
+    restored.write(file.map_err(failed)?).await?;
     Ok(Exported {
         snapshot,
         point: point.to_string(),

@@ -94,7 +94,8 @@ fn parse_algorithm(name: &str) -> Result<Algorithm> {
     let known = ALGORITHMS.iter().find(|(known, _)| *known == name);
     known.map(|(_, algorithm)| *algorithm).ok_or_else(|| {
         let names: Vec<&str> = ALGORITHMS.iter().map(|(name, _)| *name).collect();
-        invalid(format!("this sign-method is not supported; use one of {}", names.join(", ")))
+        let method = if name == "ES512" { "sign-method=ES512" } else { "this sign-method" };
+        invalid(format!("{method} is not supported; use one of {}", names.join(", ")))
     })
 }
 
@@ -155,6 +156,6 @@ mod tests {
             assert!(error.starts_with("auth: invalid auth options: "), "{spec}: {error}");
         }
         let error = parse("jwt,sign-method=ES512").unwrap_err().to_string();
-        assert!(error.contains("this sign-method is not supported; use one of HS256, "), "{error}");
+        assert!(error.contains("sign-method=ES512 is not supported; use one of HS256, "), "{error}");
     }
 }

@@ -114,9 +114,14 @@ fn public_key(family: AlgorithmFamily, pem: &[u8]) -> jsonwebtoken::errors::Resu
     }
 }
 
-/// The error names the option instead of the path, which may be the key itself.
+/// The option may have the key itself, so the error quotes it only if it is evidently a path.
 fn read(which: &str, path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| invalid(format!("cannot read the file that {which} names: {error}")))
+    fs::read(path).map_err(|error| {
+        let exists_in_part = path.ancestors().any(|part| part.file_name().is_some() && part.exists());
+        let is_path = exists_in_part || (path.is_absolute() && path.extension().is_some());
+        let file = if is_path { path.display().to_string() } else { format!("the file that {which} names") };
+        invalid(format!("cannot read {file}: {error}"))
+    })
 }
 
 /// Says which keys the algorithm needs.

@@ -17,10 +17,10 @@
 //! - The last saved revision was compacted, an audit fails, or the clock jumps back more than a minute.
 //! - The backup falls more than 100,000 revisions behind an etcd, where catching up would delay writes.
 //!
-//! Times refer to the clock of the backup's host. A restore to a time never includes a later change, but may miss the
-//! last second. It fails if the backup did not observe the source at that time, unless nothing has changed meanwhile.
-//! A lease that ended before the backup could read it is restored with the minimum TTL. Two processes
-//! may save one cluster to one location; the changes are then saved twice.
+//! Times refer to the clock of the backup's host. A restore to a time never includes a later change, but may miss the last
+//! second. It fails if the backup did not observe the source at that time, unless nothing has changed meanwhile. A lease
+//! that ended before the backup could read it is restored with the minimum TTL. Two processes may save one cluster to one
+//! location; the changes are then saved twice.
 //!
 //! # Why a restored state is right
 //!

@@ -167,8 +167,9 @@ impl Backup {
     /// monitor, and the calls are repeated.
     ///
     /// # Errors
-    /// At the start, the store cannot be listed or the source refuses the user. The backup is encrypted, and there is
-    /// no key. An earlier cluster is saved there, too. The temporary directory failed. At the stop, the store did not take the last changes, or has lost objects.
+    /// At the start, the store cannot be listed or the source refuses the user. The backup is encrypted, and there is no
+    /// key. An earlier cluster is saved there, too. The temporary directory failed. At the stop, the store did not take the
+    /// last changes, or has lost objects.
     pub async fn run(
         &self,
         client: &Client,

@@ -334,7 +334,8 @@ impl Config {
     /// # Errors
     /// [`Error::Config`] with etcd's message for the first invalid setting.
     pub fn check(&self) -> Result<()> {
-        if self.enable_log_rotation && !matches!(self.log_outputs[..], [LogOutput::File(_)]) {
+        let log_files = self.log_outputs.iter().filter(|output| matches!(output, LogOutput::File(_)));
+        if self.enable_log_rotation && log_files.count() != 1 {
             return Err(Error::config(
                 "--log-outputs requires a single file path when --log-rotate-config-json is defined",
             ));

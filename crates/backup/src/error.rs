@@ -12,7 +12,6 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The user must choose a chain. A restore returns this as [`Error::Invalid`], in the words of its caller.
-    #[doc(hidden)]
     #[error("{reason}: {chains}")]
     Ambiguous {
         /// Why no chain is the obvious one.

@@ -38,7 +38,6 @@ mod catalog;
 mod choice;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod keys;
 mod listed;

@@ -93,7 +93,6 @@ impl Backup {
     /// Like [`restore`](Self::restore), for a user who chooses a chain with `chain_syntax`.
     ///
     /// The box lets this crate compile the restore, instead of each caller.
-    #[doc(hidden)]
     pub fn restore_with_syntax<'a>(
         &'a self,
         options: &'a RestoreOptions,

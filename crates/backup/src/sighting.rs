@@ -127,7 +127,6 @@ impl Backup {
     ///
     /// # Errors
     /// The store failed, or the object with the later observation is broken.
-    #[doc(hidden)]
     pub async fn observations_around(
         &self,
         catalog: &Catalog,

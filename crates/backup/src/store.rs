@@ -105,7 +105,6 @@ impl Store {
     ///
     /// # Errors
     /// [`create`](Self::create) would reject the location as invalid.
-    #[doc(hidden)]
     pub fn directory_in(location: &str) -> Result<Option<&str>> {
         Ok(match Place::parse_strictly(location)? {
             Place::Directory(path) => Some(path),

@@ -26,7 +26,6 @@
 mod error;
 mod follower;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod position;
 mod scan;

@@ -7,7 +7,6 @@
 
 mod facts;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod report;
 mod rules;
@@ -17,23 +16,17 @@ mod tests;
 mod units;
 mod visits;
 
-#[doc(hidden)]
 pub use facts::{
     CATCH_UP, Certificate, Check, ClientRate, ClusterFacts, CpuTime, DiskSpace, ELECTIONS_WINDOW, Fsyncs,
     HEARTBEAT, History, Latency, Listeners, MEMORY_LIMIT, MemberFacts, Presence, Replication, STALL_SECONDS,
     Share, SurveyedMember, Watchers, is_counted, member_name,
 };
-#[doc(hidden)]
 pub use report::{
     add_backup, add_missing, add_own_certificates, add_visits, diagnose, is_problem, json, problems,
 };
-#[doc(hidden)]
 pub use rules::backup::{BackupFacts, SavedEnd};
-#[doc(hidden)]
 pub use rules::{OUTSIDE, is_filling};
-#[doc(hidden)]
 pub use scrape::Scrape;
 /// Tells the fence of a standby from another alarm.
 pub use state::standby::Fence;
-#[doc(hidden)]
 pub use visits::{Obstacle, Responder, Visit};

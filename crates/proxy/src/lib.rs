@@ -24,7 +24,6 @@ mod error;
 mod flags;
 mod frames;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod grpc_proxy;

@@ -109,7 +109,6 @@ impl Command {
     }
 
     /// Makes a put or a transaction [exempt](crate::compaction_key) from the quotas. Other commands stay as they are.
-    #[doc(hidden)]
     pub fn exempt(self) -> Self {
         let field = match self.field {
             10 => 45,

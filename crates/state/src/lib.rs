@@ -42,12 +42,10 @@ pub mod alarms;
 mod apply;
 mod cause;
 pub mod command;
-#[doc(hidden)]
 pub mod compaction_key;
 mod entry;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod hashes;
 mod history_limit;

@@ -182,7 +182,6 @@ impl Life {
     }
 
     /// What the state has stored: its start, the mark of the last forced cluster, and the incarnations by member.
-    #[doc(hidden)]
     pub fn stored(&self) -> (u64, u64, BTreeMap<u64, u64>) {
         let record = &self.read().record;
         (record.start.unwrap_or(0), record.forced_mark, record.incarnations.clone())
@@ -197,14 +196,12 @@ impl Life {
 
     /// The record for a standby of this cluster. It has the removed members, too, because the standby may be away
     /// while all members are replaced.
-    #[doc(hidden)]
     pub fn for_standby(&self, members: &Members) -> Bytes {
         self.view(members).encode_to_vec().into()
     }
 
     /// Whether two records of [`for_standby`](Self::for_standby) are from one history. `None` means that they do not
     /// tell: one is empty, or a new cluster was forced between them, perhaps from old data.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_same(one: &[u8], other: &[u8]) -> Option<bool> {
         let (one, other) = (LifeRecord::decode(one).ok()?, LifeRecord::decode(other).ok()?);

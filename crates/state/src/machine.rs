@@ -85,7 +85,6 @@ pub struct Outcome {
     /// The requests behind the revisions, if the observer [wants](Observer::wants_causes) them.
     pub causes: Vec<Cause>,
     /// The deletes that `commit` lacks, under the same condition.
-    #[doc(hidden)]
     pub bulk_deletes: Vec<mvcc::BulkDelete>,
     /// The results of the caller's requests, by request id.
     pub responses: Vec<(u64, ApplyResult)>,

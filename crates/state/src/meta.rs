@@ -18,10 +18,8 @@ pub const STANDBY: u64 = 4;
 /// A member knows gaps in the history of a standby, regrants at a promotion, and marked tokens. No state depends on it.
 pub const STANDBY_GAPS: u64 = 8;
 /// A member stores the notes about a source, and so obeys `standby forget`. No state depends on it.
-#[doc(hidden)]
 pub const STANDBY_NOTES: u64 = 16;
 /// A member knows the exempt put of Kubernetes' compaction key. No state depends on it.
-#[doc(hidden)]
 pub const EXEMPT_PUTS: u64 = 32;
 /// All features that this version knows: what a state may have that members of the first version cannot apply
 /// entries to. The bits are those of `MemberStatus.features`.

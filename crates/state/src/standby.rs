@@ -27,7 +27,6 @@ use api::status::{self, Status};
 use backend::{Backend, Table, WriteTx};
 use prost::Message as _;
 
-#[doc(hidden)]
 pub use self::source_notes::{KeySample, SourceNotes};
 use crate::{Event, Fatal, Observer, STANDBY, Unobserved, alarms};
 
@@ -108,7 +107,6 @@ impl Standby {
     }
 
     /// The notes of a generation. They last until a later generation has notes.
-    #[doc(hidden)]
     pub fn notes(&self, generation: u64) -> SourceNotes {
         let notes = self.notes.read().unwrap_or_else(PoisonError::into_inner);
         if notes.generation == generation { notes.clone() } else { SourceNotes::default() }

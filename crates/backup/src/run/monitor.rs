@@ -90,7 +90,6 @@ impl Monitor {
     }
 
     /// Whether the store has a state that the source had after the start of this process.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_saved(&self) -> bool {
         let status = self.lock();

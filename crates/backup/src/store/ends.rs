@@ -19,7 +19,6 @@ impl Store {
     ///
     /// # Errors
     /// The store cannot be listed.
-    #[doc(hidden)]
     pub async fn ends(&self, cluster: u64, revision: i64) -> Result<Vec<Point>> {
         let chains = self.chains().await?.into_iter().filter(|chain| chain.cluster == cluster);
         Ok(try_join_all(chains.map(|chain| self.end(chain, revision))).await?.into_iter().flatten().collect())

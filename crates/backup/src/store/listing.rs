@@ -56,7 +56,6 @@ impl Store {
     ///
     /// # Errors
     /// The store cannot be listed.
-    #[doc(hidden)]
     pub async fn clusters(&self) -> Result<Vec<u64>> {
         Ok(self.chains().await?.iter().map(|chain| chain.cluster).collect())
     }

@@ -75,7 +75,6 @@ impl Source {
     }
 
     /// Passes each piece of a snapshot to `write`, and then checks the hash.
-    #[doc(hidden)]
     pub async fn snapshot_pieces(
         &self,
         write: impl FnMut(&SnapshotResponse) -> io::Result<()>,

@@ -74,11 +74,9 @@ pub struct Origin {
     /// The members according to the flags or the running cluster.
     pub members: Vec<MemberRecord>,
     /// The ids of the empty members that wait to join, if this member has restored the cluster for them.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invited: Vec<u64>,
     /// The number of a restore request that is older than this data, if the cluster id does not show that.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub earlier_request: u64,
 }
@@ -179,7 +177,6 @@ impl DataDir {
     }
 
     /// The directory of the log, which may be outside the data directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn log(&self, wal_dir: Option<&Path>) -> PathBuf {
         wal_dir.unwrap_or(&self.member).join("log")

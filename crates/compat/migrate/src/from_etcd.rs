@@ -86,7 +86,6 @@ impl Migration {
     ///
     /// Of a majority of stopped voters, the one whose log ends last has every committed entry, as in an election. It could win
     /// that election and commit its other entries, too. Their clients have no response, so either result is correct.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_whole_log(mut self) -> Self {
         self.source.last += std::mem::take(&mut self.source.left_out);
@@ -135,7 +134,6 @@ impl Migration {
 }
 
 /// How far the log and the database of a stopped etcd go.
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StoppedEtcd {

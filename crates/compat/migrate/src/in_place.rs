@@ -30,7 +30,6 @@ const ORIGINAL: &str = "etcdutl";
 ///
 /// # Errors
 /// etcd has run on the directory, or the conversion has failed. etcd's files are unchanged.
-#[doc(hidden)]
 pub async fn convert_restored(
     dir: &Path,
     wal_dir: Option<&Path>,

@@ -40,7 +40,6 @@ mod export;
 mod founder;
 mod from_etcd;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod import;
 mod in_place;
@@ -63,19 +62,15 @@ use state::StateMachine;
 
 pub use self::data_dir::{DataDir, Identity, Origin};
 pub use self::error::{Error, Result};
-#[doc(hidden)]
 pub use self::export::write_with_hash as write_snapshot_with_hash;
 pub use self::export::{STORAGE_VERSION, write as write_snapshot};
 pub use self::founder::Founder;
-#[doc(hidden)]
 pub use self::from_etcd::StoppedEtcd;
 pub use self::from_etcd::{Migrated, Migration};
 pub use self::import::import_snapshot;
-#[doc(hidden)]
 pub use self::in_place::convert_restored;
 pub use self::log_types::{log_position, state_entry};
 pub use self::member_record::MemberRecord;
-#[doc(hidden)]
 pub use self::provenance::Provenance;
 pub use self::restore::{DEFAULT_REVISION_BUMP, RestoreOptions, Restored, restore};
 pub use self::stopped::{LogOptions, StoppedMember};

@@ -32,7 +32,6 @@ fn null_is_empty<'de, D: Deserializer<'de>>(list: D) -> Result<Vec<String>, D::E
 
 impl MemberRecord {
     /// The value of `--initial-cluster` for these members, for a message.
-    #[doc(hidden)]
     pub fn initial_cluster<'a>(members: impl IntoIterator<Item = &'a Self>) -> String {
         let mut entries = Vec::new();
         for member in members {

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::MemberRecord;
 
 /// What a stopped member of etcd or etcd-rs knows about itself and its cluster.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Provenance {
     /// The ID of the member; 0 if it is unknown.

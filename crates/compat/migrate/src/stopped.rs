@@ -79,7 +79,6 @@ impl StoppedMember {
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    #[doc(hidden)]
     pub async fn read_locked(member: &Path, options: &LogOptions, scratch: &Path) -> Result<Self> {
         let copy: CopyFiles = |member, log_parent, to| DataDir::copy_locked(member, log_parent, to).map(Some);
         Ok(Self::read_with(member, options, scratch, copy).await?.expect("this copy waits for no lock"))
@@ -147,21 +146,18 @@ impl StoppedMember {
     }
 
     /// The term and the index of the last entry. The index is 0 if the member has never taken part in a cluster.
-    #[doc(hidden)]
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
         self.log_end
     }
 
     /// The index and the revision of the state as it was on the disk. Later entries may not be committed.
-    #[doc(hidden)]
     #[must_use]
     pub fn flushed(&self) -> (u64, i64) {
         self.flushed
     }
 
     /// The member and its cluster.
-    #[doc(hidden)]
     #[must_use]
     pub fn provenance(&self) -> &Provenance {
         &self.provenance

@@ -3,14 +3,12 @@
 //! A snapshot is a database file of `etcd-rs-boltdb`, followed by its SHA-256. This crate has the parts that need no
 //! cluster, so `etcd-rs-db` can use it. `etcd-rs-migrate` describes the buckets, and adds members, alarms and quotas.
 
-#[doc(hidden)]
 pub mod buckets;
 mod error;
 mod export;
 mod hash;
 mod import;
 
-#[doc(hidden)]
 pub use self::{
     error::{Error, Result},
     export::{

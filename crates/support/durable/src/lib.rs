@@ -2,7 +2,6 @@
 //!
 //! [`write()`] does all four steps. A caller that writes a large file or a directory itself ends with [`publish`].
 
-#[doc(hidden)]
 pub mod descriptors;
 mod directory_lock;
 mod paced_writer;
@@ -13,9 +12,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-#[doc(hidden)]
 pub use self::directory_lock::DirectoryLock;
-#[doc(hidden)]
 pub use self::{
     paced_writer::{MissingSpace, PacedWriter},
     partial_file::PartialFile,
@@ -47,7 +44,6 @@ pub fn publish(written: &File, temporary: &Path, path: &Path) -> io::Result<()> 
 ///
 /// # Errors
 /// A directory cannot be created, or its parent cannot be read or synced.
-#[doc(hidden)]
 pub fn create_dirs(dir: &Path, mode: u32) -> io::Result<()> {
     let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::DirBuilder::new().recursive(true).mode(mode).create(dir)?;

@@ -31,9 +31,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::task::JoinHandle;
 
-#[doc(hidden)]
 pub use deleted_file::free_deleted_file;
-#[doc(hidden)]
 pub use disk::free_disk_bytes;
 pub use joined_thread::JoinedThread;
 pub use thread::block_on;

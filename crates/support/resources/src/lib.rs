@@ -2,10 +2,8 @@
 //!
 //! Every thread pool of etcd-rs takes its size from the [`ThreadBudget`].
 
-#[doc(hidden)]
 pub mod cgroup;
 mod memory_limits;
 mod thread_budget;
 
-#[doc(hidden)]
 pub use self::{memory_limits::MemoryLimits, thread_budget::ThreadBudget};

@@ -18,7 +18,6 @@ static LZ4_PARTS: fn() -> [*const (); 2] =
 
 /// Makes each open of a file wait this long for a free descriptor. A prebuilt RocksDB does not wait, because its C++
 /// interface may differ from our headers. Each database passes here, so this also logs what such a library lacks.
-#[doc(hidden)]
 #[cfg_attr(not(has_sources), expect(unused_variables, reason = "the function only logs"))]
 pub fn wait_for_descriptors(options: &mut Options, timeout: std::time::Duration) {
     #[cfg(has_sources)]

@@ -13,7 +13,6 @@ const SMALL_PIECES: &str = "writable_file_max_buffer_size=128K;bytes_per_sync=64
 const LARGE_PIECES: &str = "bytes_per_sync=2M;strict_bytes_per_sync=true";
 
 /// The options for a database in this directory, which need not exist yet.
-#[doc(hidden)]
 #[must_use]
 pub fn paced_writes(dir: &Path) -> &'static str {
     if has_range_syncs(dir) { SMALL_PIECES } else { LARGE_PIECES }

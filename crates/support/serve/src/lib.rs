@@ -17,7 +17,6 @@
 
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod grpc;
 mod guard;
@@ -27,17 +26,13 @@ mod port;
 mod program;
 pub mod prometheus;
 mod request;
-#[doc(hidden)]
 pub mod self_wakes;
 
 pub use files::{file_limit, raise_file_limit};
 pub use guard::HEAD_TIMEOUT;
 pub use listener::{Accepted, Listen, TcpSource, Wire};
-#[doc(hidden)]
 pub use port::Upgrade;
 pub use port::{ClientMemory, MemoryLimit, Port, Reservation, Respond, metrics, metrics_during};
-#[doc(hidden)]
 pub use program::{StartGuard, program_runtime};
-#[doc(hidden)]
 pub use request::CertificateUri;
 pub use request::{CommonName, ConnectionId, Encrypted, Origin, is_grpc};

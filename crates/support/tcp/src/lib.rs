@@ -19,11 +19,9 @@ mod lookup;
 mod unsent;
 
 pub use address::{host, listened, resolve};
-#[doc(hidden)]
 pub use cache::Cache;
 pub use cache::Staleness;
 pub use dial::{KEEPALIVE, connect, connect_to_peer, connect_to_peer_within, tune};
 pub use listen::{BindOptions, bind, listen};
 pub use lookup::addresses;
-#[doc(hidden)]
 pub use unsent::is_unsent;

@@ -7,7 +7,6 @@ use std::iter::successors;
 ///
 /// A connection has 2^30 stream ids. The call that takes the last one fails before its body is read. The connection
 /// then ends, and fails the calls that wait for it. Neither h2 nor hyper has a type for these causes.
-#[doc(hidden)]
 #[must_use]
 pub fn is_unsent(error: &(dyn Error + 'static)) -> bool {
     // The error itself may have a text from the server.

@@ -43,8 +43,9 @@ impl StandbySource {
         }
         let urls: Vec<&str> = urls.split(',').map(str::trim).collect();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter);
-        if let Some(url) = urls.iter().find(|url| !url.contains("://") || !url.chars().all(is_plain)) {
-            return Err(format!("--standby-of: {url:?} is not a URL such as https://10.0.0.1:2379"));
+        // An invalid URL may have a password, so the error does not quote it.
+        if urls.iter().any(|url| !url.contains("://") || !url.chars().all(is_plain)) {
+            return Err("--standby-of: an entry is not a URL such as https://10.0.0.1:2379".to_owned());
         }
         if files[1].is_some() != files[2].is_some() {
             return Err("give both --standby-cert and --standby-key".to_owned());

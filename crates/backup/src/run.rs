@@ -146,6 +146,8 @@ struct Run {
     predecessor: Option<Predecessor>,
     /// The other clusters in the last listing.
     neighbours: Neighbours,
+    /// Whether a link has found that the source is a standby, or has been one.
+    has_been_standby: bool,
     /// Why the last chain cannot be restored, until a new chain has a snapshot.
     damage: Option<Error>,
     spool: Spool,
@@ -223,6 +225,7 @@ impl Backup {
             chain,
             predecessor,
             neighbours,
+            has_been_standby: false,
             damage: None,
             spool,
             snapshot: SnapshotState::Idle(now),
@@ -379,7 +382,12 @@ impl Run {
         if !self.is_tidying && (is_due || self.next_rescue <= now && may_be_full()) {
             (self.next_tidy, self.is_tidying) = (now + HOUR, true);
             let own = self.chain.as_ref().map(|chain| chain.id);
-            let tidy = self.jobs.clone().tidy(own, self.options.snapshot_interval, is_audited);
+            let tidy = self.jobs.clone().tidy(
+                own,
+                self.has_been_standby,
+                self.options.snapshot_interval,
+                is_audited,
+            );
             self.running.spawn(tidy.map(Done::Tidied));
         }
     }
@@ -620,7 +628,10 @@ impl Run {
 
     fn follow(&mut self, link: Link) -> Result<()> {
         let cluster = link.follower.start().cluster;
-        self.neighbours.admit(cluster, self.jobs.backup.store.location())?;
+        self.has_been_standby |= link.has_been_standby;
+        if !self.has_been_standby {
+            self.neighbours.admit(cluster, self.jobs.backup.store.location())?;
+        }
         self.jobs.policy.consider_source(cluster, &self.monitor);
         if let Some(id) = link.new_chain {
             self.monitor.update(|status| status.chains += 1);

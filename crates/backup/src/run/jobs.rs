@@ -97,6 +97,7 @@ impl Jobs {
     pub(super) async fn tidy(
         self,
         own: Option<ChainId>,
+        has_been_standby: bool,
         snapshot_interval: Duration,
         is_audited: bool,
     ) -> Result<Neighbours> {
@@ -108,7 +109,9 @@ impl Jobs {
         let (now, gap_max) = (self.policy.now(), times::millis(snapshot_interval).saturating_mul(2));
         // The time of the retention lags after a jump of the clock.
         let neighbours = Neighbours::find(&outline, own, times::now());
-        own.map(|own| neighbours.admit(own.cluster, self.backup.store.location())).transpose()?;
+        if let Some(own) = own.filter(|_| !has_been_standby) {
+            neighbours.admit(own.cluster, self.backup.store.location())?;
+        }
         self.monitor.other_writers(&neighbours.writers);
         let Some(retention) = self.policy.retention() else { return Ok(neighbours) };
         let expired = |millis| outline.expired(outline.cutoff(now, millis, gap_max));

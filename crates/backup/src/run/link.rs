@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use api::etcdrs::v1::StandbyStatusRequest;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use changes::{Follower, Position, Source, Update};
 use client::Client;
@@ -48,6 +49,8 @@ pub(super) struct Link {
     pub(super) follower: Follower,
     /// The chain that begins with this link.
     pub(super) new_chain: Option<ChainId>,
+    /// Whether the source is a standby, or has been one.
+    pub(super) has_been_standby: bool,
     /// The size of the member's database at its last status.
     database_bytes: Arc<AtomicI64>,
     /// Ends when the source is fenced.
@@ -88,6 +91,7 @@ impl Jobs {
         if is_fenced(&client, &database_bytes).await {
             return Err(fenced(&endpoint));
         }
+        let has_been_standby = !source.is_etcd() && has_been_standby(&client).await;
         let (follower, new_chain) = match origin {
             Origin::Chain(own, tail) => {
                 // Another process may have saved more. The source must have that history, too.
@@ -110,7 +114,7 @@ impl Jobs {
                 tokio::time::sleep(tick).await;
             }
         });
-        Ok(Link { endpoint, source, follower, new_chain, database_bytes, fence })
+        Ok(Link { endpoint, source, follower, new_chain, has_been_standby, database_bytes, fence })
     }
 }
 
@@ -140,6 +144,11 @@ async fn is_fenced(client: &Client, database_bytes: &AtomicI64) -> bool {
     let corrupt = status.errors.iter().filter(|text| text.contains("CORRUPT"));
     let mut ids = corrupt.flat_map(|text| text.split([':', ' '])).filter_map(|word| word.parse().ok());
     ids.any(|member_id| Fence::of(&AlarmMember { member_id, alarm: AlarmType::Corrupt.into() }).is_some())
+}
+
+async fn has_been_standby(client: &Client) -> bool {
+    let status = timeout(CALL_TIMEOUT, client.standby_status(StandbyStatusRequest::default())).await;
+    matches!(status, Ok(Ok(status)) if status.tag != 0)
 }
 
 fn fenced(endpoint: &str) -> Error {

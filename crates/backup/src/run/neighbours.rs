@@ -3,6 +3,9 @@
 //! A location has one cluster at a time. A restore takes a later cluster for the successor of an earlier one, unless their
 //! chains overlap. So the later of two clusters that overlap is refused. It then neither writes nor deletes, and the
 //! overlap stays.
+//!
+//! A standby is never refused, also after its promotion. It continues the history of its source, and overlaps that cluster
+//! in a migration, when the source follows it in turn, or when the source returns before it is fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 

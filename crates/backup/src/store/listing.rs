@@ -144,7 +144,7 @@ fn walk(root: &Path, folder: &str, first: &str, pages: &mpsc::Sender<Vec<Listed>
             Ok(())
         });
         if added.is_err() && !is_foreign() {
-            added?;
+            added.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
         }
         if page.len() == PAGE_NAMES {
             send(std::mem::take(&mut page))?;

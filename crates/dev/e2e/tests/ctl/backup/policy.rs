@@ -96,6 +96,33 @@ fn a_copy_keeps_the_points_of_production_and_exits() {
     });
 }
 
+/// The former source overlaps its successor as soon as it follows it.
+#[test]
+fn a_promoted_standby_keeps_the_location_of_its_source() {
+    run(Target::Binary, async |source| {
+        let (backup, mut standby) = (Backup::of(Shell::ours(&source)), Member::stopped(Target::Binary));
+        standby.add_flags([format!("--standby-of={}", source.client_url())]);
+        standby.launch().await;
+        drop(backup.begin(&source, "").await);
+        Shell::ours(&standby).says(&["standby", "promote"]);
+        let successor = beside(&backup, &standby);
+        let running = successor.start("");
+        logs(&running, "saved a snapshot");
+        drop(running);
+        Shell::ours(&source).says(&["standby", "follow", standby.client_url()]);
+        let former = backup.start("");
+        standby.put("later", "").await;
+        let revision = standby.revision().await;
+        eventually("the source follows", async || (source.revision().await >= revision).then_some(())).await;
+        backup.saved(&source).await;
+        drop(former);
+        let running = successor.start("");
+        standby.put("newest", "").await;
+        successor.saved(&standby).await;
+        drop(running);
+    });
+}
+
 /// Regression: each user could read an unencrypted backup in an existing directory.
 #[test]
 fn only_unencrypted_chains_are_closed_to_other_users() {

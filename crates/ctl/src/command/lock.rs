@@ -3,9 +3,12 @@
 mod process_tree;
 
 use std::process::{Command as Process, ExitStatus, Stdio};
+use std::time::Duration;
 
 use api::etcdserverpb::RangeResponse;
 use client::FilterType;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use self::process_tree::ProcessTree;
 use super::{Command, Invocation, Session};
@@ -14,6 +17,8 @@ use crate::flags::{Flag, Kind};
 use crate::go;
 use crate::printer::Answer;
 use crate::signals::Signals;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) static COMMAND: Command = Command {
     name: "lock",
@@ -85,8 +90,41 @@ async fn loss(lock_session: &client::Session, lock: &client::Lock) -> String {
         Some(())
     };
     tokio::select! {
-        error = lock_session.lost() => error.to_string(),
+        error = expiry(lock_session) => error.to_string(),
         Some(()) = deleted => "its key was deleted".to_owned(),
+    }
+}
+
+/// Returns once the lease may have expired. A session ends at the first refusal, as after a change of the password, although
+/// its lease lasts. So this renews the lease, too, and goes on until the TTL of the last confirmed renewal has passed.
+async fn expiry(lock_session: &client::Session) -> client::Error {
+    let (confirm, mut valid_until) = watch::channel(Instant::now());
+    let renew = async {
+        loop {
+            let sent = Instant::now();
+            let ttl = match lock_session.client().lease_keep_alive_each(&[lock_session.lease()]).await {
+                Ok(renewed) => renewed.first().map(|it| Duration::from_secs(it.ttl.max(0).unsigned_abs())),
+                Err(_) => None,
+            };
+            if let Some(ttl) = ttl {
+                confirm.send_replace(sent + ttl);
+            }
+            sleep((ttl.unwrap_or_default() / 3).max(RETRY_INTERVAL)).await;
+        }
+    };
+    let lapse = async {
+        let error = lock_session.lost().await;
+        while !matches!(error, client::Error::LeaseExpired { .. }) {
+            let until = *valid_until.borrow_and_update();
+            if timeout_at(until, valid_until.changed()).await.is_err() {
+                break;
+            }
+        }
+        error
+    };
+    tokio::select! {
+        never = renew => never,
+        error = lapse => error,
     }
 }
 

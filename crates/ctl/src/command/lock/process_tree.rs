@@ -37,7 +37,13 @@ impl ProcessTree {
         #[cfg(target_os = "linux")]
         rustix::process::set_child_subreaper(Some(getpid())).unwrap_or(());
         let inherited = children(&processes(), getpid()).collect();
-        Ok(Self { command: Pid::from_child(&command.spawn()?), status: None, inherited, child_signals })
+        let command = Pid::from_child(&command.spawn()?);
+        // Neither signal may end this program before the command. The handlers stay, and come late so that the command
+        // inherits what `nohup` has set.
+        for kind in [SignalKind::hangup(), SignalKind::quit()] {
+            drop(unix::signal(kind));
+        }
+        Ok(Self { command, status: None, inherited, child_signals })
     }
 
     /// Waits for the end of the command itself. Cancel safe.

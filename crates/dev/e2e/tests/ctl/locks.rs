@@ -205,6 +205,30 @@ fn a_command_that_loses_its_lock_is_stopped_with_its_descendants() {
     });
 }
 
+/// A refused renewal does not end the lease, and a hangup does not end the client before its command.
+#[test]
+fn a_command_outlasts_a_hangup_and_refused_renewals_until_the_ttl_has_passed() {
+    run(Target::Binary, async |member| {
+        let shell = e2e::Shell::ours(&member);
+        for words in
+            [&["user", "add", "root:old"][..], &["user", "grant-role", "root", "root"], &["auth", "enable"]]
+        {
+            shell.says(words);
+        }
+        let (shell, begun) = (shell.with(&["--user=root:old"]), std::time::Instant::now());
+        let holder =
+            shell.start(&["lock", "--ttl=9", "l", "--", "sh", "-c", "sleep 1; echo ready; exec sleep 999"]);
+        assert_eq!(holder.line(), "ready");
+        holder.signal("HUP");
+        let mut change = shell.start(&["user", "passwd", "root", "--interactive=false"]);
+        change.tell("new");
+        assert!(change.ended().await.0.success());
+        let (status, _, errors) = holder.ended().await;
+        assert!(errors.concat().ends_with("; the command was stopped"), "{status} {errors:?}");
+        assert!(begun.elapsed().as_secs() >= 9, "{errors:?}");
+    });
+}
+
 /// The shell leaves a job of its own to `lock`, which is not a part of the command.
 #[test]
 fn a_command_that_ignores_sigterm_is_killed_and_other_processes_stay() {

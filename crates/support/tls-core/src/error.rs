@@ -44,12 +44,20 @@ impl Error {
 /// How PEM data begins in the secrets and the kubeconfig files of Kubernetes.
 pub(crate) const BASE64_OF_BEGIN: &str = "LS0tLS1CRUdJTi";
 
-/// A path for an error or the log. A setting may hold a key instead of the name of its file, and that is not shown.
+/// Whether a setting has a key or a certificate in place of the name of its file: PEM data, that data in base64, or only
+/// the lines between BEGIN and END.
 #[must_use]
-pub fn shown_path(path: &Path) -> String {
+pub fn is_key_text(value: &str) -> bool {
+    // DER begins with a sequence, and the shortest key has 64 letters.
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\\ \r\n".contains(&byte);
+    let is_body = value.starts_with('M') && value.len() >= 64 && value.bytes().all(is_base64);
+    is_body || value.contains("-----BEGIN") || value.contains(BASE64_OF_BEGIN)
+}
+
+/// A path for an error or the log.
+pub(crate) fn shown_path(path: &Path) -> String {
     let text = path.display().to_string();
-    let is_pem = text.contains("-----BEGIN") || text.contains(BASE64_OF_BEGIN);
-    if is_pem { "<PEM data instead of a path>".to_owned() } else { text }
+    if is_key_text(&text) { "<PEM data instead of a path>".to_owned() } else { text }
 }
 
 /// The text of the most common errors as Go prints them, for scripts that search for it.

@@ -40,7 +40,7 @@ mod words;
 #[cfg(feature = "server")]
 pub use crate::acceptor::{Acceptor, ServerStream, Side};
 pub use crate::connector::{ClientStream, Connector};
-pub use crate::error::{Error, Result, shown_path};
+pub use crate::error::{Error, Result, is_key_text};
 #[doc(hidden)]
 pub use crate::host::is_wrong_host;
 #[doc(hidden)]

@@ -47,8 +47,13 @@ pub(super) fn shown(flag: &str, value: &str) -> String {
 /// # Errors
 /// The value is a key, or includes further lines of an environment file.
 pub(super) fn check(flag: &str, value: &str) -> Result<(), String> {
-    let is_hex_key = value.trim().len() == 64 && value.trim().bytes().all(|byte| byte.is_ascii_hexdigit());
-    if value.contains("-----BEGIN") || (flag == "backup-key-file" && is_hex_key) {
+    let is_hex_key = |word: &str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // A password or a token may look like the lines of a key.
+    let names_file = ["-file", "-key", "-cert", "-cacert"].iter().any(|end| flag.ends_with(end));
+    if value.contains("-----BEGIN")
+        || (names_file && tls::is_key_text(value))
+        || (flag == "backup-key-file" && value.split_whitespace().any(is_hex_key))
+    {
         return Err("has a key or a certificate; give the path of its file".to_owned());
     }
     if value.lines().skip(1).any(|line| line.contains("ETCD_")) {

@@ -62,7 +62,13 @@ fn the_error_for_a_damaged_key_names_its_file_and_the_cause_but_not_the_key() {
 
 #[test]
 fn a_key_in_place_of_a_path_is_not_shown() {
-    let errors = errors(&Authority::new(), Path::new(EC_SEC1));
-    assert_hides(&errors, EC_SEC1);
-    assert!(errors.iter().all(|error| error.contains("PEM data instead of a path")), "{errors:#?}");
+    let authority = Authority::new();
+    let body: String = EC_SEC1.lines().filter(|line| !line.starts_with("-----")).collect();
+    for text in [EC_SEC1, &body, &format!("{BASE64_OF_BEGIN}{body}")] {
+        let errors = errors(&authority, Path::new(text));
+        assert_hides(&errors, EC_SEC1);
+        assert!(errors.iter().all(|error| error.contains("PEM data instead of a path")), "{errors:#?}");
+    }
+    let path = format!("Members/{}/server.key", "a".repeat(64));
+    assert!(errors(&authority, Path::new(&path)).iter().all(|error| error.contains(&path)));
 }

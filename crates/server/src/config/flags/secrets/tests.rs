@@ -63,6 +63,11 @@ fn no_setting_shows_a_url_with_a_password_or_a_key() {
     for flag in ["advertise-client-urls", "initial-cluster", "standby-of", "distributed-tracing-address"] {
         assert_is_hidden(flag, "user:s3cr3t@127.0.0.1:1");
     }
+    let digits = "0".repeat(64);
+    for key in [format!("LS0tLS1CRUdJTis3cr3t{digits}"), format!("MIGHs3cr3t{digits}")] {
+        ["key-file", "peer-key-file", "discovery-key"].iter().for_each(|flag| assert_is_hidden(flag, &key));
+    }
+    assert_is_hidden("backup-key-file", &format!("{digits} # s3cr3t"));
 }
 
 #[test]

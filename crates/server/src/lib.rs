@@ -90,7 +90,7 @@ pub use migrate::{
 pub use net::listener::Network;
 #[doc(hidden)]
 pub use startup::check_keys;
-pub use startup::{Environment, Server, main, notify_systemd, process_memory_limit};
+pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
 
 #[cfg(doctest)]

@@ -35,6 +35,7 @@ pub use self::memory_limit::of_process as process_memory_limit;
 use self::ports::Ports;
 pub use self::program::main;
 use self::running_member::GONE;
+pub use self::sole_member::lists_only_others;
 use crate::config::logging::{self, FATAL};
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};

@@ -72,6 +72,14 @@ wait_until is_ready 6
 "$REAL/etcdctl" --endpoints=127.0.0.16:2379 put a b && exit 1
 wait_until finds m6 'the alarm NOSPACE'
 
+# Regression: the check passed a restored member whose list describes another cluster, and etcd-rs then did not start.
+"$REAL/etcdctl" --endpoints=127.0.0.16:2379 snapshot save alone.db
+"$REAL/etcdutl" snapshot restore alone.db --data-dir=m0
+start 0 --initial-cluster=m0=http://127.0.0.10:2380,other=http://127.0.0.20:2380
+wait_until is_ready 0
+finds m0 'lists only others'
+if finds m6 'lists only others'; then exit 1; fi
+
 # The findings name a variable, but show no secret.
 for finding in ETCD_ROOT_PW standby-of; do
     url=http://127.0.0.16:2379

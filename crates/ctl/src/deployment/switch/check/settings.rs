@@ -78,6 +78,11 @@ pub(super) fn examine(process: &MemberProcess, launch: &Launch, config: &Config,
         let text = "--force-new-cluster is set, so the next start splits the cluster";
         report.add(Problem, "flags", text, "Remove it, and restart etcd.");
     }
+    if matches!(&report.member.members[..], [only] if server::lists_only_others(config, &only.peer_urls)) {
+        let text =
+            "this member is alone, but --initial-cluster lists only others, so etcd-rs may refuse to start";
+        report.add(Problem, "flags", text, "List only this member there, and restart etcd.");
+    }
     if !report.member.has_log_inside() {
         let text = "etcd's --wal-dir is outside its data directory";
         report.add(Manual, "flags", text, "Convert the data directory by hand; see migration.md.");

@@ -55,7 +55,11 @@ fn invalid_arguments_report_etcdutls_messages_and_exit_codes() {
         ("migrate-from-etcd", 128, "Error: migrate-from-etcd requires exactly one argument"),
         ("snapshot restore", 128, "Error: snapshot restore requires exactly one argument"),
         ("snapshot restore a --bump-revision 1 --mark-compacted=false", 128, bump),
-        ("snapshot restore a --bump-revision 0 --mark-compacted", 128, bump),
+        (
+            "snapshot restore a --bump-revision 0 --mark-compacted",
+            128,
+            "Error: --bump-revision 0 keeps the history; omit --mark-compacted",
+        ),
     ];
     for (args, code, stderr) in cases {
         check(args, *code, stderr);

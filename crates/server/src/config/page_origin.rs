@@ -19,7 +19,7 @@ impl PageOrigin {
         let uri: Uri = text.to_ascii_lowercase().parse().ok()?;
         let (scheme, host, port) = (uri.scheme_str()?, uri.host()?, uri.port_u16());
         let has_only_host = uri.authority()?.as_str() == host;
-        if text.contains(['@', '?', '#']) || uri.path() != "/" || (port.is_none() && !has_only_host) {
+        if text.contains(['@', '?', '#', '*']) || uri.path() != "/" || (port.is_none() && !has_only_host) {
             return None;
         }
         let port = port.filter(|port| !matches!((scheme, port), ("http", 80) | ("https", 443)));

@@ -189,8 +189,14 @@ fn bump_revision(parsed: &Parsed) -> Outcome<Option<i64>> {
         return Ok((marks != Some(false)).then_some(Restore::DEFAULT_REVISION_BUMP));
     }
     let bump = parsed.uint("bump-revision");
-    if marks.is_some_and(|marks| marks != (bump > 0)) {
-        return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
+    match (marks, bump) {
+        (Some(false), 1..) => {
+            return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
+        }
+        (Some(true), 0) => {
+            return Err(Failure::bad_args("--bump-revision 0 keeps the history; omit --mark-compacted"));
+        }
+        _ => {}
     }
     let bump = i64::try_from(bump).map_err(|_| Failure::bad_args("--bump-revision is too large"))?;
     Ok((bump > 0).then_some(bump))

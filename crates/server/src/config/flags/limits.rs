@@ -70,6 +70,7 @@ mod tests {
             "http://a.example/page",
             "http://a.example:x",
             "http://u@a.example",
+            "https://*.example",
         ] {
             assert!(origins(value).is_err(), "{value}");
         }

@@ -14,8 +14,8 @@ use crate::visits::Visit;
 /// The findings of a cluster, worst first.
 #[must_use]
 pub fn diagnose(cluster: &ClusterFacts) -> CheckClusterResponse {
-    let mut report = CheckClusterResponse::default();
-    report.members = cluster.members.iter().map(|member| member.name.clone()).collect();
+    let members = cluster.members.iter().map(|member| member.name.clone()).collect();
+    let mut report = CheckClusterResponse { members, ..CheckClusterResponse::default() };
     report.members.sort();
     for (check, name, rule) in RULES {
         report.passed.push((*name).to_owned());

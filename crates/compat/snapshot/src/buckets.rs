@@ -1,5 +1,7 @@
 //! The names of etcd's buckets.
 
+#![expect(missing_docs, reason = "each constant is the name of its bucket")]
+
 pub const ALARM: &[u8] = b"alarm";
 pub const AUTH: &[u8] = b"auth";
 pub const AUTH_ROLES: &[u8] = b"authRoles";

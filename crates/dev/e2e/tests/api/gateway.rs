@@ -353,14 +353,6 @@ each_target! {
         assert_eq!(line["error"], json!({"code": 3, "message": "unexpected EOF", "grpc_code": 3, "http_code": 400}));
     }
 
-    /// Regression: a web page could post to the peer port, where JSON adds a member.
-    async fn the_peer_port_refuses_web_pages(member) {
-        let address = member.peer_url().trim_start_matches("http://");
-        for (headers, status) in [(&[][..], 200), (&["Origin: http://news.example"], 403)] {
-            assert_eq!(Http::send_to(address, "GET", "/version", headers, "").await.status, status);
-        }
-    }
-
     /// The error of a rejected stream is a line like its messages, because clients read line by line.
     async fn a_rejected_stream_returns_its_error_as_a_line(member) {
         enable_auth(&member).await;
@@ -395,4 +387,18 @@ each_target! {
         let kvs = answer[0]["kvs"].as_array().unwrap();
         assert_eq!((kvs.len(), kvs[39]["value"].as_str().unwrap().len()), (40, 13_336));
     }
+}
+
+/// Regression: a web page could post to the peer port, where JSON adds a member.
+#[test]
+fn the_peer_port_refuses_web_pages() {
+    run_alone(async {
+        let mut member = Member::stopped(Target::Binary);
+        member.add_flags([format!("--listen-peer-urls={}", member.peer_url())]);
+        member.launch().await;
+        let address = member.peer_url().trim_start_matches("http://");
+        for (headers, status) in [(&[][..], 200), (&["Origin: http://news.example"], 403)] {
+            assert_eq!(Http::send_to(address, "GET", "/version", headers, "").await.status, status);
+        }
+    });
 }

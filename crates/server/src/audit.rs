@@ -69,9 +69,8 @@ impl AuditState {
 
     /// An author that has only the current time.
     fn now(&self) -> Author {
-        let mut author = Author::default();
-        author.time = u64::try_from(self.host.unix_time().as_micros()).unwrap_or_default();
-        author
+        let time = u64::try_from(self.host.unix_time().as_micros()).unwrap_or_default();
+        Author { time, ..Author::default() }
     }
 }
 

@@ -114,13 +114,13 @@ async fn expiry(lock_session: &client::Session) -> client::Error {
     };
     let lapse = async {
         let error = lock_session.lost().await;
-        while !matches!(error, client::Error::LeaseExpired { .. }) {
+        let was_refused = !matches!(error, client::Error::LeaseExpired { .. });
+        loop {
             let until = *valid_until.borrow_and_update();
-            if timeout_at(until, valid_until.changed()).await.is_err() {
-                break;
+            if !was_refused || timeout_at(until, valid_until.changed()).await.is_err() {
+                return error;
             }
         }
-        error
     };
     tokio::select! {
         never = renew => never,

@@ -55,9 +55,8 @@ fn findings(line: &str) -> String {
         };
         Visit { url: url(host), is_given: word.starts_with('+'), result, certificates: Vec::new() }
     };
-    let mut report = CheckClusterResponse::default();
-    report.header =
-        Some(ResponseHeader { cluster_id: 1, member_id: b'a'.into(), ..ResponseHeader::default() });
+    let header = Some(ResponseHeader { cluster_id: 1, member_id: b'a'.into(), ..ResponseHeader::default() });
+    let mut report = CheckClusterResponse { header, ..CheckClusterResponse::default() };
     add_visits(&mut report, &line.split_whitespace().map(visit).collect::<Vec<_>>(), 0);
     let lines = report
         .findings

@@ -50,8 +50,7 @@ pub(super) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> F
 pub(super) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: TopRequest = decode(raw)?;
     let wider = TopRequest { limit: request.limit.max(SUMMED_MIN), ..request.clone() };
-    let mut wanted = ReportRequest::default();
-    wanted.load = Some(wider.encode_to_vec().into());
+    let wanted = ReportRequest { load: Some(wider.encode_to_vec().into()), ..ReportRequest::default() };
     let mut others = server.member.members.list();
     others.retain(|member| member.id != server.member.member_id.get());
     let ask = |id| member_reports::ask_for(&server.node, id, &wanted, member_reports::TIMEOUT);

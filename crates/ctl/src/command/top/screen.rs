@@ -160,10 +160,11 @@ mod tests {
         let key = |number| Heat { prefix: name(number).into(), reads: 1e9, ..Heat::default() };
         let client =
             |number| ClientLoad { user: name(number), address: "f:".repeat(19), ..ClientLoad::default() };
-        let mut load = ClusterLoadResponse::default();
-        load.entries = (0..40).map(|number| KeyLoad { heat: Some(key(number)), refused: 0.0 }).collect();
-        load.clients = (0..9).map(client).collect();
-        load
+        ClusterLoadResponse {
+            entries: (0..40).map(|number| KeyLoad { heat: Some(key(number)), refused: 0.0 }).collect(),
+            clients: (0..9).map(client).collect(),
+            ..ClusterLoadResponse::default()
+        }
     }
 
     /// Regression: the tables took 28 lines, and long keys wrapped, so the titles scrolled out of a terminal.

@@ -585,6 +585,7 @@ fn connection(url: &str) -> Channel {
 pub fn send_signal(process: &Child, signal: &str) {
     let number = match signal {
         "TERM" => Signal::TERM,
+        "HUP" => Signal::HUP,
         "INT" => Signal::INT,
         "STOP" => Signal::STOP,
         "CONT" => Signal::CONT,

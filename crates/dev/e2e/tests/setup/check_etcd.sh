@@ -81,7 +81,7 @@ finds m0 'lists only others'
 if finds m6 'lists only others'; then exit 1; fi
 
 # The findings name a variable, but show no secret.
-for finding in ETCD_ROOT_PW standby-of; do
+for finding in ETCD_ROOT_PW ETCD_STANDBY_OF; do
     url=http://127.0.0.16:2379
     [ $finding = ETCD_ROOT_PW ] || url=htp://me:m4rk3r@127.0.0.16
     ETCD_ROOT_PW=m4rk3r ETCD_DISCOVERY_PASSWORD=m4rk3r ETCD_STANDBY_USER=root:m4rk3r ETCD_STANDBY_OF=$url start 4

@@ -71,7 +71,7 @@ pub(crate) struct Place {
 impl Place {
     /// The single member of a cluster.
     fn alone(default_peer_url: bool) -> Self {
-        // Nobody calls this member. On a fixed port, its first start would listen for an election timeout.
+        // This member has no peers. On a fixed port, its first start would listen for an election timeout.
         let listen_peer_url = "http://127.0.0.1:0".to_owned();
         let free = || format!("http://127.0.0.1:{}", ports::free());
         let peer_url = if default_peer_url { DEFAULT_PEER_URL.to_owned() } else { free() };

@@ -1,4 +1,4 @@
-//! The user of a watch stream, whom the hub checks again when users or roles change.
+//! The user of a watch stream. The hub checks that user again when users or roles change.
 //!
 //! The check needs no credentials, so an expired token or a new password ends no watch.
 //!

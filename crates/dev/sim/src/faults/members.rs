@@ -196,7 +196,7 @@ async fn replace(world: &'static World, machine: &'static Machine) {
     machine.state.get().is_leaving = true;
     machine.lose_disks();
     if !machine.state.get().config.initial_cluster.contains(',') {
-        // With its first flags, the sole founder founds a cluster of its own if no call reaches it in time.
+        // With its first flags, the sole initial member bootstraps a new cluster if no call reaches it in time.
         machine.enable(&world.machines(), ClusterState::Existing);
     }
     drop(outage);

@@ -8,7 +8,7 @@
 //! An initial member that belongs to another cluster counts as not responding. Nothing is stored until this
 //! check succeeds, so the member can be restarted with other flags.
 //!
-//! A sole initial member has nobody to ask, although its cluster may have grown. It [listens](listen) for calls instead.
+//! A sole initial member knows no peer, although its cluster may have grown. So it [listens](listen) for their calls.
 
 use std::time::Duration;
 

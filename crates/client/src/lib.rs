@@ -44,10 +44,59 @@
 //! - **Errors** contain the gRPC code and etcd's text as received; [`Error::is`] compares them with the list
 //!   in `api::status`.
 //!
-//! The code is in `etcd-rs-client-core`. That crate has the same API and fewer dependencies, because its TLS lacks the
-//! curve P-521.
+//! The default feature `p521` adds keys on the curve P-521, which etcd uses for `--auto-tls`. Without it, the client
+//! needs fewer crates, and supports RSA, Ed25519, P-256 and P-384.
 
-pub use client_core::*;
+mod auth;
+mod channel;
+mod client;
+mod cluster;
+mod concurrency;
+mod core;
+mod encoded;
+mod error;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
+mod incoming;
+mod kv;
+mod lease;
+mod maintenance;
+mod namespace;
+pub mod naming;
+mod options;
+mod quotas;
+pub mod recipes;
+mod retry;
+mod standby;
+mod task;
+mod transport;
+mod txn;
+mod usage;
+mod users;
+mod watch;
+mod writes;
+
+pub use api;
+pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+pub use api::etcdserverpb::watch_create_request::FilterType;
+pub use api::{ClusterId, LeaseId, MemberId};
+pub use tonic::Code;
+
+pub use crate::channel::dialed;
+pub use crate::client::Client;
+pub use crate::concurrency::{Leadership, Lock, LockGuard, Observer, Session};
+pub use crate::error::{Error, Result};
+pub use crate::kv::{Compact, Delete, Get, Pages, Put};
+pub use crate::lease::LeaseKeeper;
+pub use crate::maintenance::SnapshotStream;
+#[doc(hidden)]
+pub use crate::namespace::Namespace;
+pub use crate::options::{ConnectOptions, TlsOptions};
+pub use crate::transport::Transport;
+pub use crate::txn::{Comparand, Compare, Op, Txn};
+pub use crate::watch::direct::DirectWatch;
+pub use crate::watch::{Watch, WatchStream};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

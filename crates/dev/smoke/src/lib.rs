@@ -63,8 +63,8 @@ mod tests {
             let name = corpus.unwrap().file_name().into_string().unwrap();
             let (owner, function) = name.split_once('_').unwrap();
             let tests = ["crates", "crates/compat", "crates/support"]
-                .map(|group| ["", "-core"].map(|suffix| format!("{group}/{owner}{suffix}/src/fuzzing.rs")));
-            let tests = tests.into_iter().flatten().find(|file| root.join(file).exists()).expect(owner);
+                .map(|group| format!("{group}/{owner}/src/fuzzing.rs"));
+            let tests = tests.into_iter().find(|file| root.join(file).exists()).expect(owner);
             for (file, line) in [
                 ("fuzz/src/main.rs", format!("\"{name}\" => {owner}::fuzzing::{function},")),
                 ("fuzz/Cargo.toml", format!("\n{owner} = {{ package = \"etcd-rs-{owner}\", ")),

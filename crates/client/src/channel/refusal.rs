@@ -84,7 +84,7 @@ impl<S: AsyncRead + Unpin> Unconfirmed<S> {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 self.last.set(Some(Rejection::Closed));
             }
-            Err(error) => self.last.set(tls_core::alert(error).map(Rejection::Alert)),
+            Err(error) => self.last.set(tls::alert(error).map(Rejection::Alert)),
         }
     }
 

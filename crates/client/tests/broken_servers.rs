@@ -26,7 +26,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
-use etcd_rs_client_core::{Client, Code, ConnectOptions, Error, LeaseId};
+use etcd_rs_client::{Client, Code, ConnectOptions, Error, LeaseId};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -51,14 +51,14 @@ impl TlsOptions {
         self
     }
 
-    pub(crate) fn into_settings(self) -> tls_core::Settings {
-        tls_core::Settings {
+    pub(crate) fn into_settings(self) -> tls::Settings {
+        tls::Settings {
             trusted_ca_file: self.ca_file,
             cert_file: self.cert_file,
             key_file: self.key_file,
             server_name: self.server_name,
             insecure_skip_verify: self.insecure_skip_verify,
-            ..tls_core::Settings::default()
+            ..tls::Settings::default()
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use tls_core::Connector;
+use tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
@@ -214,7 +214,7 @@ fn with_port(address: &str, default: u16) -> String {
     if after_host.contains(':') { address.to_owned() } else { format!("{address}:{default}") }
 }
 
-async fn handshake<S>(connector: &Connector, host: &str, stream: S) -> io::Result<tls_core::ClientStream<S>>
+async fn handshake<S>(connector: &Connector, host: &str, stream: S) -> io::Result<tls::ClientStream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

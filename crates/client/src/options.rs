@@ -122,7 +122,7 @@ impl ConnectOptions {
             token: None,
             tls: None,
             opener: None,
-            connect_tcp: |address| Box::pin(tcp::connect(address)),
+            connect_tcp: |address| Box::pin(net::connect(address)),
         }
     }
 

@@ -163,7 +163,7 @@ impl Core {
                 Err(failure) => failure,
             };
             self.check_runtime()?;
-            if unsent_left > 0 && tcp::is_unsent(&failure) {
+            if unsent_left > 0 && net::is_unsent(&failure) {
                 unsent_left -= 1;
                 continue;
             }

@@ -81,7 +81,7 @@ impl Transport {
 /// The status of a call that was not answered. tonic would report any other error as `Unknown`, which clients do
 /// not retry.
 fn unanswered(failure: Status) -> Status {
-    status_of(match never_sent(&failure) || tcp::is_unsent(&failure) {
+    status_of(match never_sent(&failure) || net::is_unsent(&failure) {
         true => Error::Unreachable { reason: failure.message().to_owned() },
         false => failure.into(),
     })

@@ -53,7 +53,7 @@ impl Client {
             in_flight.fetch_add(1, Ordering::Relaxed);
             let answer = stub.kv().txn(request).await;
             if !answer.as_ref().is_err_and(|status| {
-                !never_sent(status) && !tcp::is_unsent(status) && is_inconclusive(effective_code(status))
+                !never_sent(status) && !net::is_unsent(status) && is_inconclusive(effective_code(status))
             }) {
                 in_flight.fetch_sub(1, Ordering::Relaxed);
             }

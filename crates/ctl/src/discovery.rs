@@ -3,7 +3,7 @@
 //! `_etcd-client-ssl._tcp.DOMAIN` lists endpoints with TLS, `_etcd-client._tcp.DOMAIN` those without. A
 //! service name is appended to the first label: `_etcd-client-NAME`.
 
-use dns::Resolver;
+use net::dns::Resolver;
 
 use crate::failure::{Failure, Outcome};
 
@@ -18,12 +18,13 @@ async fn endpoints_from(resolver: &Resolver, domain: &str, service_name: &str) -
     let suffix = if service_name.is_empty() { String::new() } else { format!("-{service_name}") };
     let look_up = async |service: &str, scheme: &str| {
         let places = resolver.services(&format!("_{service}{suffix}._tcp.{domain}")).await?;
-        let url =
-            |place: dns::Service| format!("{scheme}://{}:{}", place.target.trim_end_matches('.'), place.port);
+        let url = |place: net::dns::Service| {
+            format!("{scheme}://{}:{}", place.target.trim_end_matches('.'), place.port)
+        };
         Ok(places.into_iter().map(url).collect::<Vec<_>>())
     };
-    let with_tls: dns::Result<_> = look_up("etcd-client-ssl", "https").await;
-    let without: dns::Result<_> = look_up("etcd-client", "http").await;
+    let with_tls: net::dns::Result<_> = look_up("etcd-client-ssl", "https").await;
+    let without: net::dns::Result<_> = look_up("etcd-client", "http").await;
     match (with_tls, without) {
         (Err(first), Err(second)) => Err(Failure::error(format!("dns lookup errors: {first} and {second}"))),
         (with_tls, without) => Ok([with_tls.unwrap_or_default(), without.unwrap_or_default()].concat()),
@@ -34,7 +35,7 @@ async fn endpoints_from(resolver: &Resolver, domain: &str, service_name: &str) -
 mod tests {
     use super::*;
 
-    const ZONE: dns::testing::Zone = &[
+    const ZONE: net::dns::testing::Zone = &[
         ("_etcd-client-ssl._tcp.example.org.", "SRV 2 2379 b.example.org."),
         ("_etcd-client-ssl._tcp.example.org.", "SRV 1 2379 a.example.org."),
         ("_etcd-client._tcp.example.org.", "SRV 1 2379 c.example.org."),
@@ -42,7 +43,7 @@ mod tests {
     ];
 
     async fn found(domain: &str, service_name: &str) -> Outcome<Vec<String>> {
-        let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
+        let resolver = Resolver::with_search(net::dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
         endpoints_from(&resolver, domain, service_name).await
     }
 

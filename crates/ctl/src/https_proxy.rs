@@ -22,7 +22,7 @@ const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     match choose(&variable("HTTPS_PROXY"), &variable("NO_PROXY"), address) {
         Some(proxy) => Box::pin(connect_either_way(&proxy, address)).await,
-        None => tcp::connect(address).await,
+        None => net::connect(address).await,
     }
 }
 
@@ -32,7 +32,7 @@ fn variable(name: &str) -> String {
 }
 
 fn choose(proxy: &str, exceptions: &str, address: &str) -> Option<Intercept> {
-    let (host, port) = (tcp::host(address), &address[address.rfind(':')?..]);
+    let (host, port) = (net::host(address), &address[address.rfind(':')?..]);
     if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
         return None;
     }
@@ -70,7 +70,7 @@ fn with_escaped_login(proxy: &str) -> String {
 }
 
 async fn connect_either_way(proxy: &Intercept, address: &str) -> io::Result<TcpStream> {
-    let (mut tunnel, direct) = (pin!(tunnel(proxy, address)), pin!(tcp::connect(address)));
+    let (mut tunnel, direct) = (pin!(tunnel(proxy, address)), pin!(net::connect(address)));
     let first = match tokio::time::timeout(HEAD_START, &mut tunnel).await {
         Ok(opened) => Either::Left((opened, direct)),
         Err(_) => select(tunnel, direct).await,
@@ -86,7 +86,7 @@ async fn connect_either_way(proxy: &Intercept, address: &str) -> io::Result<TcpS
 async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<TcpStream> {
     let uri = proxy.uri();
     let mut stream =
-        tcp::connect(&format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443)))
+        net::connect(&format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443)))
             .await?;
     let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
     let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();

@@ -45,7 +45,7 @@ pub(crate) async fn reason(endpoint: &str, uses_tls: bool) -> Option<String> {
         return None;
     }
     let connector = Connector::new(Settings { insecure_skip_verify: true, ..Settings::default() }).ok()?;
-    let answer = timeout(CONNECT_TIMEOUT, connector.connect(tcp::host(address), stream)).await;
+    let answer = timeout(CONNECT_TIMEOUT, connector.connect(net::host(address), stream)).await;
     matches!(answer, Ok(Ok(_))).then(|| format!("the endpoint uses TLS; write https://{address}"))
 }
 

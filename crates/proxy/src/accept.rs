@@ -14,7 +14,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
         match listener.accept().await {
             Ok((socket, remote)) => {
                 // The connection also works if the system refuses the options.
-                drop(tcp::tune(&socket, tcp::KEEPALIVE));
+                drop(net::tune(&socket, net::KEEPALIVE));
                 return (socket, remote);
             }
             Err(error) => {

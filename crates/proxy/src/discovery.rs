@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dns::{Resolver, Service};
+use net::dns::{Resolver, Service};
 use tls::{Connector, Settings};
 
 use crate::error::{Error, Result};
@@ -73,7 +73,7 @@ async fn look_up(resolver: &Resolver, domain: &str, name: &str) -> Result<Vec<Fo
     if let (Err(first), Err(second)) = (&secure, &plain) {
         return Err(Error::Discovery(format!("dns lookup errors: {first} and {second}")));
     }
-    let all = |is_secure, services: dns::Result<Vec<Service>>| {
+    let all = |is_secure, services: net::dns::Result<Vec<Service>>| {
         services.unwrap_or_default().into_iter().map(move |service| Found { is_secure, service })
     };
     Ok(all(true, secure).chain(all(false, plain)).collect())
@@ -85,7 +85,7 @@ async fn verify(connector: &Connector, member: &Found) -> std::result::Result<()
     }
     let address = member.address();
     let host = member.service.target.trim_end_matches('.');
-    let connect = async { connector.connect(host, tcp::connect(&address).await?).await };
+    let connect = async { connector.connect(host, net::connect(&address).await?).await };
     match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
         Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err("no answer".to_owned()),
@@ -96,14 +96,14 @@ async fn verify(connector: &Connector, member: &Found) -> std::result::Result<()
 mod tests {
     use super::*;
 
-    const ZONE: dns::testing::Zone = &[
+    const ZONE: net::dns::testing::Zone = &[
         ("_etcd-client-ssl._tcp.example.org.", "SRV 1 2379 a.example.org."),
         ("_etcd-client._tcp.example.org.", "SRV 0 2379 b.example.org."),
         ("_etcd-client-x._tcp.example.org.", "SRV 0 2379 c.example.org."),
     ];
 
     async fn found(name: &str) -> Result<Vec<(bool, String)>> {
-        let resolver = Resolver::with_server(dns::testing::serve(ZONE).await).unwrap();
+        let resolver = Resolver::with_server(net::dns::testing::serve(ZONE).await).unwrap();
         let found = look_up(&resolver, "example.org", name).await?;
         Ok(found.iter().map(|member| (member.is_secure, member.address())).collect())
     }
@@ -119,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_domain_without_a_final_dot_is_completed_by_the_search_domains() {
-        let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
+        let resolver = Resolver::with_search(net::dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
         assert_eq!(look_up(&resolver, "example", "x").await.unwrap()[0].address(), "c.example.org:2379");
         look_up(&resolver, "example.", "x").await.unwrap_err();
     }

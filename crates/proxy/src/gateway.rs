@@ -33,13 +33,13 @@ impl Gateway {
     /// # Errors
     /// An endpoint or the address to listen on is invalid, or a member is the gateway itself.
     pub async fn start(options: GatewayOptions) -> Result<Self> {
-        let addresses = tcp::listened(&options.listen_addr).await.map_err(|_| {
+        let addresses = net::listened(&options.listen_addr).await.map_err(|_| {
             Error::option(format!("failed to validate listen address: {}", options.listen_addr))
         })?;
         let members = Endpoints::find(&options).await?;
         members.check_against(&addresses, &options.listen_addr).await?;
         let failed = |source| Error::Listen { address: options.listen_addr.clone(), source };
-        let (listener, address) = tcp::listen(&options.listen_addr).await.map_err(failed)?;
+        let (listener, address) = net::listen(&options.listen_addr).await.map_err(failed)?;
         tracing::info!(endpoints = %members, "ready to proxy client requests");
         let members = Arc::new(members);
         let delay = if options.retry_delay.is_zero() { RETRY_DELAY } else { options.retry_delay };
@@ -138,7 +138,7 @@ impl Endpoints {
         };
         for member in &self.members {
             // A name that is unknown now may be known later.
-            let Ok(addresses) = tcp::resolve(&member.address).await else { continue };
+            let Ok(addresses) = net::resolve(&member.address).await else { continue };
             if let Some(own) = addresses.into_iter().find(|address| is_own(*address)) {
                 return Err(Error::option(format!(
                     "SRV or endpoint ({}->{own}) should not resolve to the gateway listen addr ({listen_addr})",
@@ -208,7 +208,7 @@ impl Member {
 
     /// Connects, and records whether the member is reachable.
     async fn connect(&self) -> io::Result<TcpStream> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(&self.address));
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, net::connect(&self.address));
         let connected =
             connecting.await.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")));
         if !self.is_active.swap(connected.is_ok(), Ordering::Relaxed) && connected.is_ok() {

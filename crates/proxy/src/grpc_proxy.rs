@@ -123,7 +123,7 @@ fn port(options: &ClientOptions, members: usize) -> Port {
 }
 
 async fn listen(address: &str) -> Result<(TcpListener, SocketAddr)> {
-    tcp::listen(address).await.map_err(|source| Error::Listen { address: address.to_owned(), source })
+    net::listen(address).await.map_err(|source| Error::Listen { address: address.to_owned(), source })
 }
 
 /// The listener for metrics, and whether it uses TLS.

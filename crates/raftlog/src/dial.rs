@@ -38,8 +38,8 @@ pub trait Dial: fmt::Debug + Send + Sync + 'static {
 
 async fn connect(address: &str, timeout: Option<Duration>) -> io::Result<TcpStream> {
     match timeout {
-        Some(timeout) => tcp::connect_to_peer_within(address, timeout).await,
-        None => tcp::connect_to_peer(address).await,
+        Some(timeout) => net::connect_to_peer_within(address, timeout).await,
+        None => net::connect_to_peer(address).await,
     }
 }
 
@@ -87,7 +87,7 @@ impl Tls {
             || io::Error::new(io::ErrorKind::Unsupported, format!("{url} is not an https:// URL"));
         let address = url.strip_prefix("https://").ok_or_else(unsupported)?;
         let socket = connect(address, timeout).await?;
-        Ok(Box::new(self.0.connect(tcp::host(address), socket).await?))
+        Ok(Box::new(self.0.connect(net::host(address), socket).await?))
     }
 }
 

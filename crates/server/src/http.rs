@@ -24,10 +24,10 @@ pub(crate) use self::waiting::serve_waiting;
 use crate::cluster::versions;
 use crate::config::page_origin::PageOrigin;
 use crate::grpc::{Body, Failure, is_grpc};
-use crate::net::serve::{Traffic, file_limit};
-use crate::net::{Encrypted, access};
 use crate::services::{GrpcServer, Via};
 use crate::state::access_sampler::ClientName;
+use crate::transport::serve::{Traffic, file_limit};
+use crate::transport::{Encrypted, access};
 
 /// Handles a request on a client port.
 pub(crate) fn answer(

@@ -34,13 +34,13 @@
 //! | `audit` | writes the audit log |
 //! | `watch_hub` | sends committed changes to watch streams |
 //! | `propose` | packs requests into log entries, and the read barrier |
-//! | `net` | listeners, TLS, connection limits, connections to other members |
+//! | `transport` | listeners, TLS, connection limits, connections to other members |
 //! | `grpc` | message framing, statuses, deadlines |
 //! | `admission` | the memory and threads that clients may use, and their turns |
 //! | `spans` | traces of client calls for OpenTelemetry |
 //! | `config` | flags, environment variables, the configuration file, logging |
 //!
-//! A put passes through them in this order: `net` accepts the call, `services` checks it, `propose` adds it
+//! A put passes through them in this order: `transport` accepts the call, `services` checks it, `propose` adds it
 //! to a log entry, the raft log makes that entry durable and commits it, `apply` changes the state, and
 //! `watch_hub` informs the watchers.
 
@@ -61,13 +61,13 @@ mod grpc;
 mod http;
 mod maintenance;
 mod migrate;
-mod net;
 mod propose;
 mod services;
 mod spans;
 mod standby;
 mod startup;
 mod state;
+mod transport;
 mod watch_hub;
 
 #[doc(hidden)]
@@ -87,11 +87,11 @@ pub use host::Host;
 pub use migrate::{
     LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
 };
-pub use net::listener::Network;
 #[doc(hidden)]
 pub use startup::check_keys;
 pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, process_memory_limit};
 pub use tls::{Settings as TlsSettings, Version as TlsVersion};
+pub use transport::listener::Network;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

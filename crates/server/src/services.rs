@@ -83,11 +83,11 @@ use crate::config::Config;
 use crate::grpc::body::UntilStopped;
 use crate::grpc::frame::Encoding;
 use crate::grpc::{Body, Failure, Framed, Frames, GrpcMetrics, Messages, deadline, header, pieces};
-use crate::net::Access;
-use crate::net::security::Security;
 use crate::spans::Tracer;
 use crate::standby::Standby;
 use crate::state::MemberState;
+use crate::transport::Access;
+use crate::transport::security::Security;
 use crate::watch_hub::SharedLines;
 
 /// The state that all handlers share.

@@ -39,8 +39,8 @@ pub use self::sole_member::lists_only_others;
 use crate::config::logging::{self, FATAL};
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
-use crate::net::security::Security;
-use crate::net::serve::{self, Capacity};
+use crate::transport::security::Security;
+use crate::transport::serve::{self, Capacity};
 
 /// The buffer of a connection within the process, in each direction.
 const IN_PROCESS_BYTES: usize = 256 * 1024;

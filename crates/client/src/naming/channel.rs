@@ -76,7 +76,7 @@ impl Channel {
                 Err(error) => connection.failed(Status::from_error(error.into())),
             };
             body = match unsent.take_back() {
-                Some(body) if never_sent(&failure) || tcp::is_unsent(&failure) => body,
+                Some(body) if never_sent(&failure) || net::is_unsent(&failure) => body,
                 _ => return Err(failure),
             };
             if pool.all_down() {

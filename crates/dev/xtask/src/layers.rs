@@ -44,7 +44,7 @@ const SERVER: &[&str] = &[
     "spans",
     "admission",
     "grpc",
-    "net",
+    "transport",
     "propose",
     "watch_hub",
     "audit",

@@ -27,8 +27,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     (
         "tokio",
         &[
-            "backup", "bench", "changes", "client", "ctl", "db", "dns", "e2e", "host", "proxy", "raftlog",
-            "serve", "server", "sim", "tcp", "tls", "v2", "examples",
+            "backup", "bench", "changes", "client", "ctl", "db", "e2e", "host", "net", "proxy", "raftlog",
+            "serve", "server", "sim", "tls", "v2", "examples",
         ],
     ),
 ];

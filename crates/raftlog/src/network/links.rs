@@ -74,7 +74,7 @@ fn cause<E: Error + 'static>(status: &Status) -> Option<&E> {
 pub(crate) fn never_sent(status: &Status) -> bool {
     cause::<tonic::ConnectError>(status).is_some()
         || cause::<NoConnection>(status).is_some()
-        || tcp::is_unsent(status)
+        || net::is_unsent(status)
         || is_misplaced(status)
 }
 

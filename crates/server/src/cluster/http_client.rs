@@ -74,8 +74,10 @@ mod tests {
         const TIMEOUT: Duration = Duration::from_millis(250);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
-        let dialers: [&dyn Dial; 2] =
-            [&crate::net::dial::Dialler::default(), &raftlog::Tls::new(tls::Settings::default()).unwrap()];
+        let dialers: [&dyn Dial; 2] = [
+            &crate::transport::dial::Dialler::default(),
+            &raftlog::Tls::new(tls::Settings::default()).unwrap(),
+        ];
         for dial in dialers {
             let fetched = fetch(dial, &url, Method::GET, "/members", Bytes::new(), TIMEOUT);
             tokio::time::timeout(3 * TIMEOUT, fetched).await.expect_err("it still waits");

@@ -24,9 +24,9 @@ pub(crate) use http::{CLUSTER_ID, EARLIER_REQUEST};
 
 use crate::cluster::membership::joining::JoinHandler;
 use crate::error::Result;
-use crate::net::listener::{Binding, Listener};
-use crate::net::serve::{MemoryLimit, Port};
 use crate::state::MemberState;
+use crate::transport::listener::{Binding, Listener};
+use crate::transport::serve::{MemoryLimit, Port};
 
 /// The interval of HTTP/2 pings on idle connections, and the timeout for their responses.
 const KEEPALIVE: Duration = Duration::from_secs(10);

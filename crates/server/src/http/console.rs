@@ -10,8 +10,8 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use super::{gateway, moved, not_found, only_get, respond};
 use crate::grpc::Body;
-use crate::net::access;
 use crate::services::{GrpcServer, survey_members};
+use crate::transport::access;
 
 /// The page loads only its own files, and no text can become markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

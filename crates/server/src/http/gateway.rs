@@ -33,8 +33,8 @@ use self::requests::Requests;
 use super::{console, respond, text};
 use crate::admission::{ConnectionId, Partial, SMALL_BYTES};
 use crate::grpc::{Body, Failure, Frames, Messages, PREFIX_BYTES, header, pieces};
-use crate::net::{CommonName, access};
 use crate::services::{GrpcResponse, GrpcServer, Via, reserves_memory};
+use crate::transport::{CommonName, access};
 use crate::watch_hub::SharedLines;
 
 /// The descriptor of each method, by path.

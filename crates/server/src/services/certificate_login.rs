@@ -6,7 +6,7 @@ use http::Extensions;
 
 use super::GrpcServer;
 use crate::config::Settings;
-use crate::net::{CertificateUri, CommonName};
+use crate::transport::{CertificateUri, CommonName};
 
 /// The logins by certificate that etcd lacks.
 #[derive(Clone, Copy, Debug)]

@@ -22,8 +22,8 @@ use super::{GrpcServer, standby, top};
 use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
 use crate::maintenance::member_reports;
-use crate::net::serve;
 use crate::state::MemberState;
+use crate::transport::serve;
 
 /// The member that asks waits for two seconds.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(750);

@@ -17,8 +17,8 @@ use super::activity::call_totals;
 use super::cpu_meter::{CpuMeter, Times};
 use crate::grpc::GrpcMetrics;
 use crate::grpc::metrics::CODES;
-use crate::net::security::Security;
 use crate::state::MemberState;
+use crate::transport::security::Security;
 
 /// The time between two samples, and the shortest time that a value covers.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -34,7 +34,7 @@ use crate::admission::{Prepaid, SMALL_BYTES, Share};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Frames, Messages, frame, pieces};
-use crate::net::CommonName;
+use crate::transport::CommonName;
 use crate::watch_hub::WatchUser;
 
 /// The user that may do everything while authentication is enabled.

@@ -14,7 +14,7 @@ use crate::cluster::http_client;
 use crate::config::StandbyOptions;
 use crate::config::url::Url;
 use crate::grpc::Failure;
-use crate::net::dial::Dialler;
+use crate::transport::dial::Dialler;
 
 /// The time for a connection, a login and the first calls.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,7 +4,7 @@ use backend::Backend;
 use host::Host;
 use raftlog::MemoryLog;
 
-use crate::net::listener::Network;
+use crate::transport::listener::Network;
 
 /// What a member runs on. The default is this machine, with its network and disks.
 ///

@@ -3,9 +3,9 @@
 use crate::cluster::peer::PeerPort;
 use crate::config::Config;
 use crate::error::Result;
-use crate::net::listener::{Binding, Listener, Network};
-use crate::net::security::Security;
-use crate::net::serve::{Capacity, MemoryLimit, Traffic};
+use crate::transport::listener::{Binding, Listener, Network};
+use crate::transport::security::Security;
+use crate::transport::serve::{Capacity, MemoryLimit, Traffic};
 
 /// The listeners of a member. They are bound before anything else is done.
 pub(super) struct Ports {

@@ -18,12 +18,12 @@ use crate::audit::AuditLog;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::error::{Error, Result};
-use crate::net::listener::Listener;
 use crate::propose::Proposals;
 use crate::services::peer_handler::PeerHandler;
 use crate::spans::Tracer;
 use crate::standby::SourceDialer;
 use crate::state::compactor::Compactions;
+use crate::transport::listener::Listener;
 use crate::watch_hub::Watches;
 
 /// How long a removed member keeps running, as in etcd.

@@ -34,8 +34,6 @@ use crate::cluster::versions;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
-use crate::net::listener::Listener;
-use crate::net::serve;
 use crate::services::CertificateLogin;
 use crate::services::peer_handler::PeerHandler;
 use crate::standby::{SourceDialer, first_copy};
@@ -43,6 +41,8 @@ use crate::state::MemberState;
 use crate::state::disk::Disk;
 use crate::state::life;
 use crate::state::parts::Parts;
+use crate::transport::listener::Listener;
+use crate::transport::serve;
 
 /// The size of the recent log entries kept in memory, from which they are applied.
 const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -368,8 +368,8 @@ mod tests {
     use backend::Table;
 
     use super::*;
-    use crate::net::security::Security;
-    use crate::net::serve::{Capacity, Traffic};
+    use crate::transport::security::Security;
+    use crate::transport::serve::{Capacity, Traffic};
 
     /// Starts a member that must fail, and returns the error text.
     async fn refuses(config: &Config) -> String {

@@ -26,10 +26,6 @@ use crate::maintenance::flush;
 use crate::maintenance::leases::{self, LeaseExpirer};
 use crate::maintenance::space::{Space, limit_log};
 use crate::maintenance::{auto_compaction, v2_compaction};
-use crate::net::Access;
-use crate::net::listener::Listener;
-use crate::net::security::Security;
-use crate::net::serve::{self, MemoryLimit, Traffic};
 use crate::propose::read;
 use crate::services::activity::Activity;
 use crate::services::trends::Trends;
@@ -39,6 +35,10 @@ use crate::standby::{SourceDialer, Standby};
 use crate::state::MemberState;
 use crate::state::compactor::Worker;
 use crate::state::memory::age_caches;
+use crate::transport::Access;
+use crate::transport::listener::Listener;
+use crate::transport::security::Security;
+use crate::transport::serve::{self, MemoryLimit, Traffic};
 use crate::watch_hub::{Reads, SharedLines, Watches};
 
 /// Enough for several open consoles while each survey waits for a dead member.

@@ -11,8 +11,8 @@ use super::start;
 use super::{Environment, Server};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::net::security::Security;
-use crate::net::serve::Capacity;
+use crate::transport::security::Security;
+use crate::transport::serve::Capacity;
 
 impl Server {
     /// Starts a single member for a test, in a temporary directory and on free ports of 127.0.0.1. Dropping it stops

@@ -20,9 +20,9 @@ pub async fn fetch(
     connector: Option<&Connector>,
     request: Request<Bytes>,
 ) -> io::Result<Response<Bytes>> {
-    let stream = tcp::connect(address).await?;
+    let stream = net::connect(address).await?;
     let Some(connector) = connector else { return exchange(stream, address, request, usize::MAX).await };
-    let stream = Box::new(connector.connect(tcp::host(address), stream).await?);
+    let stream = Box::new(connector.connect(net::host(address), stream).await?);
     exchange(stream, address, request, usize::MAX).await
 }
 

@@ -73,7 +73,7 @@ impl Listen for TcpSource {
 
 /// Sends small packets at once, and detects a client that has disappeared.
 pub(crate) fn tune(stream: &TcpStream, unsent_bytes_max: Option<u32>) -> io::Result<()> {
-    tcp::tune(stream, TCP_KEEPALIVE)?;
+    net::tune(stream, TCP_KEEPALIVE)?;
     match unsent_bytes_max {
         #[cfg(target_os = "linux")]
         Some(bytes) => socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes),

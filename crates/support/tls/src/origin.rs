@@ -7,9 +7,9 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use dns::Staleness;
 use futures_util::future::Either;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use net::Staleness;
 
 use crate::certificate::Names;
 
@@ -27,15 +27,11 @@ pub(crate) struct System;
 
 impl Lookup for System {
     async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
-        dns::system::names(address, Staleness::CERTIFICATE).await
+        net::dns::system::names(address, Staleness::CERTIFICATE).await
     }
 
     async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        Ok(dns::system::addresses(name, 0, Staleness::CERTIFICATE)
-            .await?
-            .iter()
-            .map(SocketAddr::ip)
-            .collect())
+        Ok(net::addresses(name, 0, Staleness::CERTIFICATE).await?.iter().map(SocketAddr::ip).collect())
     }
 }
 

@@ -49,7 +49,7 @@ async fn run(invocation: Invocation) -> Outcome {
     if let Some(given) = parsed.get("listen-metrics").filter(|address| !address.is_empty()) {
         let address = given.trim_start_matches("http://").trim_end_matches("/metrics").trim_end_matches('/');
         let host = if address.starts_with(':') { "0.0.0.0" } else { "" };
-        let (listener, bound) = tcp::listen(&format!("{host}{address}")).await.map_err(|error| {
+        let (listener, bound) = net::listen(&format!("{host}{address}")).await.map_err(|error| {
             Failure::error(format!("--listen-metrics: cannot listen on {given}: {}", go::os_error(&error)))
         })?;
         log(Level::Info, &format!("serving http://{bound}/metrics"));

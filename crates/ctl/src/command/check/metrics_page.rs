@@ -32,7 +32,7 @@ pub(super) async fn read(
     let response = match settings {
         None => serve::http1::exchange(stream, &host, request, PAGE_BYTES_MAX).await?,
         Some(settings) => {
-            let stream = Box::new(Connector::http1(settings)?.connect(tcp::host(&host), stream).await?);
+            let stream = Box::new(Connector::http1(settings)?.connect(net::host(&host), stream).await?);
             details.certificates = Validity::of_server(&stream);
             serve::http1::exchange(stream, &host, request, PAGE_BYTES_MAX).await?
         }

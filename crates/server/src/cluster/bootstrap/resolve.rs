@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use dns::Resolver;
+use net::dns::Resolver;
 
 use crate::config::url::Url;
 
@@ -80,13 +80,13 @@ async fn addresses(url: &Url, begun: Instant, patience: Duration) -> Result<Vec<
 
 /// The addresses of a host from the hosts file or DNS, or else from the system's resolver. That may know
 /// names from other sources, such as mDNS or LDAP.
-async fn lookup(resolver: dns::Result<Resolver>, host: &str) -> dns::Result<Vec<IpAddr>> {
+async fn lookup(resolver: net::dns::Result<Resolver>, host: &str) -> net::dns::Result<Vec<IpAddr>> {
     let found = async { resolver?.addresses(host).await };
     let error = match found.await {
         Err(error) => error,
         found => return found,
     };
-    let known = dns::system::addresses(host, 0, dns::Staleness::CLIENT).await;
+    let known = net::addresses(host, 0, net::Staleness::CLIENT).await;
     let known: Vec<IpAddr> = known.into_iter().flatten().map(|address| address.ip()).collect();
     if known.is_empty() { Err(error) } else { Ok(known) }
 }
@@ -99,7 +99,7 @@ mod tests {
     /// this one takes a short form of an address, which DNS does not know and the system's resolver reads.
     #[tokio::test]
     async fn names_that_only_the_systems_resolver_knows_are_resolved() {
-        let server = dns::testing::serve(&[("a.example.org.", "A 10.0.0.1")]).await;
+        let server = net::dns::testing::serve(&[("a.example.org.", "A 10.0.0.1")]).await;
         let resolver = Resolver::with_server(server).unwrap();
         assert!(resolver.addresses("127.1").await.is_err());
         assert_eq!(lookup(Ok(resolver.clone()), "127.1").await.unwrap(), [IpAddr::from([127, 0, 0, 1])]);

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use dns::Resolver;
+use net::dns::Resolver;
 
 use crate::config::Config;
 use crate::config::url::Url;

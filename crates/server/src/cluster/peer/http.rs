@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{PeerSource, PortState, ServedMember};
 use crate::cluster::membership::joining::JoinError;
 use crate::cluster::{clock_drift, join_call};
-use crate::net::serve::HEAD_TIMEOUT;
+use crate::transport::serve::HEAD_TIMEOUT;
 
 type PeerBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 

@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::{Resource, getrlimit};
 
 use super::Page;
-use crate::net::serve;
+use crate::transport::serve;
 
 pub(super) fn write(page: &mut Page) {
     let files = serve::file_limit();

@@ -26,7 +26,7 @@ impl FetchError {
 /// Returns the body, whatever the status. `tls` applies to `https://`.
 pub(super) async fn get(url: &str, path: &str, tls: &Settings) -> Result<String, FetchError> {
     let (scheme, host) = url.trim_end_matches('/').split_once("://").unwrap_or(("http", url));
-    let connected = timeout(TIMEOUT, tcp::connect_to_peer(host))
+    let connected = timeout(TIMEOUT, net::connect_to_peer(host))
         .await
         .unwrap_or(Err(std::io::ErrorKind::TimedOut.into()));
     let stream = connected.map_err(|error| FetchError::Unreachable(crate::go::os_error(&error)))?;
@@ -34,7 +34,7 @@ pub(super) async fn get(url: &str, path: &str, tls: &Settings) -> Result<String,
         let request = http::Request::get(path).body(Vec::new().into())?;
         let response = match scheme {
             "https" => {
-                let stream = Box::new(Connector::http1(tls.clone())?.connect(tcp::host(host), stream).await?);
+                let stream = Box::new(Connector::http1(tls.clone())?.connect(net::host(host), stream).await?);
                 serve::http1::exchange(stream, host, request, PAGE_BYTES_MAX).await?
             }
             _ => serve::http1::exchange(stream, host, request, PAGE_BYTES_MAX).await?,

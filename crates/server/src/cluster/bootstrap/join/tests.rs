@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::net::dial::Dialler;
+use crate::transport::dial::Dialler;
 
 fn running(members: &[(u64, &str)]) -> RemoteCluster {
     let record = |(id, url): &(u64, &str)| MemberRecord {

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Two members without TLS, and one with TLS. The second one has an IPv4 and an IPv6 address.
-const ZONE: dns::testing::Zone = &[
+const ZONE: net::dns::testing::Zone = &[
     ("_etcd-server._tcp.example.org.", "SRV 0 2380 m1.example.org."),
     ("_etcd-server._tcp.example.org.", "SRV 0 2380 m2.example.org."),
     ("_etcd-server-ssl._tcp.example.org.", "SRV 0 2380 m3.example.org."),
@@ -20,7 +20,7 @@ async fn discover(edit: impl FnOnce(&mut Config)) -> Result<String, String> {
     config.discovery.srv = "example.org".to_owned();
     config.initial_advertise_peer_urls = vec!["http://m2.example.org:2380".to_owned()];
     edit(&mut config);
-    let resolver = Resolver::with_search(dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
+    let resolver = Resolver::with_search(net::dns::testing::serve(ZONE).await, &["net", "org"]).unwrap();
     cluster_from(&config, &resolver).await.map_err(|error| error.to_string())
 }
 

@@ -4,10 +4,9 @@
 use std::io;
 use std::net::IpAddr;
 
-pub use tcp::addresses;
-use tcp::{Cache, Staleness};
+use crate::{Cache, Staleness};
 
-use crate::{Error, Resolver};
+use super::{Error, Resolver};
 
 /// All names of an address, as [`Resolver::names`] finds them.
 ///

@@ -6,8 +6,8 @@
 //! [`system`] has the lookups for connections, which continue to work while the name servers fail.
 //!
 //! ```no_run
-//! # async fn run() -> etcd_rs_dns::Result<()> {
-//! let resolver = etcd_rs_dns::Resolver::system()?;
+//! # async fn run() -> etcd_rs_net::dns::Result<()> {
+//! let resolver = etcd_rs_net::dns::Resolver::system()?;
 //! for service in resolver.services("_etcd-server._tcp.example.org.").await? {
 //!     println!("{}:{} {:?}", service.target, service.port, resolver.addresses(&service.target).await?);
 //! }
@@ -18,9 +18,8 @@
 mod error;
 mod resolver;
 pub mod system;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use error::{Error, Result};
 pub use resolver::{Resolver, Service};
-pub use tcp::Staleness;

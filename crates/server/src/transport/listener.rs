@@ -195,9 +195,9 @@ impl std::fmt::Display for Listener {
 }
 
 fn bind_tcp(address: SocketAddr, all: &[String], reuse_port: bool) -> Result<Socket> {
-    let mut options = tcp::BindOptions::default();
+    let mut options = net::BindOptions::default();
     (options.reuse_port, options.one_family) = (reuse_port, lists_both_families(all, address.port()));
-    match tcp::bind(address, options) {
+    match net::bind(address, options) {
         Ok((listener, bound)) => Ok(Socket::Tcp(listener, bound.ip())),
         Err(error) => Err(in_gos_words(error, format!("listen tcp {address}: bind"))),
     }

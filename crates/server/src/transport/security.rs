@@ -17,7 +17,7 @@ use tls::{Acceptor, Settings, Side, self_signed};
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::error::{Error, Result};
-use crate::net::dial::Dialler;
+use crate::transport::dial::Dialler;
 
 /// The TLS objects of a member. An acceptor is `None` if it has no certificate.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, TokioResolver, system_conf};
 
-use crate::error::{Error, Result};
+use super::error::{Error, Result};
 
 /// Looks names up in the hosts file and then in DNS.
 #[derive(Clone)]
@@ -197,7 +197,7 @@ impl fmt::Debug for Resolver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing;
+    use crate::dns::testing;
 
     const ZONE: testing::Zone = &[
         ("_etcd-server._tcp.example.org.", "SRV 1 2380 m2.example.org."),

@@ -69,8 +69,8 @@ impl Dialler {
         match url.scheme() {
             Scheme::Http | Scheme::Https => {
                 let stream = match timeout {
-                    Some(timeout) => tcp::connect_to_peer_within(url.authority(), timeout).await?,
-                    None => tcp::connect_to_peer(url.authority()).await?,
+                    Some(timeout) => net::connect_to_peer_within(url.authority(), timeout).await?,
+                    None => net::connect_to_peer(url.authority()).await?,
                 };
                 self.secure(&url, stream).await
             }

@@ -105,10 +105,10 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_do_not_panic() {
-        smoke::run("auth_record", record);
-        smoke::run("auth_permissions", permissions);
-        smoke::run("auth_token", token);
-        smoke::run("auth_jwt", jwt);
-        smoke::run("auth_options", options);
+        testing::smoke::run("auth_record", record);
+        testing::smoke::run("auth_permissions", permissions);
+        testing::smoke::run("auth_token", token);
+        testing::smoke::run("auth_jwt", jwt);
+        testing::smoke::run("auth_options", options);
     }
 }

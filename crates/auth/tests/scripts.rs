@@ -184,5 +184,5 @@ fn show(rules: &Rules) -> String {
 
 #[test]
 fn scripts_print_the_expected_output() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), World::new, World::command);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), World::new, World::command);
 }

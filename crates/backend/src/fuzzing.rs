@@ -26,8 +26,8 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("backend_checkpoint", checkpoint);
+        testing::smoke::run("backend_checkpoint", checkpoint);
         #[cfg(feature = "rocksdb")]
-        smoke::run("backend_manifest", manifest);
+        testing::smoke::run("backend_manifest", manifest);
     }
 }

@@ -65,10 +65,10 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("backup_object", object);
-        smoke::run("backup_segment", segment);
-        smoke::run("backup_listing", listing);
-        smoke::run("backup_response", response);
-        smoke::run("backup_text", text);
+        testing::smoke::run("backup_object", object);
+        testing::smoke::run("backup_segment", segment);
+        testing::smoke::run("backup_listing", listing);
+        testing::smoke::run("backup_response", response);
+        testing::smoke::run("backup_text", text);
     }
 }

@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("changes_records", records);
-        smoke::run("changes_snapshot", snapshot);
+        testing::smoke::run("changes_records", records);
+        testing::smoke::run("changes_snapshot", snapshot);
     }
 }

@@ -15,6 +15,6 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("client_endpoint", endpoint);
+        testing::smoke::run("client_endpoint", endpoint);
     }
 }

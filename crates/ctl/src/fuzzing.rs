@@ -38,11 +38,11 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("ctl_go", go);
-        smoke::run("ctl_line", line);
-        smoke::run("ctl_flags", flags);
-        smoke::run("ctl_import", import);
-        smoke::run("ctl_init", init);
-        smoke::run("ctl_kubernetes", kubernetes);
+        testing::smoke::run("ctl_go", go);
+        testing::smoke::run("ctl_line", line);
+        testing::smoke::run("ctl_flags", flags);
+        testing::smoke::run("ctl_import", import);
+        testing::smoke::run("ctl_init", init);
+        testing::smoke::run("ctl_kubernetes", kubernetes);
     }
 }

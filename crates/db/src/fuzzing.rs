@@ -19,6 +19,6 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("db_journal", journal);
+        testing::smoke::run("db_journal", journal);
     }
 }

@@ -20,6 +20,6 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("diagnosis_facts", facts);
+        testing::smoke::run("diagnosis_facts", facts);
     }
 }

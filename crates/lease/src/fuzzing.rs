@@ -35,6 +35,6 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("lease_record", record);
+        testing::smoke::run("lease_record", record);
     }
 }

@@ -105,5 +105,5 @@ fn numbers(ids: &[LeaseId]) -> String {
 
 #[test]
 fn scripts_match_their_recorded_output() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), World::new, World::command);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), World::new, World::command);
 }

@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("mvcc_record", record);
-        smoke::run("mvcc_key_value", key_value);
-        smoke::run("mvcc_index_entry", index_entry);
-        smoke::run("mvcc_meta", meta);
-        smoke::run("mvcc_store", store);
+        testing::smoke::run("mvcc_record", record);
+        testing::smoke::run("mvcc_key_value", key_value);
+        testing::smoke::run("mvcc_index_entry", index_entry);
+        testing::smoke::run("mvcc_meta", meta);
+        testing::smoke::run("mvcc_store", store);
     }
 
     /// Found by fuzzing: the counts of bytes ever written and ever deleted are read from disk, and the next

@@ -1,4 +1,4 @@
-//! The locks and atomics that threads share. In unit tests they have scheduling points for `races::check`.
+//! The locks and atomics that threads share. In unit tests they have scheduling points for `testing::races::check`.
 
 #[cfg(not(test))]
 pub(crate) use {
@@ -8,4 +8,4 @@ pub(crate) use {
 };
 
 #[cfg(test)]
-pub(crate) use races::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};
+pub(crate) use testing::races::sync::{ArcSwap, AtomicBool, AtomicI64, AtomicU64, Mutex, MutexGuard};

@@ -443,7 +443,7 @@ mod tests {
 
     #[test]
     fn a_read_that_races_with_a_compaction_keeps_no_deleted_record() {
-        races::check(|| {
+        testing::races::check(|| {
             let backend = Arc::new(MemBackend::forgetful());
             put(&mut Store::open(backend.clone()).unwrap(), "aa");
             let mut store = Store::open_with_cache(backend, BUDGET).unwrap();
@@ -453,7 +453,7 @@ mod tests {
                 assert!(!is_last || reader.cache_stats().bytes == 0);
             };
             let check = check_if_last.clone();
-            races::spawn(move || {
+            testing::races::spawn(move || {
                 let mut txn = store.write();
                 let compaction = txn.compact(3).unwrap();
                 txn.commit().unwrap();

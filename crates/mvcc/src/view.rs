@@ -127,13 +127,13 @@ mod tests {
 
     #[test]
     fn reads_that_race_with_commits_and_compactions_see_whole_revisions_in_order() {
-        races::check(|| {
+        testing::races::check(|| {
             let mut store = new_store();
             let reader = store.reader();
-            races::spawn(move || {
+            testing::races::spawn(move || {
                 for _ in 0..2 {
                     let compaction = write(&mut store);
-                    races::spawn(move || while compaction.run_chunk(1).unwrap() {});
+                    testing::races::spawn(move || while compaction.run_chunk(1).unwrap() {});
                 }
             });
             let mut last = 0;
@@ -148,11 +148,11 @@ mod tests {
 
     #[test]
     fn reads_that_race_with_a_replacement_see_one_keyspace() {
-        races::check(|| {
+        testing::races::check(|| {
             let (mut store, mut next) = (new_store(), new_store());
             write(&mut next);
             let reader = store.reader();
-            races::spawn(move || {
+            testing::races::spawn(move || {
                 store.replace(next);
                 write(&mut store);
             });

@@ -29,7 +29,11 @@ struct Script {
 
 #[test]
 fn scripts_match_their_recorded_output() {
-    golden::run_blocks(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), Script::new, Script::block);
+    testing::golden::run_blocks(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"),
+        Script::new,
+        Script::block,
+    );
 }
 
 impl Script {

@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("proxy_namespace", namespace);
-        smoke::run("proxy_messages", messages);
+        testing::smoke::run("proxy_namespace", namespace);
+        testing::smoke::run("proxy_messages", messages);
     }
 }

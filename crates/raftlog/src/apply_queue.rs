@@ -154,20 +154,20 @@ mod tests {
     /// The queue is not closed, because closing would make up for a lost wakeup.
     #[test]
     fn racing_pushes_get_room_and_arrive_once_in_order() {
-        races::check(|| {
+        testing::races::check(|| {
             let queue = small_queue();
             for indexes in [0..3, 10..13] {
                 let queue = Arc::clone(&queue);
-                races::spawn(move || {
+                testing::races::spawn(move || {
                     for index in indexes {
-                        races::block_on(queue.room());
+                        testing::races::block_on(queue.room());
                         queue.push([entry(index)]);
                     }
                 });
             }
             let mut taken = Vec::new();
             while taken.len() < 6 {
-                let jobs = races::block_on(queue.take()).unwrap();
+                let jobs = testing::races::block_on(queue.take()).unwrap();
                 assert!(jobs.len() <= 2, "each thread exceeds the limit by at most one entry");
                 taken.extend(jobs.into_iter().map(|job| match job {
                     Job::Entry(entry, _) => entry.index,
@@ -182,20 +182,20 @@ mod tests {
 
     #[test]
     fn a_command_that_races_with_the_close_is_run_or_dropped() {
-        races::check(|| {
+        testing::races::check(|| {
             let queue = small_queue();
             let (closing, asking) = (Arc::clone(&queue), Arc::clone(&queue));
-            races::spawn(move || {
+            testing::races::spawn(move || {
                 closing.push([entry(0)]);
                 closing.close();
             });
-            let caller = races::spawn(move || {
+            let caller = testing::races::spawn(move || {
                 let (reply, response) = oneshot::channel();
                 asking.push([Job::Command(Command::Applied { reply })]);
-                races::block_on(response).is_ok()
+                testing::races::block_on(response).is_ok()
             });
             let (mut entries, mut commands) = (0, 0);
-            while let Some(jobs) = races::block_on(queue.take()) {
+            while let Some(jobs) = testing::races::block_on(queue.take()) {
                 for job in jobs {
                     if let Job::Command(Command::Applied { reply }) = job {
                         reply.send(Ok(Applied::default())).unwrap();
@@ -211,12 +211,12 @@ mod tests {
 
     #[test]
     fn a_racing_close_ends_the_wait_for_room() {
-        races::check(|| {
+        testing::races::check(|| {
             let queue = small_queue();
             queue.push([entry(0)]);
             let closing = Arc::clone(&queue);
-            races::spawn(move || closing.close());
-            races::block_on(queue.room());
+            testing::races::spawn(move || closing.close());
+            testing::races::block_on(queue.room());
         });
     }
 }

@@ -145,12 +145,12 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_do_not_panic() {
-        smoke::run("raftlog_record", record);
-        smoke::run("raftlog_replica", replica);
-        smoke::run("raftlog_wal", wal);
-        smoke::run("raftlog_synced", synced);
-        smoke::run("raftlog_message", message);
-        smoke::run("raftlog_headers", headers);
+        testing::smoke::run("raftlog_record", record);
+        testing::smoke::run("raftlog_replica", replica);
+        testing::smoke::run("raftlog_wal", wal);
+        testing::smoke::run("raftlog_synced", synced);
+        testing::smoke::run("raftlog_message", message);
+        testing::smoke::run("raftlog_headers", headers);
     }
 
     /// The last entry of a message must leave room for another index.

@@ -12,13 +12,13 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("server_frame", frame);
-        smoke::run("server_request", request);
-        smoke::run("server_flags", flags);
-        smoke::run("server_gateway", gateway);
-        smoke::run("server_websocket", websocket);
-        smoke::run("server_config_file", config_file);
-        smoke::run("server_timeout", timeout);
-        smoke::run("server_join_call", join_call);
+        testing::smoke::run("server_frame", frame);
+        testing::smoke::run("server_request", request);
+        testing::smoke::run("server_flags", flags);
+        testing::smoke::run("server_gateway", gateway);
+        testing::smoke::run("server_websocket", websocket);
+        testing::smoke::run("server_config_file", config_file);
+        testing::smoke::run("server_timeout", timeout);
+        testing::smoke::run("server_join_call", join_call);
     }
 }

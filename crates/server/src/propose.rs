@@ -32,9 +32,9 @@ use std::time::Duration;
 
 use ::state::{ApplyResult, Command};
 use api::status::{self, Status};
-#[cfg(test)]
-use races::sync::{Mutex, MutexGuard};
 use raftlog::{Awaited, Node, ProposeError, Submission};
+#[cfg(test)]
+use testing::races::sync::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -237,7 +237,7 @@ impl Proposals {
         match self.runtime.get() {
             Some(runtime) => drop(runtime.spawn(async move { work() })),
             #[cfg(test)]
-            None if races::is_checking() => drop(races::spawn(work)),
+            None if testing::races::is_checking() => drop(testing::races::spawn(work)),
             None => work(),
         }
     }

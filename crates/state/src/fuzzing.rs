@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("state_applied", applied);
-        smoke::run("state_members", members);
+        testing::smoke::run("state_applied", applied);
+        testing::smoke::run("state_members", members);
     }
 }

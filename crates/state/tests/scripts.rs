@@ -44,7 +44,7 @@ use prost::Message as _;
 
 #[test]
 fn scripts_match_their_recorded_output() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), Script::new, Script::run);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), Script::new, Script::run);
 }
 
 /// Member 1 of a cluster.

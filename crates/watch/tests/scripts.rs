@@ -171,5 +171,5 @@ fn pair(kv: &KeyValue) -> String {
 
 #[test]
 fn scripts_match_their_recorded_output() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), Stage::new, Stage::command);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"), Stage::new, Stage::command);
 }

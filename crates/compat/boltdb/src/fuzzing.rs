@@ -44,6 +44,6 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("boltdb_database", database);
+        testing::smoke::run("boltdb_database", database);
     }
 }

@@ -68,16 +68,16 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_requests_break_no_invariant() {
-        smoke::run("v2_request", request);
+        testing::smoke::run("v2_request", request);
     }
 
     #[test]
     fn seeds_and_damaged_stores_break_no_invariant() {
-        smoke::run("v2_replay", replay);
+        testing::smoke::run("v2_replay", replay);
     }
 
     #[test]
     fn seeds_and_damaged_keys_break_no_invariant() {
-        smoke::run("v2_stored", stored);
+        testing::smoke::run("v2_stored", stored);
     }
 }

@@ -95,6 +95,6 @@ mod tests {
 
     #[test]
     fn seeds_and_damaged_seeds_break_no_invariant() {
-        smoke::run("wal_log", log);
+        testing::smoke::run("wal_log", log);
     }
 }

@@ -121,11 +121,11 @@ mod tests {
 
     #[test]
     fn racing_waiters_wake_when_their_entry_is_durable_or_the_writer_ends() {
-        races::check(|| {
+        testing::races::check(|| {
             let durable = Arc::new(Durable::new(0));
             let [first, second, never] = [0, 1, 2].map(|index| {
                 let durable = Arc::clone(&durable);
-                races::spawn(move || races::block_on(durable.wait(index)))
+                testing::races::spawn(move || testing::races::block_on(durable.wait(index)))
             });
             durable.advance(0, 1);
             durable.advance(0, 2);
@@ -139,12 +139,12 @@ mod tests {
 
     #[test]
     fn a_write_that_races_with_a_truncation_makes_no_replaced_entry_durable() {
-        races::check(|| {
+        testing::races::check(|| {
             let durable = Arc::new(Durable::new(5));
             let (writing, waiting) = (Arc::clone(&durable), Arc::clone(&durable));
-            let writer = races::spawn(move || writing.advance(0, 9));
+            let writer = testing::races::spawn(move || writing.advance(0, 9));
             let epoch = durable.truncate(5);
-            let applier = races::spawn(move || races::block_on(waiting.wait(5)));
+            let applier = testing::races::spawn(move || testing::races::block_on(waiting.wait(5)));
             writer.join().unwrap();
             assert_eq!(durable.next(), 5);
             durable.advance(epoch, 6);

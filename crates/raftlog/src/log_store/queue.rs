@@ -138,15 +138,15 @@ mod tests {
     /// The queue is not closed, because closing would make up for a lost wakeup.
     #[test]
     fn racing_pushes_wake_the_writer_and_arrive_once_in_order() {
-        races::check(|| {
+        testing::races::check(|| {
             let queue = Arc::new(Queue::default());
             for numbers in [0..3, 10..13] {
                 let queue = Arc::clone(&queue);
-                races::spawn(move || numbers.for_each(|from| queue.push(Step::Truncate { from })));
+                testing::races::spawn(move || numbers.for_each(|from| queue.push(Step::Truncate { from })));
             }
             let mut taken = Vec::new();
             while taken.len() < 6 {
-                taken.extend(numbers(races::block_on(queue.take()).steps));
+                taken.extend(numbers(testing::races::block_on(queue.take()).steps));
             }
             // The stable sort keeps the order of each thread's steps.
             taken.sort_by_key(|number| number / 10);
@@ -157,10 +157,10 @@ mod tests {
 
     #[test]
     fn a_racing_close_loses_no_step_and_no_deferred_position() {
-        races::check(|| {
+        testing::races::check(|| {
             let queue = Arc::new(Queue::default());
             let (log, position) = (Arc::clone(&queue), |index| Some(LogId { term: 1, index }));
-            races::spawn(move || {
+            testing::races::spawn(move || {
                 log.defer(|deferred| deferred.purged = position(0));
                 for index in 0..2 {
                     log.push(Step::Truncate { from: index });
@@ -170,7 +170,7 @@ mod tests {
             });
             let mut taken = Vec::new();
             let deferred = loop {
-                let drain = races::block_on(queue.take());
+                let drain = testing::races::block_on(queue.take());
                 taken.extend(numbers(drain.steps));
                 if drain.last {
                     break drain.deferred;

@@ -123,7 +123,7 @@ mod tests {
     fn race_with_outdated_metrics(end: fn(&SoleVoter)) {
         let sole = Arc::new(leading());
         let reporting = Arc::clone(&sole);
-        let metrics = races::spawn(move || reporting.begin(3, Some(0), &membership(&[1], &[1])));
+        let metrics = testing::races::spawn(move || reporting.begin(3, Some(0), &membership(&[1], &[1])));
         end(&sole);
         assert!(!sole.leads());
         metrics.join().unwrap();
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn racing_metrics_do_not_undo_a_new_member() {
-        races::check(|| {
+        testing::races::check(|| {
             race_with_outdated_metrics(|sole| sole.membership_appended(8, &membership(&[1], &[1, 2])));
         });
     }
 
     #[test]
     fn racing_metrics_do_not_undo_a_vote_for_another_member() {
-        races::check(|| race_with_outdated_metrics(|sole| sole.vote_changes(&Vote::new(4, 2))));
+        testing::races::check(|| race_with_outdated_metrics(|sole| sole.vote_changes(&Vote::new(4, 2))));
     }
 }

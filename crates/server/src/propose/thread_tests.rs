@@ -41,7 +41,7 @@ fn connected() -> (Arc<Proposals>, mpsc::UnboundedReceiver<Sent>) {
 fn start_callers(proposals: &Arc<Proposals>) -> impl FnOnce() -> Vec<Status> + use<> {
     let start = |caller| {
         let proposals = Arc::clone(proposals);
-        races::spawn(move || {
+        testing::races::spawn(move || {
             let enqueue = |number: i64| {
                 let put = Command::put(Bytes::copy_from_slice(&number.to_be_bytes()));
                 (number, proposals.enqueue(&put, None))
@@ -51,7 +51,8 @@ fn start_callers(proposals: &Arc<Proposals>) -> impl FnOnce() -> Vec<Status> + u
             proposals.next_lease_id();
             let mut errors = Vec::new();
             for (number, response) in pending {
-                match response.and_then(|response| races::block_on(response).unwrap_or(Err(status::STOPPED)))
+                match response
+                    .and_then(|response| testing::races::block_on(response).unwrap_or(Err(status::STOPPED)))
                 {
                     Ok(output) => assert!(matches!(output, Output::Revision(echo) if echo == number)),
                     Err(status) => errors.push(status),
@@ -83,12 +84,12 @@ fn apply(proposals: &Arc<Proposals>, requests: &[(u64, i64)]) {
 
 #[test]
 fn racing_requests_are_proposed_once_and_get_their_own_response() {
-    races::check(|| {
+    testing::races::check(|| {
         let (proposals, mut entries) = connected();
         let errors = start_callers(&proposals);
         let (expected, mut proposed): (Vec<_>, Vec<_>) = ((0..CALLERS * REQUESTS).collect(), Vec::new());
         while proposed.len() < expected.len() {
-            let requests = requests(&mut races::block_on(entries.recv()).unwrap());
+            let requests = requests(&mut testing::races::block_on(entries.recv()).unwrap());
             assert!(entries.len() < IN_FLIGHT, "too many entries are in flight");
             // Entries may overtake each other, but the requests within an entry keep their order.
             assert!(requests.is_sorted_by_key(|(id, _)| id));
@@ -111,7 +112,7 @@ fn race_with(disturb: fn(&Arc<Proposals>)) -> (Arc<Proposals>, Vec<Status>) {
     let (proposals, mut entries) = connected();
     let (errors, applier) = (start_callers(&proposals), Arc::clone(&proposals));
     let (end, mut ended) = oneshot::channel::<()>();
-    let log = races::spawn(move || {
+    let log = testing::races::spawn(move || {
         let mut proposed = std::collections::BTreeSet::new();
         for fails in [false, true].into_iter().cycle() {
             let next = async {
@@ -121,7 +122,7 @@ fn race_with(disturb: fn(&Arc<Proposals>)) -> (Arc<Proposals>, Vec<Status>) {
                     _ = &mut ended => None,
                 }
             };
-            let Some(mut sent) = races::block_on(next) else { return };
+            let Some(mut sent) = testing::races::block_on(next) else { return };
             let requests = requests(&mut sent);
             assert!(requests.iter().all(|(_, number)| proposed.insert(*number)), "proposed twice");
             if fails {
@@ -140,7 +141,7 @@ fn race_with(disturb: fn(&Arc<Proposals>)) -> (Arc<Proposals>, Vec<Status>) {
 
 #[test]
 fn requests_that_race_with_a_timeout_and_a_snapshot_get_one_response() {
-    races::check(|| {
+    testing::races::check(|| {
         let (proposals, errors) = race_with(|proposals| {
             proposals.expire_at(Duration::MAX);
             proposals.installed();
@@ -153,7 +154,7 @@ fn requests_that_race_with_a_timeout_and_a_snapshot_get_one_response() {
 
 #[test]
 fn requests_that_race_with_the_stop_get_a_response() {
-    races::check(|| {
+    testing::races::check(|| {
         let (_, errors) = race_with(|proposals| proposals.stop());
         let expected = [status::STOPPED, status::TIMEOUT_DUE_TO_LEADER_FAIL];
         assert!(errors.iter().all(|status| expected.contains(status)), "{errors:?}");

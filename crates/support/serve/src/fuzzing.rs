@@ -8,6 +8,6 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        smoke::run("serve_filter", filter);
+        testing::smoke::run("serve_filter", filter);
     }
 }

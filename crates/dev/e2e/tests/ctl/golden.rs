@@ -82,7 +82,7 @@ fn without_build(line: String) -> String {
 
 fn check(theme: &str) {
     let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ctl/golden/");
-    run_alone(async { golden::run(format!("{scripts}{theme}"), World::new, World::command) });
+    run_alone(async { testing::golden::run(format!("{scripts}{theme}"), World::new, World::command) });
 }
 
 #[test]

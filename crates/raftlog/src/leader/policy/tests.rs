@@ -82,5 +82,5 @@ impl Script {
 
 #[test]
 fn scripts() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/policy"), Script::new, Script::run);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/policy"), Script::new, Script::run);
 }

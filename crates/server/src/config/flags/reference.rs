@@ -66,5 +66,5 @@ fn row(flag: &Flag) -> String {
 
 #[test]
 fn the_configuration_page_is_up_to_date() {
-    golden::compare(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md"), &page());
+    testing::golden::compare(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md"), &page());
 }

@@ -106,7 +106,7 @@ impl Script {
 
 #[test]
 fn scripts() {
-    golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/disk_policy"), Script::new, Script::run);
+    testing::golden::run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/disk_policy"), Script::new, Script::run);
 }
 
 #[test]

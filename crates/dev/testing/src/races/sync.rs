@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{self, Ordering};
 use std::sync::{self, Arc, LockResult, PoisonError, TryLockError};
 
-use crate::{is_checking, scheduling_point};
+use crate::races::{is_checking, scheduling_point};
 
 fn step<T>(operation: impl FnOnce() -> T) -> T {
     scheduling_point();
@@ -138,7 +138,8 @@ mod tests {
     /// Runs `add` on two threads, and checks that both additions count.
     fn add_twice(add: fn(&(Mutex<()>, AtomicU64))) {
         let shared = Arc::new((Mutex::new(()), AtomicU64::new(0)));
-        let threads = [(); 2].map(|()| Arc::clone(&shared)).map(|shared| crate::spawn(move || add(&shared)));
+        let threads =
+            [(); 2].map(|()| Arc::clone(&shared)).map(|shared| crate::races::spawn(move || add(&shared)));
         for thread in threads {
             thread.join().unwrap();
         }
@@ -148,12 +149,14 @@ mod tests {
     #[test]
     #[should_panic(expected = "an update was lost")]
     fn a_lost_update_is_found() {
-        crate::check(|| add_twice(|(_, sum)| sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst)));
+        crate::races::check(|| {
+            add_twice(|(_, sum)| sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst))
+        });
     }
 
     #[test]
     fn a_lock_that_is_held_across_scheduling_points_excludes_other_threads() {
-        crate::check(|| {
+        crate::races::check(|| {
             add_twice(|(lock, sum)| {
                 let _guard = lock.lock().unwrap();
                 sum.store(sum.load(Ordering::SeqCst) + 1, Ordering::SeqCst);

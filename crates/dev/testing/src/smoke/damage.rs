@@ -1,6 +1,6 @@
 //! Random mutations of valid inputs, the same in every run.
 
-use crate::Target;
+use crate::smoke::Target;
 
 /// The number of mutated inputs for each target.
 const ROUNDS: usize = 4_000;

@@ -1,7 +1,7 @@
 //! Runs fuzz targets briefly in ordinary tests.
 //!
 //! A target is a function that takes bytes and panics if an invariant is broken. The program in `fuzz/` runs
-//! targets under libFuzzer for as long as you like. This crate runs the same functions in every `cargo test`,
+//! targets under libFuzzer for as long as you like. This module runs the same functions in every `cargo test`,
 //! on the committed seeds and on mutations of them, always the same ones. It finds simple bugs at once, needs
 //! nothing installed, and checks that each target has its seeds and its test.
 //!
@@ -12,7 +12,7 @@
 //!     }
 //! }
 //!
-//! etcd_rs_smoke::damage(&[b"12345678".to_vec()], "number", number);
+//! etcd_rs_testing::smoke::damage(&[b"12345678".to_vec()], "number", number);
 //! ```
 
 mod damage;

@@ -1,0 +1,5 @@
+//! Helpers for the tests of all crates.
+
+pub mod golden;
+pub mod races;
+pub mod smoke;

@@ -1,6 +1,8 @@
 //! `/console/`: a web page that shows the cluster. Its scripts call the JSON gateway with the rights of the
 //! user, who logs in with a password or a client certificate.
 
+mod files;
+
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     X_FRAME_OPTIONS,
@@ -91,7 +93,7 @@ pub(super) async fn serve(server: &GrpcServer, mut head: Parts, name: &str) -> R
 }
 
 fn file(name: &str) -> Response<Body> {
-    match ::console::file(name) {
+    match files::file(name) {
         Some(file) => respond(StatusCode::OK, file.content_type, file.body),
         None => not_found(),
     }

@@ -1,25 +1,16 @@
-//! The files of the console, a web page that shows a cluster through the JSON gateway of a member.
-//!
-//! They are embedded as they are written. The server adds the HTTP headers.
-//!
-//! ```
-//! let script = etcd_rs_console::file("main.js").unwrap();
-//! assert_eq!(script.content_type, "text/javascript; charset=utf-8");
-//! assert!(etcd_rs_console::file("missing.js").is_none());
-//! ```
+//! The files of the console's page. They are embedded as they are written.
 
 /// A file of the page.
 #[derive(Clone, Copy, Debug)]
-pub struct File {
+pub(super) struct File {
     /// The value of the header `Content-Type`.
-    pub content_type: &'static str,
+    pub(super) content_type: &'static str,
     /// The content.
-    pub body: &'static str,
+    pub(super) body: &'static str,
 }
 
 /// Returns the file with this name.
-#[must_use]
-pub fn file(name: &str) -> Option<File> {
+pub(super) fn file(name: &str) -> Option<File> {
     let (_, body) = FILES.iter().find(|(known, _)| *known == name)?;
     let content_type = match name.rsplit('.').next()? {
         "js" => "text/javascript; charset=utf-8",
@@ -33,7 +24,7 @@ pub fn file(name: &str) -> Option<File> {
 /// Embeds files by their names.
 macro_rules! files {
     ($($name:literal)+) => {
-        &[$(($name, include_str!(concat!("../page/", $name)))),+]
+        &[$(($name, include_str!(concat!("../../../console/page/", $name)))),+]
     };
 }
 
@@ -90,7 +81,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_page_is_embedded() {
-        let page = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/page")).unwrap();
+        let page = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/console/page")).unwrap();
         let mut names: Vec<String> =
             page.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();

@@ -46,7 +46,7 @@ pub enum Error {
     Changes(#[from] changes::Error),
     /// Reading or writing the temporary state failed.
     #[error(transparent)]
-    State(#[from] migrate::Error),
+    State(#[from] datadir::Error),
 }
 
 /// The result of this crate's operations.

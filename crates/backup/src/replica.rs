@@ -122,7 +122,7 @@ impl Replica {
         let reader = Reader::new(file)?;
         let (contents, imported) = thread::scope(|scope| {
             let contents = scope.spawn(|| Contents::read(&reader));
-            let imported = migrate::import_snapshot(directory.path(), &reader);
+            let imported = datadir::import_snapshot(directory.path(), &reader);
             (contents.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), imported)
         });
         let Contents { position, users, is_bumped, .. } = contents?;
@@ -249,8 +249,8 @@ impl Replica {
             let show = move |done: u64| show(done.min(total), total);
             Ok(BufWriter::with_capacity(1 << 20, CountedFile { file, written: counted, show }))
         };
-        match migrate::write_snapshot_with_hash(&*self.backend.read()?, open) {
-            Err(migrate::Error::Snapshot(boltdb::Error::Io(error))) => {
+        match datadir::write_snapshot_with_hash(&*self.backend.read()?, open) {
+            Err(datadir::Error::Snapshot(boltdb::Error::Io(error))) => {
                 Err(Error::io("cannot write the snapshot".to_owned())(error))
             }
             result => Ok(result.map(|()| written)?),

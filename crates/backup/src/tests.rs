@@ -63,9 +63,9 @@ impl History {
             }
             history.records.push(Record::Observation(Observation::at(observed(revision)).into()));
             let view = backend.read().unwrap();
-            let (_, shape) = migrate::write_snapshot(&*view, Writer::measure()).unwrap();
+            let (_, shape) = datadir::write_snapshot(&*view, Writer::measure()).unwrap();
             let (file, _) =
-                migrate::write_snapshot(&*view, Writer::with_shape(Vec::new(), shape).unwrap()).unwrap();
+                datadir::write_snapshot(&*view, Writer::with_shape(Vec::new(), shape).unwrap()).unwrap();
             history.states.push((file, reader.hash_kv(0).unwrap().hash));
         }
         history
@@ -309,9 +309,9 @@ async fn compactions_quotas_and_changed_users_count_from_their_observation_on() 
         let (compacted, stale_users) = (restored.replica.reader().compact_revision(), restored.stale_users());
         let path = saved.directory.path().join("out.db");
         restored.write(fs::File::create(&path).unwrap()).await.unwrap();
-        assert!(migrate::verify_snapshot(&path).unwrap());
+        assert!(datadir::verify_snapshot(&path).unwrap());
         let tables = TempDir::new().unwrap();
-        let backend = migrate::import_snapshot(tables.path(), &boltdb::Reader::open(&path).unwrap()).unwrap();
+        let backend = datadir::import_snapshot(tables.path(), &boltdb::Reader::open(&path).unwrap()).unwrap();
         let has_quota = backend.scan(Table::Cluster, &[], None).unwrap().next().unwrap().is_some();
         assert_eq!((compacted, has_quota, stale_users), expected);
     }

@@ -13,9 +13,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::auth::Rules;
-use ::migrate::{log_position, state_entry};
 use ::state::{Event, Observer, Outcome, StateMachine};
 use api::etcdserverpb::AlarmType;
+use datadir::{log_position, state_entry};
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
 

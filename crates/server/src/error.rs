@@ -107,9 +107,9 @@ impl From<::state::Fatal> for Error {
     }
 }
 
-impl From<::migrate::Error> for Error {
-    fn from(error: ::migrate::Error) -> Self {
-        use ::migrate::Error as Source;
+impl From<datadir::Error> for Error {
+    fn from(error: datadir::Error) -> Self {
+        use datadir::Error as Source;
         match error {
             Source::Io { what, source } => Self::Io { what, source },
             Source::Diverged(why) => Self::Diverged(why),

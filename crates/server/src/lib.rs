@@ -26,7 +26,7 @@
 //! | `http` | the JSON gateway, health checks and metrics |
 //! | `services` | the gRPC services: one handler for each method |
 //! | `standby` | follows another cluster, forwards writes to it, and takes over from it |
-//! | `migrate` | the settings of the offline tools, which the crate `etcd-rs-migrate` implements |
+//! | `migrate` | the settings of the offline tools, which the crate `etcd-rs-datadir` implements |
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
 //! | `cluster` | bootstrap, membership, calls between members, versions, checks for diverged members |
@@ -71,8 +71,6 @@ mod transport;
 mod watch_hub;
 
 #[doc(hidden)]
-pub use ::migrate::{MemberRecord, Provenance, StoppedEtcd};
-#[doc(hidden)]
 pub use cluster::ids::request_number;
 pub use config::flags::Launch;
 #[doc(hidden)]
@@ -82,6 +80,8 @@ pub use config::{
     Registry, Settings, StandbyOptions, Tracing,
 };
 pub use config::{flags, logging};
+#[doc(hidden)]
+pub use datadir::{MemberRecord, Provenance, StoppedEtcd};
 pub use error::{Error, Result};
 pub use host::Host;
 pub use migrate::{

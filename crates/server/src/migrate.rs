@@ -1,4 +1,4 @@
-//! The offline tools of `etcd-rs-migrate`, with the settings and errors of a member.
+//! The offline tools of `etcd-rs-datadir`, with the settings and errors of a member.
 //!
 //! This module derives the ids of the new member from its name, URLs and token, as a start does. The other crate
 //! reads and writes the files.
@@ -9,8 +9,8 @@ mod stopped;
 
 use std::path::{Path, PathBuf};
 
-use ::migrate::Founder;
-pub use ::migrate::{LogOptions, Migrated};
+use datadir::Founder;
+pub use datadir::{LogOptions, Migrated};
 
 pub use self::from_etcd::Migrate;
 pub use self::restore::{Restore, Restored};
@@ -26,7 +26,7 @@ use crate::state::life;
 /// # Errors
 /// The file is damaged or not a snapshot.
 pub fn verify_snapshot(path: &Path) -> Result<bool> {
-    Ok(::migrate::verify_snapshot(path)?)
+    Ok(datadir::verify_snapshot(path)?)
 }
 
 /// The directory of the replicated state of a stopped member, for offline tools. `None` if `data_dir` is not
@@ -35,7 +35,7 @@ pub fn verify_snapshot(path: &Path) -> Result<bool> {
 /// # Errors
 /// Fails if the directory is from a newer etcd-rs, or cannot be read.
 pub fn state_dir(data_dir: &Path) -> Result<Option<PathBuf>> {
-    Ok(::migrate::data_dir::state_dir(data_dir)?)
+    Ok(datadir::data_dir::state_dir(data_dir)?)
 }
 
 /// Converts the data directory of a starting member if etcd's `snapshot restore` has written it.
@@ -43,7 +43,7 @@ pub(crate) async fn convert_restored(config: &Config) -> Result<()> {
     let (dir, wal_dir, name) = (config.data_dir.clone(), config.wal_dir.clone(), config.name.clone());
     let (runtime, incarnation) = (tokio::runtime::Handle::current(), life::random(host::Host::REAL));
     let convert =
-        move || runtime.block_on(::migrate::convert_restored(&dir, wal_dir.as_deref(), &name, incarnation));
+        move || runtime.block_on(datadir::convert_restored(&dir, wal_dir.as_deref(), &name, incarnation));
     Ok(host::Host::REAL
         .blocking(convert)
         .await

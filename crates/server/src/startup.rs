@@ -101,7 +101,7 @@ impl Server {
         config.check()?;
         // Before the first file is written: a generated certificate would create the data directory.
         for dir in std::iter::once(&config.data_dir).chain(&config.wal_dir) {
-            ::migrate::data_dir::check_no_comment(dir)?;
+            datadir::data_dir::check_no_comment(dir)?;
         }
         let capacity = Capacity::of_process()?;
         let security = Security::prepare(config)?;

@@ -21,11 +21,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
-pub(crate) use ::migrate::Identity;
 use ::state::{AppliedMeta, Hashes, ReplicatedState};
 use api::LeaseId;
 use api::etcdserverpb::ResponseHeader;
 use backend::Backend;
+pub(crate) use datadir::Identity;
 use tokio::sync::{Notify, watch};
 
 use self::access_sampler::AccessSampler;

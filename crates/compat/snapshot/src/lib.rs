@@ -1,7 +1,7 @@
 //! The buckets and the hash of an etcd snapshot, for the other crates of etcd-rs.
 //!
 //! A snapshot is a database file of `etcd-rs-boltdb`, followed by its SHA-256. This crate has the parts that need no
-//! cluster, so `etcd-rs-db` can use it. `etcd-rs-migrate` describes the buckets, and adds members, alarms and quotas.
+//! cluster, so `etcd-rs-db` can use it. `etcd-rs-datadir` describes the buckets, and adds members, alarms and quotas.
 
 pub mod buckets;
 mod error;

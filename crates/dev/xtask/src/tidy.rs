@@ -16,7 +16,7 @@ const GROUPS: &[&str] = &["compat", "dev", "support"];
 const CONFINED: &[(&str, &[&str])] = &[
     // The state machine and the stores know neither raft, nor a clock, nor RocksDB.
     ("host", &["db", "raftlog", "server", "sim"]),
-    ("raftlog", &["bench", "examples", "migrate", "server", "sim"]),
+    ("raftlog", &["bench", "datadir", "examples", "server", "sim"]),
     ("rocksdb", &["backend", "raftlog"]),
     // An upgrade of an external crate changes few places.
     ("object_store", &["backup"]),

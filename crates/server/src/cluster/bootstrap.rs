@@ -24,8 +24,8 @@ mod resolve;
 mod restorer;
 mod srv;
 
-use ::migrate::{DataDir, MemberRecord, Origin};
 use api::{ClusterId, MemberId};
+use datadir::{DataDir, MemberRecord, Origin};
 use host::Host;
 use raftlog::Dial;
 

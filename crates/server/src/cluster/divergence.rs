@@ -337,7 +337,7 @@ pub(crate) async fn told(member: &Arc<MemberState>, diverged: Diverged) -> Fence
         data_dir.display()
     );
     let record = why.clone();
-    let recorded = member.host.blocking(move || ::migrate::data_dir::fence(&data_dir, &record)).await;
+    let recorded = member.host.blocking(move || datadir::data_dir::fence(&data_dir, &record)).await;
     if let Ok(Err(error)) = recorded {
         tracing::error!(%error, "cannot record why this member stops");
     }

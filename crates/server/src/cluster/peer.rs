@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::migrate::MemberRecord;
 use api::ClusterId;
+use datadir::MemberRecord;
 use raftlog::{Node, PeerService};
 use tls::Acceptor;
 use tokio::sync::{mpsc, watch};

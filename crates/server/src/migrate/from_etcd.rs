@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ::migrate::{MemberRecord, Migrated, Migration};
+use datadir::{MemberRecord, Migrated, Migration};
 
 use super::founder;
 use crate::config::Config;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use ::migrate::RestoreOptions;
 use api::ClusterId;
 use api::etcdserverpb::Member;
+use datadir::RestoreOptions;
 use mvcc::Imported;
 
 use super::founder;
@@ -56,7 +56,7 @@ pub struct Restored {
 
 impl Restore {
     /// The `bump_revision` of `snapshot restore` without flags.
-    pub const DEFAULT_REVISION_BUMP: i64 = ::migrate::DEFAULT_REVISION_BUMP;
+    pub const DEFAULT_REVISION_BUMP: i64 = datadir::DEFAULT_REVISION_BUMP;
 
     /// Returns the ID and the members of the new cluster.
     ///
@@ -110,8 +110,8 @@ impl Restore {
         options.skip_hash_check = self.skip_hash_check;
         options.bump_revision = self.bump_revision;
         options.prefixes = prefixes;
-        let ::migrate::Restored { revision, keys, v2_index, v2_error, .. } =
-            ::migrate::restore(&options, &founder(&self.config()).await?).await?;
+        let datadir::Restored { revision, keys, v2_index, v2_error, .. } =
+            datadir::restore(&options, &founder(&self.config()).await?).await?;
         Ok(Restored { revision, keys, v2_index, v2_error: v2_error.map(Error::from) })
     }
 }

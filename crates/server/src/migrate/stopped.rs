@@ -3,20 +3,20 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use ::migrate::{LogOptions, Provenance};
+use datadir::{LogOptions, Provenance};
 
 use crate::error::Result;
 
 /// The data of a stopped member, as of the last entry of its log.
 #[derive(Debug)]
-pub struct StoppedMember(::migrate::StoppedMember);
+pub struct StoppedMember(datadir::StoppedMember);
 
 impl StoppedMember {
     /// Returns the `member` directory of etcd-rs that a path stands for. The path is a data directory, its
     /// `member` directory under any name, or `member/snap/db`, where etcd has its database.
     #[must_use]
     pub fn find(path: &Path) -> Option<PathBuf> {
-        ::migrate::StoppedMember::find(path)
+        datadir::StoppedMember::find(path)
     }
 
     /// Reads a directory that [`find`](Self::find) returned. The files are copied to `scratch` first, which the
@@ -25,7 +25,7 @@ impl StoppedMember {
     /// # Errors
     /// A file is missing or damaged, the directory is from a newer version, or `scratch` has too little space.
     pub async fn read(member: &Path, options: &LogOptions, scratch: &Path) -> Result<Option<Self>> {
-        Ok(::migrate::StoppedMember::read(member, options, scratch).await?.map(Self))
+        Ok(datadir::StoppedMember::read(member, options, scratch).await?.map(Self))
     }
 
     /// The damage because of which recent writes may be missing, if [`LogOptions::allow_loss`] was needed.

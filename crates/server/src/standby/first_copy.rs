@@ -4,12 +4,12 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::migrate::{DataDir, Founder, Identity, Origin};
 use ::state::AppliedMeta;
 use ::state::standby::Phase;
 use api::internal::{StandbyRecord, StandbySource};
 use api::status::Code;
 use backend::Backend;
+use datadir::{DataDir, Founder, Identity, Origin};
 use host::Host;
 
 use super::{SourceDialer, cause, handover, snapshot_file};
@@ -57,8 +57,8 @@ pub(crate) async fn create(
         (Founder::new(identity, origin.clone(), life::random(host)), data_dir.state.clone());
     tracing::info!("importing the snapshot of the source");
     let import = host.blocking(move || match given {
-        Some(backend) => ::migrate::standby::fill(&*backend, file, &founder, &record),
-        None => ::migrate::standby::create(&state, file, &founder, &record),
+        Some(backend) => datadir::standby::fill(&*backend, file, &founder, &record),
+        None => datadir::standby::create(&state, file, &founder, &record),
     });
     import
         .await

@@ -22,12 +22,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ::migrate::standby::OutdatedKeys;
 use ::state::Life;
 use ::state::standby::SourceNotes;
 use api::internal::standby_command::Step;
 use bytes::Bytes;
 use changes::{Record, Source};
+use datadir::standby::OutdatedKeys;
 
 use super::leader::REVISION_BYTES_MAX;
 use super::link::SourceMember;
@@ -107,7 +107,7 @@ impl Standby {
         let snapshot =
             snapshot_file::download(&member.source, self.member.host, &self.member.data_dir).await?;
         let reader = self.member.reader.clone();
-        let found = move || ::migrate::standby::gap(snapshot, &reader.read(), REVISION_BYTES_MAX);
+        let found = move || datadir::standby::gap(snapshot, &reader.read(), REVISION_BYTES_MAX);
         let found = blocking(self.member.host, found).await?;
         let step = match found.map_err(|error| Failure::unknown(error.to_string()))? {
             Err(reason) => Step::Stop(reason),

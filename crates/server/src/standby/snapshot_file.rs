@@ -148,13 +148,13 @@ pub(super) fn save(state: &dyn ReadTx, host: Host, directory: &Path, path: &Path
             }
         }
         let out = SnapshotFile::create(host, directory)?;
-        let written = ::migrate::write_snapshot_with_hash(state, |bytes| {
+        let written = datadir::write_snapshot_with_hash(state, |bytes| {
             tracing::info!(remaining_bytes = bytes, "the standby is writing a snapshot");
             let mut writer = out.writer();
             writer.reserve(bytes).map(|()| BufWriter::with_capacity(1 << 20, writer))
         });
         match written {
-            Err(::migrate::Error::Snapshot(boltdb::Error::Io(error))) => Err(out.explain(error).into()),
+            Err(datadir::Error::Snapshot(boltdb::Error::Io(error))) => Err(out.explain(error).into()),
             Err(error) => Err(error.into()),
             Ok(()) => Ok(durable::publish(&out.file, &out.path, path)?),
         }

@@ -114,7 +114,7 @@ impl Standby {
     pub(super) async fn copy_users(&self, member: &SourceMember) -> Result<(), Failure> {
         let (source, host) = (&member.source, self.member.host);
         let snapshot = snapshot_file::download_without_keys(source, host, &self.member.data_dir).await?;
-        let users = blocking(host, move || ::migrate::standby::users(snapshot)).await?;
+        let users = blocking(host, move || datadir::standby::users(snapshot)).await?;
         let users = users.map_err(|error| Failure::unknown(error.to_string()))?;
         // The users of a restored source must not replace those of a standby that is about to stop or to save its state.
         if self.life_of(source, member.generation).await?.1 != Some(true) {

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use ::migrate::DataDir;
 use ::state::{AppliedMeta, Life};
 use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
+use datadir::DataDir;
 use futures_util::future::BoxFuture;
 use raftlog::{Applied, Membership};
 
@@ -68,7 +68,7 @@ async fn check_databases(
 ) -> Result<CheckedFiles> {
     let state = DiskBackend::open_read_only(&data_dir.state, backend::Options::default())?;
     let meta = state.as_ref().map(|state| AppliedMeta::open(state)).transpose()?;
-    let applied = ::migrate::log_position(&meta.unwrap_or_default());
+    let applied = datadir::log_position(&meta.unwrap_or_default());
     if let Some(state) = &state {
         let (life, applied) = (Life::open(state, member)?, applied.last.map_or(0, |last| last.index));
         log.answer = Some(Arc::new(SameLife { life, applied }));

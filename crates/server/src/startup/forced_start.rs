@@ -7,7 +7,7 @@
 //!
 //! The decision reads only this member's files. It cannot depend on whether peers respond, because they may boot later.
 
-use ::migrate::DataDir;
+use datadir::DataDir;
 
 use super::check_files::CheckedFiles;
 use crate::error::Result;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::migrate::DataDir;
 use ::state::MemberRole;
+use datadir::DataDir;
 use futures_util::FutureExt as _;
 use host::{Host, Worker};
 use raftlog::{Io, Node};

@@ -3,7 +3,7 @@
 //! A restore without the cluster flags gives such a directory. If each host of the list has one, each would serve its
 //! own cluster. A cluster that has shrunk or was forced may have any list, because the list counts only at the first start.
 
-use ::migrate::Origin;
+use datadir::Origin;
 
 use super::check_files::CheckedFiles;
 use crate::cluster::bootstrap::InitialCluster;

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use ::migrate::data_dir::private_dir;
-use ::migrate::{DataDir, Origin};
 use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
+use datadir::data_dir::private_dir;
+use datadir::{DataDir, Origin};
 use raftlog::{Dial, MemoryLog, Node};
 use resources::MemoryLimits;
 use tokio::sync::{mpsc, oneshot, watch};

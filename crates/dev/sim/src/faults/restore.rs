@@ -54,9 +54,9 @@ pub(super) async fn restore_cluster(world: &'static World) {
 fn save(world: &World) {
     let newest = world.history.get().newest_state();
     let view = newest.read().expect("the state is in memory");
-    let (_, shape) = migrate::write_snapshot(&*view, Writer::measure()).expect("the state is valid");
+    let (_, shape) = datadir::write_snapshot(&*view, Writer::measure()).expect("the state is valid");
     let writer = Writer::with_shape(File::create(SNAPSHOT).expect("a file can be created"), shape);
-    migrate::write_snapshot(&*view, writer.expect("the file can be written"))
+    datadir::write_snapshot(&*view, writer.expect("the file can be written"))
         .expect("the file can be written");
 }
 

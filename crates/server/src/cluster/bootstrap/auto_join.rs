@@ -42,8 +42,8 @@ mod joining_file;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ::migrate::{DataDir, MemberRecord, Origin};
 use api::{ClusterId, MemberId};
+use datadir::{DataDir, MemberRecord, Origin};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;

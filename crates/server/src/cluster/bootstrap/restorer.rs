@@ -43,9 +43,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ::migrate::data_dir::private_dir;
-use ::migrate::{DataDir, Founder, LogOptions, MemberRecord, Origin, RestoreOptions, StoppedMember};
 use api::{ClusterId, MemberId};
+use datadir::data_dir::private_dir;
+use datadir::{DataDir, Founder, LogOptions, MemberRecord, Origin, RestoreOptions, StoppedMember};
 use host::Host;
 use tokio::time::Instant;
 
@@ -263,7 +263,7 @@ impl<'a> Restorer<'a> {
     /// Fails if the data directory cannot be read or written.
     pub(super) fn open_old_data(&mut self) -> Result<Option<(DataDir, MemberId)>> {
         let (config, number) = (&self.settings.config, self.request.number);
-        if number == 0 || ::migrate::data_dir::state_dir(&config.data_dir)?.is_none() {
+        if number == 0 || datadir::data_dir::state_dir(&config.data_dir)?.is_none() {
             return Ok(None);
         }
         // A restore also replaces diverged data.
@@ -365,7 +365,7 @@ impl<'a> Restorer<'a> {
             stopped.map(|stopped| stopped.reader().revision())
         });
         match read.await.map_err(|_| Error::Task { name: "restore", how: "panicked" })? {
-            Err(::migrate::Error::DataDir(error)) if !error.contains("No space left on device") => {
+            Err(datadir::Error::DataDir(error)) if !error.contains("No space left on device") => {
                 tracing::warn!(
                     error,
                     "the data of this member is damaged, so it is not compared with the backup"
@@ -423,7 +423,7 @@ impl<'a> Restorer<'a> {
         options.bump_revision = Some(revisions_behind.saturating_add(margin));
         let founder = Founder::new(identity, origin.clone(), life::random(self.host));
         let runtime = tokio::runtime::Handle::current();
-        let import = Host::REAL.blocking(move || runtime.block_on(::migrate::restore(&options, &founder)));
+        let import = Host::REAL.blocking(move || runtime.block_on(datadir::restore(&options, &founder)));
         let restored = import.await.map_err(|_| Error::Task { name: "restore", how: "panicked" })??;
         tracing::info!(point, keys = restored.keys, current_rev = restored.revision, "restored the backup");
         Ok((identity, origin))

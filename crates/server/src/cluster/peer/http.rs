@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use ::migrate::MemberRecord;
 use api::{ClusterId, status};
 use bytes::Bytes;
+use datadir::MemberRecord;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use ::migrate::DataDir;
+use datadir::DataDir;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};

@@ -9,7 +9,7 @@ mod tests {
 
     #[test]
     fn seeds_and_mutated_seeds_violate_no_invariant() {
-        testing::smoke::run("migrate_etcd_entry", etcd_entry);
-        testing::smoke::run("migrate_etcd_snapshot", etcd_snapshot);
+        testing::smoke::run("datadir_etcd_entry", etcd_entry);
+        testing::smoke::run("datadir_etcd_snapshot", etcd_snapshot);
     }
 }

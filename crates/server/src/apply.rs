@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::auth::Rules;
-use ::state::{Event, Observer, Outcome, StateMachine};
 use api::etcdserverpb::AlarmType;
 use datadir::{log_position, state_entry};
 use mvcc::{ChangeKind, Commit};
 use raftlog::{Application, ApplicationError, Applied, Entry, Flushing};
+use state::{Event, Observer, Outcome, StateMachine};
 
-use crate::state::{MemberState, memory};
+use crate::member::{MemberState, memory};
 
 /// Connects the state machine to the proposals, tasks and counters of a running member.
 struct MemberObserver<'a> {

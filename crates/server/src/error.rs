@@ -94,9 +94,9 @@ impl From<raftlog::Error> for Error {
     }
 }
 
-impl From<::state::Fatal> for Error {
-    fn from(fatal: ::state::Fatal) -> Self {
-        use ::state::Fatal;
+impl From<state::Fatal> for Error {
+    fn from(fatal: state::Fatal) -> Self {
+        use state::Fatal;
         match fatal {
             Fatal::Backend(error) => error.into(),
             Fatal::Mvcc(error) => error.into(),

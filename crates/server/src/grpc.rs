@@ -22,7 +22,7 @@ pub(crate) use serve::is_grpc;
 pub(crate) use status::Failure;
 
 /// The largest response, as in etcd. The length field of a frame allows twice that.
-pub(crate) const SEND_BYTES: usize = ::state::RESPONSE_BYTES_MAX;
+pub(crate) const SEND_BYTES: usize = state::RESPONSE_BYTES_MAX;
 
 /// A framed response, or the reason for its failure.
 pub(crate) type Framed = Result<Bytes, Failure>;

@@ -24,8 +24,8 @@ pub(crate) use self::waiting::serve_waiting;
 use crate::cluster::versions;
 use crate::config::page_origin::PageOrigin;
 use crate::grpc::{Body, Failure, is_grpc};
+use crate::member::access_sampler::ClientName;
 use crate::services::{GrpcServer, Via};
-use crate::state::access_sampler::ClientName;
 use crate::transport::serve::{Traffic, file_limit};
 use crate::transport::{Encrypted, access};
 

@@ -30,7 +30,7 @@
 //! | `maintenance` | background work of a leader: auto-compaction, lease expiry, space |
 //! | `apply` | passes committed entries to the crate `etcd-rs-state`, and publishes the results |
 //! | `cluster` | bootstrap, membership, calls between members, versions, checks for diverged members |
-//! | `state` | what the parts of a running member share |
+//! | `member` | what the parts of a running member share |
 //! | `audit` | writes the audit log |
 //! | `watch_hub` | sends committed changes to watch streams |
 //! | `propose` | packs requests into log entries, and the read barrier |
@@ -60,13 +60,13 @@ pub mod fuzzing;
 mod grpc;
 mod http;
 mod maintenance;
+mod member;
 mod migrate;
 mod propose;
 mod services;
 mod spans;
 mod standby;
 mod startup;
-mod state;
 mod transport;
 mod watch_hub;
 

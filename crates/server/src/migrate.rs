@@ -18,7 +18,7 @@ pub use self::stopped::StoppedMember;
 use crate::cluster::bootstrap;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::life;
+use crate::member::life;
 
 /// Makes the checks of [`Restore`] on a snapshot, and writes nothing. Returns whether the file has a hash. The
 /// database file of an etcd has none, and is restored only with `skip_hash_check`.

@@ -30,9 +30,9 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use ::state::{ApplyResult, Command};
 use api::status::{self, Status};
 use raftlog::{Awaited, Node, ProposeError, Submission};
+use state::{ApplyResult, Command};
 #[cfg(test)]
 use testing::races::sync::{Mutex, MutexGuard};
 use tokio::runtime::Handle;

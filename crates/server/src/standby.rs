@@ -39,7 +39,7 @@
 //!
 //! # Why only one cluster takes writes
 //!
-//! The [role](::state::standby) is replicated state. A standby becomes primary only by the step `promote` of an attempt
+//! The [role](state::standby) is replicated state. A standby becomes primary only by the step `promote` of an attempt
 //! whose fence the source has acknowledged. A fence is disarmed only after its attempt was aborted, or after the cluster
 //! has become a standby again, and the log decides between `promote` and `abort`. Each attempt has its own fence, so a
 //! late request to disarm cannot hit a later attempt. Of two standbys of one source, at least one finds the fence of the
@@ -68,12 +68,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::standby::Phase;
-use ::state::{Command, Output};
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::status::{self, Status};
 use raftlog::Node;
+use state::standby::Phase;
+use state::{Command, Output};
 use tokio::sync::watch;
 
 pub(crate) use self::dialer::SourceDialer;
@@ -83,8 +83,8 @@ use self::users::OldUsers;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::grpc::Failure;
+use crate::member::MemberState;
 use crate::propose;
-use crate::state::MemberState;
 
 /// The pause before a call to the source is repeated.
 const RETRY: Duration = Duration::from_millis(100);

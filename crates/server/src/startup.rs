@@ -258,7 +258,7 @@ impl Server {
 /// A file is missing or invalid, a URL requires TLS without a certificate, or the signing method is unsupported.
 pub fn check_keys(config: &Config) -> Result<()> {
     Security::prepare(config)?;
-    crate::state::authenticator::tokens(config).map(drop)
+    crate::member::authenticator::tokens(config).map(drop)
 }
 
 /// A copy of a failure, as far as its kind allows one.

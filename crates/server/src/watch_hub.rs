@@ -56,7 +56,7 @@ use crate::grpc::KnownLeader;
 pub(crate) struct HubSource<'a> {
     pub(crate) watches: &'a Watches,
     pub(crate) reader: &'a mvcc::Reader,
-    pub(crate) users: &'a ::state::Users,
+    pub(crate) users: &'a state::Users,
     pub(crate) leader: &'a KnownLeader,
     pub(crate) clock: Clock,
     /// The term of the last applied entry.

@@ -48,7 +48,7 @@ const SERVER: &[&str] = &[
     "propose",
     "watch_hub",
     "audit",
-    "state",
+    "member",
     "cluster",
     "apply",
     "maintenance",

@@ -10,9 +10,9 @@ use raftlog::{Application as _, Entry};
 use super::Applier;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{Config, Settings};
-use crate::state::Identity;
-use crate::state::MemberState;
-use crate::state::parts::Parts;
+use crate::member::Identity;
+use crate::member::MemberState;
+use crate::member::parts::Parts;
 
 pub(crate) fn budget() -> MemoryBudget {
     MemoryBudget::new(&Settings::default(), None, 0)

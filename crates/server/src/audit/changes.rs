@@ -1,8 +1,8 @@
 //! Joins the changes of a commit with the requests that caused them.
 
-use ::state::{Cause, Outcome};
 use api::internal::Author;
 use mvcc::ChangeKind;
+use state::{Cause, Outcome};
 
 use super::queue::{Content, Extent, Loss};
 use super::{AuditEvent, AuditLog, AuditRecord};

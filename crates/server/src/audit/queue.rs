@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ::state::Cause;
 use mvcc::BulkDelete;
+use state::Cause;
 use tokio::sync::Notify;
 
 use crate::counter::Counter;

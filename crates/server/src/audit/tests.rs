@@ -6,9 +6,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use ::state::{Cause, Outcome};
 use proptest::prelude::*;
 use serde_json::Value;
+use state::{Cause, Outcome};
 
 use super::*;
 use crate::config::{LogRotation, Settings};

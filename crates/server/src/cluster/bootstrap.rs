@@ -36,7 +36,7 @@ pub(crate) use restorer::Restorer;
 use crate::cluster::peer::PeerPort;
 use crate::config::{ClusterState, Config};
 use crate::error::{Error, Result};
-use crate::state::Identity;
+use crate::member::Identity;
 
 /// Returns the ids of this member and its cluster, and the initial members. At the first start they are
 /// determined from the flags and stored.

@@ -15,7 +15,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The interval and the limit are etcd's.
 const INTERVAL: Duration = Duration::from_secs(30);

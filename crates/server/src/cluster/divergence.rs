@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::{Command, Hashes};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType, HashKvRequest, Member};
 use api::internal::peer_request::Request;
@@ -27,11 +26,12 @@ use api::internal::{Diverged, Fenced};
 use bytes::Bytes;
 use mvcc::KvHash;
 use raftlog::Node;
+use state::{Command, Hashes};
 
 use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The pause before the next comparison.
 const PAUSE: Duration = Duration::from_millis(500);

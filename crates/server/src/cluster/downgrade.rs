@@ -7,17 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use api::internal::DowngradeSet;
 use api::status::{self, Status};
 use raftlog::Node;
+use state::Command;
 
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::versions::{self, Minor};
+use crate::member::MemberState;
 use crate::propose::read;
-use crate::state::MemberState;
 
 /// Handles a client's downgrade request.
 ///

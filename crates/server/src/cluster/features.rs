@@ -1,7 +1,7 @@
 //! Checks which features all members know, before a command that needs them is proposed.
 //!
 //! A member stops at a command that it does not know, and would apply others differently if their result
-//! depends on such a command. Members that join later are covered, too: the [position](::state::AppliedMeta)
+//! depends on such a command. Members that join later are covered, too: the [position](state::AppliedMeta)
 //! of a state says which features it has, and versions that do not know them refuse it. A learner
 //! that does not respond is treated like a member that joins later, so that a dead observer blocks nothing.
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::cluster::peer_client::PeerClient;
 use crate::grpc::Failure;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// Shorter than the timeout of a client.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub(crate) async fn are_known(member: &MemberState, peer_client: &PeerClient, fe
 /// Asks the members that have not shown all features of this version yet, so that [`are_known`] has their last response.
 pub(crate) async fn learn(member: &MemberState, peer_client: &PeerClient) {
     let mut members = member.members.list();
-    members.retain(|peer| peer_client.had_features(peer, ::state::FEATURES) != Some(true));
+    members.retain(|peer| peer_client.had_features(peer, state::FEATURES) != Some(true));
     join_all(members.iter().map(|peer| timeout(SILENCE, peer_client.status(peer)))).await;
 }
 
@@ -69,7 +69,7 @@ fn check(member: &Member, status: Option<&MemberStatus>, features: u64, what: &s
 
 #[cfg(test)]
 mod tests {
-    use ::state::PREFIX_QUOTAS;
+    use state::PREFIX_QUOTAS;
 
     use super::*;
 

@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::etcdserverpb::{Member, MemberAddRequest, MemberUpdateRequest};
 use api::internal::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate, MembersChanged};
 use api::status;
 use bytes::Bytes;
 use raftlog::{Change, ChangeError, LogId, Node, TransferError};
+use state::Command;
 use tokio::sync::Mutex;
 
 use self::checks::ClusterView;
@@ -31,8 +31,8 @@ use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::grpc::Failure;
+use crate::member::MemberState;
 use crate::propose::read;
-use crate::state::MemberState;
 
 /// How often the leader checks the progress of other members while a change depends on it. There are no
 /// notifications of progress.

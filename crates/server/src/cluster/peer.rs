@@ -24,7 +24,7 @@ pub(crate) use http::{CLUSTER_ID, EARLIER_REQUEST};
 
 use crate::cluster::membership::joining::JoinHandler;
 use crate::error::Result;
-use crate::state::MemberState;
+use crate::member::MemberState;
 use crate::transport::listener::{Binding, Listener};
 use crate::transport::serve::{MemoryLimit, Port};
 

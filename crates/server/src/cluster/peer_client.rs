@@ -22,7 +22,7 @@ use prost::Message as _;
 use raftlog::{CallError, Node};
 
 use crate::grpc::Failure;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The pause before the same leader is called again.
 const RETRY: Duration = Duration::from_millis(50);

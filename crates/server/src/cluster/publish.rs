@@ -5,17 +5,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::{MemberPublish, MembersFound};
 use api::status;
 use raftlog::Node;
+use state::{Command, MemberRole};
 
 use crate::cluster::versions;
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::member::MemberState;
 use crate::propose::read;
-use crate::state::MemberState;
 
 /// The pause before a retry.
 const RETRY: Duration = Duration::from_millis(100);

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::internal::ClusterVersionSet;
 use raftlog::Node;
+use state::Command;
 
 use crate::cluster::features;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// How often the members' versions are polled; as in etcd's `server/etcdserver/server.go`
 /// (`monitorVersionInterval`).

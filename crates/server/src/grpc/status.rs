@@ -133,11 +133,11 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<::state::Error> for Failure {
-    fn from(error: ::state::Error) -> Self {
+impl From<state::Error> for Failure {
+    fn from(error: state::Error) -> Self {
         match error {
-            ::state::Error::Refused(status) => status.into(),
-            ::state::Error::Fatal(fatal) => Error::from(fatal).into(),
+            state::Error::Refused(status) => status.into(),
+            state::Error::Fatal(fatal) => Error::from(fatal).into(),
         }
     }
 }

@@ -11,8 +11,8 @@ use http::{Response, StatusCode};
 
 use super::{not_found, text};
 use crate::grpc::Body;
+use crate::member::counters::{CHECKS_LEN, CheckResults, Outcomes};
 use crate::services::{GrpcServer, ReadScope};
-use crate::state::counters::{CHECKS_LEN, CheckResults, Outcomes};
 
 /// A check and its endpoint.
 struct Check {

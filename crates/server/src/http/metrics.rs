@@ -21,8 +21,8 @@ use self::page::{Histograms as _, Page};
 use super::{checks, respond};
 use crate::config::flags::{ETCD_VERSION, Feature, commit};
 use crate::grpc::Body;
+use crate::member::counters::Promotions;
 use crate::services::GrpcServer;
-use crate::state::counters::Promotions;
 
 pub(super) async fn serve(server: &GrpcServer) -> Response<Body> {
     let watches = server.member.watches.stats().await.unwrap_or_default();

@@ -19,13 +19,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::etcdserverpb::CompactionRequest;
 use api::status;
 use raftlog::Node;
+use state::Command;
 
 use crate::config::Retention;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// How often to check whether a compaction by revision is due.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);

@@ -10,7 +10,7 @@ use backend::Size;
 use tokio::sync::oneshot;
 
 use super::rewrite::Rewriter;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// How often the buffer is checked. After a burst, it must be flushed before another program can take the space for it.
 const INTERVAL: Duration = Duration::from_secs(1);

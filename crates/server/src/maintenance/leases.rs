@@ -12,8 +12,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ::state::Command;
-use ::state::standby::Phase;
 use api::LeaseId;
 use api::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
@@ -22,9 +20,11 @@ use api::etcdserverpb::{
 use api::internal::LeaseExpire;
 use api::status::{self, Status};
 use raftlog::{Leadership, Node};
+use state::Command;
+use state::standby::Phase;
 
 use crate::grpc::Failure;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// How long a request about a lease waits until this member has applied the committed entries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -450,7 +450,7 @@ mod tests {
     #[test]
     fn the_time_of_leases_stands_still_behind_a_fence() {
         let mut member = Member::leading();
-        let member_id = ::state::standby::Fence::seal(7).id();
+        let member_id = state::standby::Fence::seal(7).id();
         for (action, until) in [(1, 500), (2, 510)] {
             member.apply(1, Command::alarm(&AlarmRequest { action, member_id, alarm: 2 }).entry());
             member.step(leads(1), at(until));

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use raftlog::{CallError, Node};
 
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// How long an operator's call waits for the report of a member.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use backend::Table;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// Less is not worth a rewrite. The unused parts of the write buffer look like dead records, too.
 const DEAD_BYTES_MIN: u64 = 4 << 20;

@@ -2,28 +2,28 @@
 //! disarms it when there is space again.
 //!
 //! In etcd, NOSPACE stays until a client disarms it. Here that holds only for an alarm that a client has raised. This
-//! module collects the facts for the [policy](crate::state::disk::policy), and carries out its decisions. It runs
+//! module collects the facts for the [policy](crate::member::disk::policy), and carries out its decisions. It runs
 //! before the member is ready, because catching up needs disk space, too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::etcdserverpb::AlarmType;
 use api::internal::QuotaAlarm;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use raftlog::Node;
+use state::Command;
 use tokio::time::Instant;
 
 use super::member_reports;
 use crate::clock::{Clock, SLOW_TICK};
-use crate::state::MemberState;
-use crate::state::disk::DiskCheck;
-use crate::state::disk::policy::{Facts, Level, Peer};
+use crate::member::MemberState;
+use crate::member::disk::DiskCheck;
+use crate::member::disk::policy::{Facts, Level, Peer};
 
-/// How often the quota and the disk are checked, unless all is [calm](crate::state::disk::policy::Decision::is_calm).
+/// How often the quota and the disk are checked, unless all is [calm](crate::member::disk::policy::Decision::is_calm).
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the disk is checked while it could fill up within [`INTERVAL`].
 const NEAR_INTERVAL: Duration = Duration::from_millis(50);

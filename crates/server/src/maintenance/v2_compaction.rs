@@ -15,13 +15,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
 use api::etcdserverpb::CompactionRequest;
 use api::status;
 use mvcc::{Changes, Reader};
 use raftlog::Node;
+use state::Command;
 
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The number of v2 changes in a span. etcd keeps 1000, but watchers of the v3 API share this history.
 const SPAN_CHANGES: u64 = 10_000;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::ApplyResult;
 use api::status::{self, Status};
 use raftlog::ProposeError;
+use state::ApplyResult;
 
 use super::Proposals;
 use crate::clock::SLOW_TICK;

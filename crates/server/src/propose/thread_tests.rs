@@ -1,8 +1,8 @@
 //! Races between the callers, the log, the Applier and the timer. Each task of [`Proposals`] is a thread here.
 
-use ::state::Output;
 use bytes::Bytes;
 use prost::Message as _;
+use state::Output;
 use tokio::sync::mpsc;
 
 use super::*;

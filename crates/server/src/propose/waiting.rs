@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::{ApplyResult, Command, command};
 use api::status::Status;
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
+use state::{ApplyResult, Command, command};
 use tokio::sync::oneshot;
 
 use crate::admission::{ConnectionId, FairQueue, SMALL_BYTES};

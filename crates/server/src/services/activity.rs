@@ -15,7 +15,7 @@ use diagnosis::Latency;
 use super::caller::Caller;
 use super::{GrpcServer, decode, encode};
 use crate::grpc::{Framed, GrpcMetrics};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The time that a sample covers.
 const INTERVAL: Duration = Duration::from_secs(10);

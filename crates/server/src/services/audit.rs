@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::fmt::{Display, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ::state::{Command, OpOutput, TxnOutput};
 use api::Method;
 use api::etcdserverpb::compare::CompareTarget;
 use api::etcdserverpb::request_op::Request as Op;
@@ -18,6 +17,7 @@ use api::status::{self, Code};
 use bytes::{Bytes, BytesMut};
 use http::request::Parts;
 use prost::Message as _;
+use state::{Command, OpOutput, TxnOutput};
 
 use super::GrpcServer;
 use super::call_log::is_denial;

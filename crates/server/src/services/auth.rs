@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ::auth::{Identity, Rules};
-use ::state::{Command, Output};
 use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;
 use api::internal::AuthTokenAssign;
@@ -12,6 +11,7 @@ use api::status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use state::{Command, Output};
 
 use super::caller::Caller;
 use super::{GrpcServer, ReadScope, decode, encode, kv};

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::auth::{Identity, Rules};
-use ::state::{Command, Permit};
 use api::status;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::request::Parts;
+use state::{Command, Permit};
 
 use super::audit::AuditOrigin;
 use super::methods::Needs;
 use super::{GrpcServer, ReadScope};
 use crate::admission::{ConnectionId, Prepaid, Share};
 use crate::grpc::{Failure, deadline, header};
-use crate::state::access_sampler::ClientName;
+use crate::member::access_sampler::ClientName;
 use crate::watch_hub::WatchUser;
 
 /// The credentials and the deadline of a call.

@@ -1,6 +1,5 @@
 //! Attributes calls and refusals to clients, for [`top`](super::top), the metrics and the log.
 
-use ::state::{OverQuota, nested_txn};
 use api::Method;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, TxnRequest};
@@ -10,12 +9,13 @@ use api::v3lockpb::UnlockRequest;
 use bytes::Bytes;
 use http::request::Parts;
 use mvcc::RangeOptions;
+use state::{OverQuota, nested_txn};
 
 use super::call_log::is_denial;
 use super::caller::Caller;
 use super::{GrpcResponse, GrpcServer, decode};
 use crate::grpc::{Failure, Messages};
-use crate::state::access_sampler::{Operation, name};
+use crate::member::access_sampler::{Operation, name};
 
 /// A call in progress. It is counted when it is dropped, so a call that its client cancels counts, too.
 pub(super) struct CountedCall<'a, 'm> {

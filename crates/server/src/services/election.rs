@@ -22,7 +22,7 @@ use super::methods::Opened;
 use super::{GrpcServer, decode, encode, watch};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 pub(super) async fn campaign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     server.waiting(run_for_leader(server, caller, decode(raw)?)).await

@@ -4,16 +4,16 @@
 //! these types contain the pairs as bytes, and the data is copied only once. Their fields are those of the
 //! responses in `proto/rpc.proto`; the tests decode the result with the generated code.
 
-use ::state::{OpOutput, TxnOutput};
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use mvcc::RangeResult;
 use prost::encoding::uint64;
 use prost::{Message, Oneof};
+use state::{OpOutput, TxnOutput};
 
 use crate::grpc::frame::{PREFIX_BYTES, framed, prefix};
 use crate::grpc::{Failure, Framed, SEND_BYTES};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The number of the field `leader_id` in `ResponseHeader`.
 const LEADER_ID: u32 = 5;

@@ -3,12 +3,12 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use ::state::{Command, nested_txn};
 use api::etcdserverpb as pb;
 use api::internal::{Batch, request};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
+use state::{Command, nested_txn};
 
 use super::request_summary::RequestSummary;
 use super::{check, decode};

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ::state::{Command, OpOutput, Output, Permit, TxnOutput, compaction_key, nested_txn, range_options};
 use api::etcdserverpb::RequestOp;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{
@@ -11,14 +10,15 @@ use api::etcdserverpb::{
 use api::{Method, status};
 use bytes::Bytes;
 use mvcc::RangeOptions;
+use state::{Command, OpOutput, Output, Permit, TxnOutput, compaction_key, nested_txn, range_options};
 
 use super::caller::{Caller, ReadRight};
 use super::route::Written::{Applied, Forwarded};
 use super::{GrpcResponse, GrpcServer, ReadScope, check, clients, decode, encode, list, memory, route};
 use crate::admission::{SMALL_BYTES, Share};
 use crate::grpc::{Failure, Framed};
-use crate::state::MemberState;
-use crate::state::access_sampler::AccessSampler;
+use crate::member::MemberState;
+use crate::member::access_sampler::AccessSampler;
 
 /// With more keys than this, a response is created on a thread for blocking work, so that it does not delay
 /// others.
@@ -224,13 +224,13 @@ fn weigh_txn(reader: &mvcc::Reader, request: &TxnRequest, guess: usize) -> usize
     };
     // Range comparisons run one after the other, a few keys at a time, before anything else is read.
     let ranges = request.compare.iter().filter(|compare| !compare.range_end.is_empty());
-    let compared = ranges.map(|compare| weigh(reader, &::state::compared(compare), guess)).max().unwrap_or(0);
+    let compared = ranges.map(|compare| weigh(reader, &state::compared(compare), guess)).max().unwrap_or(0);
     branch(&request.success).max(branch(&request.failure)).max(compared)
 }
 
 pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: &PutRequest = &decode(&raw)?;
-    let cost = ::state::put_cost(&request.key, &request.value);
+    let cost = state::put_cost(&request.key, &request.value);
     let may_be_exempt = compaction_key::is_put(request);
     if !may_be_exempt {
         route::admit(server, cost).await?;
@@ -290,7 +290,7 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
 
 pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request = Arc::new(nested_txn::decode(&raw).map_err(|error| Failure::undecodable(&error))?);
-    let cost = ::state::txn_cost(&request);
+    let cost = state::txn_cost(&request);
     let may_be_exempt = compaction_key::is_txn(&request);
     if !may_be_exempt {
         route::admit(server, cost).await?;
@@ -360,7 +360,7 @@ async fn read_txn(
     let asks_nothing = *request == TxnRequest::default();
     let reader = server.member.reader.clone();
     // Any of its ranges may be large. Such transactions are rare, so this does not distinguish.
-    let evaluate = move || (::state::evaluate(&reader, &request, OVERTAKEN_MAX), share);
+    let evaluate = move || (state::evaluate(&reader, &request, OVERTAKEN_MAX), share);
     let (evaluated, share) = server.admission.run(caller.connection, bytes, evaluate).await?;
     let answer = evaluated?;
     // An empty transaction needs no authentication.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ::auth::Access;
-use ::state::{Command, LEASE_COST, Output, Permit};
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -17,6 +16,7 @@ use api::{LeaseId, Method};
 use bytes::{Bytes, BytesMut};
 use opentelemetry::KeyValue;
 use prost::Message;
+use state::{Command, LEASE_COST, Output, Permit};
 
 use super::caller::Caller;
 use super::methods::Opened;

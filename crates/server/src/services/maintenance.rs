@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ::state::{Command, Output};
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
@@ -12,6 +11,7 @@ use api::etcdserverpb::{
 use api::status;
 use backend::{Backend, Table};
 use bytes::Bytes;
+use state::{Command, Output};
 
 use super::caller::Caller;
 use super::{GrpcServer, decode, encode, health, kv};
@@ -20,8 +20,8 @@ use crate::cluster::peer_client;
 use crate::config::flags::ETCD_VERSION;
 use crate::grpc::{Framed, blocking};
 use crate::maintenance::rewrite;
+use crate::member::MemberState;
 use crate::standby::Standby;
-use crate::state::MemberState;
 
 pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StatusRequest>(raw)?;

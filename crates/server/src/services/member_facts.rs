@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::state::prefix_quotas;
 use api::etcdrs::v1::TopRequest;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::Member;
@@ -16,13 +15,14 @@ use futures_util::future::{join_all, join3};
 use http::Method;
 use raftlog::Dial as _;
 use resources::cgroup;
+use state::prefix_quotas;
 use tokio::time::timeout;
 
 use super::{GrpcServer, standby, top};
 use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
 use crate::maintenance::member_reports;
-use crate::state::MemberState;
+use crate::member::MemberState;
 use crate::transport::serve;
 
 /// The member that asks waits for two seconds.

@@ -1,10 +1,10 @@
-//! Refuses the requests that would [exhaust the memory](crate::state::memory) of this member.
+//! Refuses the requests that would [exhaust the memory](crate::member::memory) of this member.
 
-use ::state::range_options;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{PutRequest, TxnRequest};
 use api::status::Code;
 use mvcc::{RangeOptions, Reader};
+use state::range_options;
 
 use super::GrpcServer;
 use crate::admission::SMALL_BYTES;

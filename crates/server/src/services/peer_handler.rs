@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
-use ::state::{FEATURES, MemberRole};
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
 use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse, Report, ReportRequest};
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use prost::Message as _;
+use state::{FEATURES, MemberRole};
 
 use super::top::{self, LoadScope};
 use super::{GrpcServer, decode, member_facts};
@@ -18,7 +18,7 @@ use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
 use crate::maintenance::{leases, member_reports};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
 
@@ -189,10 +189,10 @@ fn member_status(member: &MemberState) -> MemberStatus {
 
 #[cfg(test)]
 mod tests {
-    use ::state::Command;
     use api::etcdserverpb::Member;
     use api::internal::{MemberRemove, MembersFound};
     use raftlog::RequestHandler as _;
+    use state::Command;
 
     use super::*;
     use crate::apply::testing;

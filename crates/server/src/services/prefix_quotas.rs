@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use ::state::prefix_quotas::range;
-use ::state::{Command, HISTORY_QUOTAS, Output, PREFIX_QUOTAS, Permit};
 use api::etcdrs::v1::{
     Limits, ListLimitsResponse, ListQuotasRequest, ListQuotasResponse, Quota, RemoveQuotaRequest,
     RemoveQuotaResponse, SetLimitsRequest, SetQuotaRequest, SetQuotaResponse,
@@ -11,6 +9,8 @@ use api::etcdrs::v1::{
 use api::etcdserverpb::ResponseHeader;
 use api::internal::{HistoryQuota, PrefixQuota};
 use bytes::Bytes;
+use state::prefix_quotas::range;
+use state::{Command, HISTORY_QUOTAS, Output, PREFIX_QUOTAS, Permit};
 
 use super::caller::Caller;
 use super::{GrpcServer, ReadScope, decode, encode, kv};

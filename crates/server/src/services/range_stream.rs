@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use ::state::range_options;
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::Bytes;
 use prost::encoding::{decode_key, decode_varint};
+use state::range_options;
 use tokio::sync::mpsc;
 
 use super::caller::Caller;
@@ -19,7 +19,7 @@ use crate::admission::{Admission, ConnectionId};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::{Failure, Framed, Messages, frame, pieces};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 pub(super) async fn open(server: &Arc<GrpcServer>, caller: &Caller, messages: &mut Messages<'_>) -> Opened {
     let raw = messages.only().await?;

@@ -13,13 +13,13 @@ pub(super) mod compaction_key;
 pub(super) mod leases;
 mod source;
 
-use ::state::{ApplyResult, Command, Output, Permit};
 use api::Method;
 use api::etcdserverpb::{AlarmType, RangeRequest};
 use api::status::{self, Status};
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::USER_AGENT;
+use state::{ApplyResult, Command, Output, Permit};
 
 use super::GrpcServer;
 use super::caller::Caller;

@@ -25,7 +25,7 @@ use super::methods::Opened;
 use crate::admission::{ConnectionId, Pool};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages, blocking, frame};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The size of a piece.
 const PIECE_BYTES: usize = 32 << 10;
@@ -105,7 +105,7 @@ fn send(backend: &dyn Backend, client: &Client) -> crate::Result<()> {
     let view = backend.read()?;
     tracing::info!("measuring database snapshot");
     let mut total_bytes = 0;
-    migrate::write_snapshot_with_hash(&*view, |length| {
+    datadir::write_snapshot_with_hash(&*view, |length| {
         total_bytes = length;
         tracing::info!(total_bytes, "sending database snapshot to client");
         Ok(SnapshotPieces { piece: Vec::with_capacity(PIECE_BYTES), remaining: length, client })
@@ -141,7 +141,7 @@ impl SnapshotPieces<'_> {
             header: None,
             remaining_bytes: self.remaining,
             blob,
-            version: migrate::STORAGE_VERSION.to_owned(),
+            version: datadir::STORAGE_VERSION.to_owned(),
         };
         let room =
             self.client.sender.try_reserve().or_else(|_| Handle::current().block_on(self.client.room()))?;

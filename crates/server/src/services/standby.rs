@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ::state::standby::Phase;
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{
     StandbyChangeResponse, StandbyDetailsRequest, StandbyDetailsResponse, StandbyFenceRequest,
@@ -10,6 +9,7 @@ use api::etcdrs::v1::{
     StandbyStatusResponse,
 };
 use bytes::Bytes;
+use state::standby::Phase;
 
 use super::caller::Caller;
 use super::{GrpcServer, ReadScope, decode, encode};

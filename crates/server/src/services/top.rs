@@ -16,7 +16,7 @@ use super::caller::Caller;
 use super::{GrpcServer, decode, encode};
 use crate::grpc::{Failure, Framed, blocking};
 use crate::maintenance::member_reports;
-use crate::state::access_sampler::{ClientName, Operation, name};
+use crate::member::access_sampler::{ClientName, Operation, name};
 
 /// The number of entries in a response, unless the request has another limit.
 const ENTRIES: usize = 100;

@@ -155,7 +155,7 @@ fn describe(method: Method, request: &Bytes) -> Option<(&'static str, Vec<KeyVal
             let request = DeleteRangeRequest::decode(raw).ok()?;
             ("delete_range", vec![text("range_begin", &request.key), text("range_end", &request.range_end)])
         }
-        Method::Txn => ("txn", txn(&::state::nested_txn::decode(request).ok()?)),
+        Method::Txn => ("txn", txn(&state::nested_txn::decode(request).ok()?)),
         Method::Compact => {
             let request = CompactionRequest::decode(raw).ok()?;
             let attributes =

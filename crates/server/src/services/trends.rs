@@ -17,7 +17,7 @@ use super::activity::call_totals;
 use super::cpu_meter::{CpuMeter, Times};
 use crate::grpc::GrpcMetrics;
 use crate::grpc::metrics::CODES;
-use crate::state::MemberState;
+use crate::member::MemberState;
 use crate::transport::security::Security;
 
 /// The time between two samples, and the shortest time that a value covers.

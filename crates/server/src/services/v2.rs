@@ -267,7 +267,7 @@ impl Keyspace for V2Client {
     }
 
     fn weigh(&self, range: &RangeRequest) -> usize {
-        usize::try_from(self.server.member.reader.weigh(&::state::range_options(range))).unwrap_or(usize::MAX)
+        usize::try_from(self.server.member.reader.weigh(&state::range_options(range))).unwrap_or(usize::MAX)
     }
 
     fn has_memory(&self, bytes: usize) -> bool {

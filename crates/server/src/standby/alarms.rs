@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use ::state::standby::{Fence, FenceKind, Phase};
 use api::MemberId;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use api::internal::StandbyRecord;
 use changes::Source;
+use state::standby::{Fence, FenceKind, Phase};
 
 use super::{Standby, within};
 use crate::grpc::Failure;

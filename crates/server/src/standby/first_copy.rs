@@ -4,17 +4,17 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::AppliedMeta;
-use ::state::standby::Phase;
 use api::internal::{StandbyRecord, StandbySource};
 use api::status::Code;
 use backend::Backend;
 use datadir::{DataDir, Founder, Identity, Origin};
 use host::Host;
+use state::AppliedMeta;
+use state::standby::Phase;
 
 use super::{SourceDialer, cause, handover, snapshot_file};
 use crate::error::{Error, Result};
-use crate::state::life;
+use crate::member::life;
 
 /// The pause before the source is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,13 +9,13 @@
 
 use std::sync::Arc;
 
-use ::state::standby::Phase;
 use api::etcdserverpb::{AlarmType, ResponseHeader};
 use api::internal::StandbyRecord;
 use api::status::{self, Code};
 use bytes::Bytes;
 use client::Client;
 use prost::Message as _;
+use state::standby::Phase;
 
 use super::link::{check_cluster, explained};
 use super::{RETRY, Standby, within};

@@ -22,12 +22,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ::state::Life;
-use ::state::standby::SourceNotes;
 use api::internal::standby_command::Step;
 use bytes::Bytes;
 use changes::{Record, Source};
 use datadir::standby::OutdatedKeys;
+use state::Life;
+use state::standby::SourceNotes;
 
 use super::leader::REVISION_BYTES_MAX;
 use super::link::SourceMember;

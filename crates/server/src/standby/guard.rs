@@ -13,14 +13,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::state::STANDBY_NOTES;
-use ::state::standby::{Fence, Phase, SourceNotes};
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::{LeaseId, MemberId, status};
 use changes::Source;
 use futures_util::future::join_all;
+use state::STANDBY_NOTES;
+use state::standby::{Fence, Phase, SourceNotes};
 use tokio::time::Instant;
 
 use super::link::{REFUSED_PAUSE, check_cluster, is_refusal};

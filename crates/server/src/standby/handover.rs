@@ -1,13 +1,13 @@
 //! The way back: fences this cluster, and makes it the standby of one that has its data.
 
-use ::state::standby::{Fence, FenceKind, Phase};
-use ::state::{Output, STANDBY};
 use api::etcdserverpb::AlarmType;
 use api::internal::standby_command::Step;
 use api::internal::{StandbyComparison, StandbyFollow, StandbyRecord, StandbySource};
 use api::{MemberId, status};
 use changes::Source;
 use host::Host;
+use state::standby::{Fence, FenceKind, Phase};
+use state::{Output, STANDBY};
 
 use super::{RoleChange, Standby, cause, obstacles, within};
 use crate::cluster::features;

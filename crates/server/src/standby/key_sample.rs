@@ -4,13 +4,13 @@
 //! compare. So a promotion first notes a sample: the last changed keys, which an older snapshot of the source lacks,
 //! and the first keys, which are there even if all history is compacted.
 
-use ::state::standby::{KeySample, SourceNotes};
 use api::mvccpb::KeyValue;
 use api::status;
 use changes::Source;
 use futures_util::future::try_join_all;
 use mvcc::RangeOptions;
 use ring::digest::{SHA256, digest};
+use state::standby::{KeySample, SourceNotes};
 
 use super::Standby;
 use crate::grpc::{Failure, blocking};

@@ -4,8 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::Command;
-use ::state::standby::{Fence, FenceKind, Phase, SourceNotes};
 use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
@@ -16,6 +14,8 @@ use changes::{Discontinuity, Follower, Position, Record, Revision, Update};
 use futures_util::FutureExt as _;
 use mvcc::ChangeKind;
 use prost::Message as _;
+use state::Command;
+use state::standby::{Fence, FenceKind, Phase, SourceNotes};
 use tokio::time::Instant;
 
 use super::link::SourceMember;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::state::standby::{Fence, FenceKind};
 use api::etcdrs::v1::standby_status_response::Role;
 use api::etcdrs::v1::{StandbyStatusRequest, StandbyStatusResponse};
 use api::etcdserverpb::{AlarmMember, AlarmType};
@@ -12,6 +11,7 @@ use api::status::Code;
 use changes::Source;
 use client::Client;
 use diagnosis::Scrape;
+use state::standby::{Fence, FenceKind};
 
 use super::{Standby, cause, within};
 use crate::grpc::Failure;

@@ -8,8 +8,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ::state::records::Regrants;
-use ::state::standby::{Fence, FenceKind, Phase};
 use api::etcdserverpb::{AlarmType, LeaseCheckpoint, LeaseTimeToLiveResponse};
 use api::internal::standby_command::Step;
 use api::internal::{StandbyPromotion, StandbyRecord};
@@ -18,6 +16,8 @@ use changes::{Lease, LeaseList, Observation, Source};
 use client::Client;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
+use state::records::Regrants;
+use state::standby::{Fence, FenceKind, Phase};
 
 use super::link::SourceMember;
 use super::{RETRY, RoleChange, Standby, cause, within};

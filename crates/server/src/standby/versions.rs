@@ -3,8 +3,8 @@
 //! A standby needs the feature without an operator, and also while a member is down. So a silent member counts with its
 //! last response. If it returns with an older version, it stops at a gap, as a member that joins later does.
 
-use ::state::STANDBY_GAPS;
 use api::MemberId;
+use state::STANDBY_GAPS;
 
 use super::Standby;
 

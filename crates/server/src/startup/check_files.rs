@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use ::state::{AppliedMeta, Life};
 use api::MemberId;
 use backend::{Backend as _, DiskBackend, Size};
 use bytes::Bytes;
 use datadir::DataDir;
 use futures_util::future::BoxFuture;
 use raftlog::{Applied, Membership};
+use state::{AppliedMeta, Life};
 
 use crate::config::Config;
 use crate::error::{Error, Result};

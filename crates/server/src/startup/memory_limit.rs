@@ -7,7 +7,7 @@ use resources::MemoryLimits;
 use crate::admission::Admission;
 use crate::clock::SLOW_TICK;
 use crate::config::Settings;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The lowest limit of the cgroups of this process and their parents, or the memory of the machine.
 #[doc(hidden)]

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use crate::cluster::peer_client::PeerClient;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// Calls the other members until one responds.
 pub(super) async fn log_first_response(member: Arc<MemberState>, peer_client: PeerClient, pause: Duration) {

@@ -7,17 +7,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ::serve::ConnectionId;
-use ::state::Command;
 use api::etcdserverpb as pb;
 use api::internal::auth_change::Change;
 use api::status;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use state::Command;
 
 use crate::config::password_file::PasswordFile;
 use crate::error::{Error, Result};
 use crate::grpc::Failure;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// The name of the user and of its role.
 const ROOT: &str = "root";

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::state::MemberRole;
 use datadir::DataDir;
 use futures_util::FutureExt as _;
 use host::{Host, Worker};
 use raftlog::{Io, Node};
+use state::MemberRole;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Server;
@@ -18,11 +18,11 @@ use crate::audit::AuditLog;
 use crate::cluster::membership::Membership;
 use crate::cluster::peer::PeerPort;
 use crate::error::{Error, Result};
+use crate::member::compactor::Compactions;
 use crate::propose::Proposals;
 use crate::services::peer_handler::PeerHandler;
 use crate::spans::Tracer;
 use crate::standby::SourceDialer;
-use crate::state::compactor::Compactions;
 use crate::transport::listener::Listener;
 use crate::watch_hub::Watches;
 

@@ -9,7 +9,7 @@ use super::check_files::CheckedFiles;
 use crate::cluster::bootstrap::InitialCluster;
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 /// Whether `--initial-cluster` has several members, but none of these peer URLs.
 #[must_use]

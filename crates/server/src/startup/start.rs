@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use ::state::{Command, MemberRole};
 use api::etcdserverpb::Member;
 use api::internal::MembersKeep;
 use backend::{Backend, DiskBackend, Size};
@@ -13,6 +12,7 @@ use datadir::data_dir::private_dir;
 use datadir::{DataDir, Origin};
 use raftlog::{Dial, MemoryLog, Node};
 use resources::MemoryLimits;
+use state::{Command, MemberRole};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::check_files::CheckedFiles;
@@ -34,13 +34,13 @@ use crate::cluster::versions;
 use crate::config::memory_budget::MemoryBudget;
 use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
+use crate::member::MemberState;
+use crate::member::disk::Disk;
+use crate::member::life;
+use crate::member::parts::Parts;
 use crate::services::CertificateLogin;
 use crate::services::peer_handler::PeerHandler;
 use crate::standby::{SourceDialer, first_copy};
-use crate::state::MemberState;
-use crate::state::disk::Disk;
-use crate::state::life;
-use crate::state::parts::Parts;
 use crate::transport::listener::Listener;
 use crate::transport::serve;
 

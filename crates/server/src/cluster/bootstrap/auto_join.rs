@@ -62,7 +62,7 @@ use crate::cluster::peer::EmptyPort;
 use crate::config::url::Url;
 use crate::config::{ClusterState, Config};
 use crate::error::{Error, Result};
-use crate::state::{Identity, life};
+use crate::member::{Identity, life};
 
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -21,7 +21,7 @@ use crate::cluster::peer::EmptyPort;
 use crate::config::Config;
 use crate::config::url::Url;
 use crate::error::{Error, Result};
-use crate::state::Identity;
+use crate::member::Identity;
 
 /// The timeout for a connection to each URL of an initial member, which may not be running yet.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::config::flags::ETCD_VERSION;
 use crate::config::url::Url;
 use crate::error::{Error, Result};
-use crate::state::Identity;
+use crate::member::Identity;
 
 /// The timeout for a member of the running cluster to respond.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -56,7 +56,7 @@ use crate::cluster::ids::{is_restored, request_number, restored_cluster_id};
 use crate::config::Settings;
 use crate::config::restore_request::RestoreRequest;
 use crate::error::{Error, Result};
-use crate::state::{Identity, life};
+use crate::member::{Identity, life};
 
 /// How far the revision goes beyond the highest one of the backup. The cluster may have run on without its backup.
 const BUMP_MARGIN: i64 = 1_000_000_000;

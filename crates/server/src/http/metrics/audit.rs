@@ -3,7 +3,7 @@
 use super::page::Page;
 use crate::audit::Loss;
 use crate::config::logging;
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 pub(super) fn write(page: &mut Page, member: &MemberState) {
     page.counter(

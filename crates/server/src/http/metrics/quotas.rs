@@ -3,7 +3,7 @@
 //! `/metrics` needs no login. So while authentication is enabled, a label names a prefix only if
 //! `--prefix-metrics` does.
 
-use ::state::prefix_quotas::range;
+use state::prefix_quotas::range;
 
 use super::page::{Page, escaped};
 use crate::services::GrpcServer;

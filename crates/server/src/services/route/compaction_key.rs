@@ -1,4 +1,4 @@
-//! Lets kube-apiserver update its [compaction key](::state::compaction_key) in a full store.
+//! Lets kube-apiserver update its [compaction key](state::compaction_key) in a full store.
 //!
 //! The put is exempt only if the ordinary command would be refused. So a cluster with room writes nothing that an older
 //! version lacks, and can be downgraded as before.
@@ -7,12 +7,12 @@
 //! entries applied. Puts in flight, from other members or from clients that have left, may pass the bound once; they
 //! count as soon as they are committed. A compaction frees that history, so the apiserver never reaches the bound.
 
-use ::state::compaction_key::KEY;
-use ::state::{Command, EXEMPT_PUTS, Output, Permit};
 use api::etcdserverpb::AlarmType;
 use api::{Method, status};
 use bytes::Bytes;
 use mvcc::{Reader, SpaceCursor};
+use state::compaction_key::KEY;
+use state::{Command, EXEMPT_PUTS, Output, Permit};
 
 use super::{ReadScope, Written, admit};
 use crate::cluster::features;

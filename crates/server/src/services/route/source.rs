@@ -1,11 +1,11 @@
 //! Passes the writes of a standby's clients to its source.
 
-use ::state::standby::Phase;
-use ::state::{Command, Permit};
 use api::etcdserverpb::{AlarmType, CompactionRequest, LeaseGrantRequest, LeaseGrantResponse, PutResponse};
 use api::internal::standby_command::Step;
 use api::{Method, status};
 use bytes::Bytes;
+use state::standby::Phase;
+use state::{Command, Permit};
 
 use super::ReadScope;
 use super::leases::renew_alone;

@@ -3,7 +3,6 @@
 use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll, Wake, Waker};
 
-use ::state::{AppliedMeta, Entry};
 use api::LeaseId;
 use api::etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse};
 use api::internal::auth_change::Change;
@@ -11,11 +10,12 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use mvcc::{Commit, Store};
 use prost::Message as _;
+use state::{AppliedMeta, Entry};
 
 use super::super::{Stream, Watches};
 use super::*;
 use crate::apply::testing::{Member, budget, parts};
-use crate::state::MemberState;
+use crate::member::MemberState;
 
 const LONG: Duration = Duration::from_secs(600);
 

@@ -19,7 +19,7 @@ fn output(arguments: &[String], environment: &[(String, String)]) -> String {
     let printed = match parse(arguments.iter().cloned(), environment) {
         Ok(Parsed::Settings(settings, notices)) => {
             let config = settings.config;
-            let tokens = crate::state::authenticator::tokens(&config).err();
+            let tokens = crate::member::authenticator::tokens(&config).err();
             let listed = InitialCluster::parse(&config.initial_cluster).err();
             format!("{notices:?} {tokens:?} {listed:?} {:?}", config.tracing.url().err())
         }

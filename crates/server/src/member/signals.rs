@@ -1,7 +1,7 @@
 //! Wakes the tasks that wait for a change of the replicated state. The Applier sends the signals.
 
-use ::state::MemberRole;
 use api::etcdserverpb::AlarmMember;
+use state::MemberRole;
 use tokio::sync::{Notify, watch};
 
 use crate::grpc::KnownLeader;
@@ -85,10 +85,10 @@ mod tests {
     use std::pin::pin;
     use std::sync::Arc;
 
-    use ::state::Command;
     use api::etcdserverpb::{AlarmRequest, AlarmType, PutRequest};
     use futures_util::poll;
     use prost::Message as _;
+    use state::Command;
 
     use crate::apply::testing::Member;
 

@@ -6,7 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use ::state::{OverQuota, Resource};
+use state::{OverQuota, Resource};
 
 use super::access_sampler::ClientName;
 use crate::clock::Clock;

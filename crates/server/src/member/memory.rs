@@ -153,8 +153,8 @@ pub(crate) async fn age_caches(reader: mvcc::Reader, host: host::Host) {
 }
 
 /// Adds the way out to the error of a state that does not fit.
-pub(crate) fn explain(fatal: &::state::Fatal, budget: &MemoryBudget) -> Option<String> {
-    let ::state::Fatal::Mvcc(mvcc::Error::OutOfMemory { bytes }) = *fatal else { return None };
+pub(crate) fn explain(fatal: &state::Fatal, budget: &MemoryBudget) -> Option<String> {
+    let state::Fatal::Mvcc(mvcc::Error::OutOfMemory { bytes }) = *fatal else { return None };
     let [keys, limit, needed] =
         [bytes, budget.limit?, MemoryBudget::limit_for(bytes)].map(|bytes| bytes >> 20);
     Some(if bytes <= budget.loaded_keys_max() {

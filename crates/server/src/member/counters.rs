@@ -9,7 +9,7 @@ use raftlog::{Durations, Histogram};
 
 use crate::counter::{Counter, FROM_1_MS, FROM_1_S, FROM_10_MS, FROM_100_MS};
 use crate::grpc::Failure;
-use crate::state::ApplyTimes;
+use crate::member::ApplyTimes;
 
 /// All counters of a member, except those of [gRPC calls](crate::grpc::GrpcMetrics).
 #[derive(Debug, Default)]

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ::state::{RequestCounts, RequestKind};
 use raftlog::{Durations, Histogram};
+use state::{RequestCounts, RequestKind};
 
 use crate::counter::FROM_100_US;
 
@@ -38,8 +38,8 @@ impl ApplyTimes {
 
 #[cfg(test)]
 mod tests {
-    use ::state::Output;
     use api::status;
+    use state::Output;
 
     use super::*;
 

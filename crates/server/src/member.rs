@@ -21,11 +21,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
-use ::state::{AppliedMeta, Hashes, ReplicatedState};
 use api::LeaseId;
 use api::etcdserverpb::ResponseHeader;
 use backend::Backend;
 pub(crate) use datadir::Identity;
+use state::{AppliedMeta, Hashes, ReplicatedState};
 use tokio::sync::{Notify, watch};
 
 use self::access_sampler::AccessSampler;
@@ -273,7 +273,7 @@ impl MemberState {
 
 #[cfg(test)]
 mod tests {
-    use ::state::Entry;
+    use state::Entry;
 
     use super::*;
 

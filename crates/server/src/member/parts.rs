@@ -3,9 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::state::StateMachine;
 use backend::Backend;
 use host::Host;
+use state::StateMachine;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
@@ -13,18 +13,18 @@ use crate::config::Config;
 use crate::config::flags;
 use crate::config::memory_budget::MemoryBudget;
 use crate::error::{Error, Result};
+use crate::member::Identity;
+use crate::member::access_sampler::AccessSampler;
+use crate::member::authenticator::{self, Authenticator};
+use crate::member::compactor::{self, Worker};
+use crate::member::counters::Counters;
+use crate::member::damage::Damage;
+use crate::member::disk::Disk;
+use crate::member::memory::{self, Memory};
+use crate::member::refusals::Refusals;
+use crate::member::signals::Signals;
+use crate::member::{AppliedPosition, CurrentBackend, MemberState};
 use crate::propose::Proposals;
-use crate::state::Identity;
-use crate::state::access_sampler::AccessSampler;
-use crate::state::authenticator::{self, Authenticator};
-use crate::state::compactor::{self, Worker};
-use crate::state::counters::Counters;
-use crate::state::damage::Damage;
-use crate::state::disk::Disk;
-use crate::state::memory::{self, Memory};
-use crate::state::refusals::Refusals;
-use crate::state::signals::Signals;
-use crate::state::{AppliedPosition, CurrentBackend, MemberState};
 use crate::watch_hub::Watches;
 
 /// How often the leader replicates the remaining TTL of a long lease, as in etcd.
@@ -49,7 +49,7 @@ impl Parts {
         identity: Identity,
         mut budget: MemoryBudget,
     ) -> Result<Self> {
-        let mut options = ::state::Options::new(identity.member_id, identity.cluster_id);
+        let mut options = state::Options::new(identity.member_id, identity.cluster_id);
         options.lease.min_ttl = Duration::from_secs(config.min_lease_ttl().unsigned_abs());
         options.lease.revoke_retry = config.request_timeout();
         // A checkpoint interval of a few milliseconds would only flood a simulation.

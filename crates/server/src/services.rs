@@ -7,10 +7,8 @@
 //! Each handler checks the arguments in etcd's order ([`check`]), writes or reads by the [`route`], and encodes
 //! the response ([`encode`]).
 
-pub(crate) mod activity;
 mod audit;
 mod auth;
-mod builds;
 mod call_log;
 mod caller;
 mod candidate;
@@ -18,7 +16,6 @@ mod certificate_login;
 mod check;
 mod clients;
 mod cluster;
-mod cpu_meter;
 mod election;
 mod encode;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -30,23 +27,16 @@ mod list;
 mod lock;
 mod loopback;
 mod maintenance;
-mod member_facts;
-mod member_survey;
 mod memory;
 mod methods;
 pub(crate) mod peer_handler;
-mod prefix_quotas;
 mod range_stream;
 mod reflection;
 mod request_summary;
 mod route;
 mod snapshot;
-mod space;
-pub(crate) mod standby;
-mod top;
+pub(crate) mod store;
 mod traced;
-pub(crate) mod trends;
-mod usage;
 mod v2;
 mod watch;
 
@@ -64,15 +54,15 @@ use prost::Message;
 use raftlog::Node;
 use tokio::sync::mpsc;
 
-use activity::Activity;
 use clients::CountedCall;
 use methods::{Audited, Handler, ServedMethod};
+use store::activity::Activity;
 
 pub(crate) use self::audit::Via;
 pub(crate) use self::certificate_login::CertificateLogin;
-pub(crate) use self::member_survey::survey_members;
 pub(crate) use self::methods::reserves_memory;
 pub(crate) use self::route::ReadScope;
+pub(crate) use self::store::member_survey::survey_members;
 pub(crate) use self::v2::{V2Client, expire_directories};
 
 use crate::admission::{Admission, SMALL_BYTES};
@@ -103,7 +93,7 @@ pub(crate) struct GrpcServer {
     pub(crate) metrics: Arc<GrpcMetrics>,
     /// What this member did in the last hour.
     pub(crate) activity: Arc<Activity>,
-    pub(crate) trends: Arc<trends::Trends>,
+    pub(crate) trends: Arc<store::trends::Trends>,
     /// Any user may start a survey, which takes work on all members. So only a few run at once.
     pub(crate) surveys: tokio::sync::Semaphore,
     /// Held during an [exempt put](route::compaction_key).

@@ -1,4 +1,4 @@
-//! Attributes calls and refusals to clients, for [`top`](super::top), the metrics and the log.
+//! Attributes calls and refusals to clients, for [`top`](super::store::top), the metrics and the log.
 
 use api::Method;
 use api::etcdserverpb::request_op::Request;

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::caller::Caller;
+use super::store::{activity, builds, member_survey, prefix_quotas, space, standby, top, usage};
 use super::{
-    GrpcServer, activity, auth, builds, cluster, decode, election, health, kv, lease, lock, maintenance,
-    member_survey, prefix_quotas, range_stream, reflection, snapshot, space, standby, top, usage, watch,
+    GrpcServer, auth, cluster, decode, election, health, kv, lease, lock, maintenance, range_stream,
+    reflection, snapshot, watch,
 };
 use crate::grpc::{Failure, Framed, Frames, Messages};
 

@@ -11,8 +11,9 @@ use futures_util::future::BoxFuture;
 use prost::Message as _;
 use state::{FEATURES, MemberRole};
 
-use super::top::{self, LoadScope};
-use super::{GrpcServer, decode, member_facts};
+use super::store::member_facts;
+use super::store::top::{self, LoadScope};
+use super::{GrpcServer, decode};
 use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};

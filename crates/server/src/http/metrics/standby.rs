@@ -3,7 +3,8 @@
 use api::etcdrs::v1::standby_status_response::Role;
 
 use super::page::Page;
-use crate::services::{GrpcServer, standby};
+use crate::services::GrpcServer;
+use crate::services::store::standby;
 
 pub(super) fn write(page: &mut Page, server: &GrpcServer) {
     let status = standby::known_status(server);

@@ -6,12 +6,12 @@ use api::etcdrs::v1::{BuildsRequest, BuildsResponse, MemberBuild};
 use bytes::Bytes;
 
 use super::activity::member_status;
-use super::caller::Caller;
-use super::{GrpcServer, decode, encode};
 use crate::config::flags::commit;
 use crate::grpc::Framed;
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, decode, encode};
 
-pub(super) async fn builds(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn builds(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let BuildsRequest { all_members } = decode(raw)?;
     let ids: Vec<u64> = if all_members {
         server.member.members.list().iter().map(|member| member.id).collect()

@@ -18,11 +18,12 @@ use resources::cgroup;
 use state::prefix_quotas;
 use tokio::time::timeout;
 
-use super::{GrpcServer, standby, top};
+use super::{standby, top};
 use crate::cluster::http_client::fetch;
 use crate::config::url::Url;
 use crate::maintenance::member_reports;
 use crate::member::MemberState;
+use crate::services::GrpcServer;
 use crate::transport::serve;
 
 /// The member that asks waits for two seconds.
@@ -30,7 +31,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(750);
 /// kube-apiserver first compacts after two intervals of five minutes.
 const KUBERNETES_DELAY_SECONDS: f64 = 900.0;
 
-pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
+pub(crate) async fn collect(server: &GrpcServer) -> MemberFacts {
     let (member, config) = (&server.member, &server.config);
     let (recent, handshake_errors, links) =
         join3(server.trends.facts(), Box::pin(handshake_errors(server)), Box::pin(links(server))).await;
@@ -103,7 +104,7 @@ pub(super) async fn collect(server: &GrpcServer) -> MemberFacts {
     }
 }
 
-pub(super) fn has_kubernetes(member: &MemberState) -> bool {
+pub(crate) fn has_kubernetes(member: &MemberState) -> bool {
     member.reader.usage(b"/registry/", b"/registry0").keys > 0
 }
 

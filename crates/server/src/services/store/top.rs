@@ -12,11 +12,11 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
 
-use super::caller::Caller;
-use super::{GrpcServer, decode, encode};
 use crate::grpc::{Failure, Framed, blocking};
 use crate::maintenance::member_reports;
 use crate::member::access_sampler::{ClientName, Operation, name};
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, decode, encode};
 
 /// The number of entries in a response, unless the request has another limit.
 const ENTRIES: usize = 100;
@@ -29,7 +29,7 @@ const SUMMED_MIN: i64 = 1000;
 
 /// What a measurement includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LoadScope {
+pub(crate) enum LoadScope {
     /// Neither refusals nor clients.
     Keys,
     All,
@@ -37,17 +37,17 @@ pub(super) enum LoadScope {
     Local,
 }
 
-pub(super) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, LoadScope::Keys).await?;
     let entries = entries.into_iter().filter_map(|entry| entry.heat).collect();
     encode::response(&server.member, &TopResponse { header, entries })
 }
 
-pub(super) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     encode::response(&server.member, &measure(server, decode(raw)?, LoadScope::All).await?)
 }
 
-pub(super) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: TopRequest = decode(raw)?;
     let wider = TopRequest { limit: request.limit.max(SUMMED_MIN), ..request.clone() };
     let wanted = ReportRequest { load: Some(wider.encode_to_vec().into()), ..ReportRequest::default() };
@@ -100,7 +100,7 @@ fn sum(request: &TopRequest, loads: Vec<LoadResponse>) -> (Vec<KeyLoad>, Vec<Cli
     (keys.collect(), busiest(request, clients.into_values().collect(), client_rates))
 }
 
-pub(super) async fn measure(
+pub(crate) async fn measure(
     server: &GrpcServer,
     request: TopRequest,
     scope: LoadScope,
@@ -125,7 +125,7 @@ pub(super) async fn measure(
 }
 
 /// The busiest of the clients that used the prefix of the request.
-pub(super) fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
+pub(crate) fn clients(request: &TopRequest, operations: &[Operation], seconds: f64) -> Vec<ClientLoad> {
     let mut found: BTreeMap<&ClientName, ClientLoad> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.name.starts_with(&request.prefix)) {
         let (load, rate) = (found.entry(&operation.client).or_default(), operation.times / seconds);

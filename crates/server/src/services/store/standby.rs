@@ -11,9 +11,9 @@ use api::etcdrs::v1::{
 use bytes::Bytes;
 use state::standby::Phase;
 
-use super::caller::Caller;
-use super::{GrpcServer, ReadScope, decode, encode};
 use crate::grpc::{Failure, Framed};
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, ReadScope, decode, encode};
 use crate::standby::RoleChange;
 
 /// What this member knows of the role without a call.
@@ -45,7 +45,7 @@ pub(crate) fn known_status(server: &GrpcServer) -> StandbyStatusResponse {
     }
 }
 
-pub(super) async fn status(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn status(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let StandbyStatusRequest { check, serializable } = decode(raw)?;
     if !serializable {
         server.read(ReadScope::Cluster).await?;
@@ -64,7 +64,7 @@ pub(super) async fn status(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
     encode::response(&server.member, &known_status(server))
 }
 
-pub(super) async fn promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let StandbyPromoteRequest { force, ignore_watchers } = decode(raw)?;
     let standby = &server.standby;
     change(server, async {
@@ -73,22 +73,22 @@ pub(super) async fn promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -
     .await
 }
 
-pub(super) async fn fence(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn fence(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StandbyFenceRequest>(raw)?;
     change(server, server.standby.fence()).await
 }
 
-pub(super) async fn follow(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn follow(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let StandbyFollowRequest { source } = decode(raw)?;
     change(server, server.standby.follow_source(&source)).await
 }
 
-pub(super) async fn forget(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn forget(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StandbyForgetRequest>(raw)?;
     change(server, server.standby.forget()).await
 }
 
-pub(super) async fn details(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn details(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<StandbyDetailsRequest>(raw)?;
     let (member, mut response) = (&server.member, StandbyDetailsResponse::default());
     (response.header, response.warnings) = (Some(member.header_now()), server.standby.warnings());

@@ -13,11 +13,12 @@ use http::request::Parts;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::caller::Caller;
-use super::methods::Needs;
-use super::{GrpcServer, ReadScope, decode, encode, space};
+use super::space;
 use crate::grpc::{Failure, Framed};
 use crate::maintenance::member_reports::{self, TIMEOUT};
+use crate::services::caller::Caller;
+use crate::services::methods::Needs;
+use crate::services::{GrpcServer, ReadScope, decode, encode};
 
 const POLL: Duration = Duration::from_millis(100);
 const SIZES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,7 +38,7 @@ struct SurveyResponse {
 /// Each member with its response, or what is known without one.
 type Responses = Vec<(Member, Result<SurveyResponse, Presence>)>;
 
-pub(super) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<CheckClusterRequest>(raw)?;
     encode::response(&server.member, &Box::pin(survey(server, caller, true)).await.0)
 }

@@ -7,19 +7,19 @@ use api::etcdrs::v1::{Usage, UsageRequest, UsageResponse};
 use bytes::Bytes;
 use mvcc::{Child, RangeOptions, ReadTxn};
 
-use super::caller::{Caller, ReadRight};
-use super::{GrpcServer, ReadScope, decode, encode};
 use crate::grpc::{Failure, Framed};
+use crate::services::caller::{Caller, ReadRight};
+use crate::services::{GrpcServer, ReadScope, decode, encode};
 
 /// The number of children in a response, unless the request has another limit.
 const CHILDREN: usize = 1000;
 /// The maximum number of children in a response.
-pub(super) const CHILDREN_MAX: usize = 10_000;
+pub(crate) const CHILDREN_MAX: usize = 10_000;
 /// The maximum size of the prefixes in a response, unless it has only one: a key may have more than a megabyte.
-pub(super) const PREFIX_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const PREFIX_BYTES_MAX: usize = 1024 * 1024;
 
 /// Waits for the state that the request asks for, and checks that the caller may read the whole prefix.
-pub(super) async fn authorize(
+pub(crate) async fn authorize(
     server: &GrpcServer,
     caller: &Caller,
     request: &UsageRequest,
@@ -35,11 +35,11 @@ pub(super) async fn authorize(
 }
 
 /// The maximum number of children in the response to this request.
-pub(super) fn limit(request: &UsageRequest) -> usize {
+pub(crate) fn limit(request: &UsageRequest) -> usize {
     usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(CHILDREN).min(CHILDREN_MAX)
 }
 
-pub(super) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: UsageRequest = decode(&raw)?;
     let right = authorize(server, caller, &request).await?;
     let range = RangeOptions::prefix(request.prefix.clone());

@@ -12,20 +12,20 @@ use bytes::Bytes;
 use state::prefix_quotas::range;
 use state::{Command, HISTORY_QUOTAS, Output, PREFIX_QUOTAS, Permit};
 
-use super::caller::Caller;
-use super::{GrpcServer, ReadScope, decode, encode, kv};
 use crate::cluster::features;
 use crate::grpc::{Failure, Framed};
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, ReadScope, decode, encode, kv};
 
 /// The maximum length of a prefix. Snapshots have the format of etcd's database, which limits keys to 32 KiB.
 const PREFIX_MAX: usize = 4096;
 
-pub(super) async fn set(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn set(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: SetQuotaRequest = decode(&raw)?;
     replace(server, caller, Limits { quota: request.quota, ..Limits::default() }).await
 }
 
-pub(super) async fn set_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn set_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: SetLimitsRequest = decode(&raw)?;
     replace(server, caller, request.limits.unwrap_or_default()).await
 }
@@ -61,7 +61,7 @@ fn checked(limits: Limits) -> Result<(PrefixQuota, u64), Failure> {
     }
 }
 
-pub(super) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let RemoveQuotaRequest { prefix } = decode(&raw)?;
     let command = Command::prefix_quota_set(&PrefixQuota { prefix: prefix.clone(), bytes: 0, keys: 0 });
     let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
@@ -82,13 +82,13 @@ async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader
     }
 }
 
-pub(super) async fn list(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn list(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let ListLimitsResponse { header, limits } = readable(server, caller, &raw).await?;
     let quotas = limits.into_iter().filter_map(|limits| limits.quota).collect();
     encode::response(&server.member, &ListQuotasResponse { header, quotas })
 }
 
-pub(super) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     encode::response(&server.member, &readable(server, caller, &raw).await?)
 }
 

@@ -12,10 +12,10 @@ use api::internal::{MemberStatus, MemberStatusRequest};
 use bytes::Bytes;
 use diagnosis::Latency;
 
-use super::caller::Caller;
-use super::{GrpcServer, decode, encode};
 use crate::grpc::{Framed, GrpcMetrics};
 use crate::member::MemberState;
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, decode, encode};
 
 /// The time that a sample covers.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ impl Activity {
 }
 
 /// Adds up the finished calls of the KV service that write keys, or those that read them.
-pub(super) fn call_totals(metrics: &GrpcMetrics, is_write: bool) -> Latency {
+pub(crate) fn call_totals(metrics: &GrpcMetrics, is_write: bool) -> Latency {
     let counted = Method::ALL.iter().filter(|method| {
         method.names().0 == Method::Range.names().0 && method.has_keys() && method.is_write() == is_write
     });
@@ -77,7 +77,7 @@ fn rate_and_mean(calls: Latency) -> (f64, f64) {
     (calls.count / INTERVAL.as_secs_f64(), calls.mean().unwrap_or(0.0))
 }
 
-pub(super) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
+pub(crate) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     decode::<ActivityRequest>(raw)?;
     let members = server.member.members.list();
     let members =
@@ -99,7 +99,7 @@ async fn version(server: &GrpcServer, id: u64) -> MemberVersion {
 }
 
 /// Asks a member for its status. Returns `None` if it does not respond in time.
-pub(super) async fn member_status(server: &GrpcServer, id: u64) -> Option<MemberStatus> {
+pub(crate) async fn member_status(server: &GrpcServer, id: u64) -> Option<MemberStatus> {
     let asked = server.peer_client.ask(id, Request::MemberStatus(MemberStatusRequest {}));
     match tokio::time::timeout(MEMBER_TIMEOUT, asked).await {
         Ok(Ok(Response::MemberStatus(status))) => Some(status),

@@ -5,18 +5,18 @@ use std::ffi::OsString;
 use std::fs;
 
 /// Nanoseconds of running and of waiting.
-pub(super) type Times = [u64; 2];
+pub(crate) type Times = [u64; 2];
 
 /// The kernel forgets the wait of a thread that ends, so the totals grow by the differences of each thread.
 #[derive(Debug, Default)]
-pub(super) struct CpuMeter {
+pub(crate) struct CpuMeter {
     threads: BTreeMap<OsString, Times>,
     totals: Times,
 }
 
 impl CpuMeter {
     /// `None` without Linux's scheduler statistics.
-    pub(super) fn read(&mut self) -> Option<Times> {
+    pub(crate) fn read(&mut self) -> Option<Times> {
         let threads = fs::read_dir("/proc/self/task").ok()?.flatten().filter_map(|thread| {
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
             let mut numbers = text.split(' ').map(|number| number.parse().ok());

@@ -7,15 +7,15 @@ use api::etcdrs::v1::{Space, SpaceResponse, UsageRequest};
 use bytes::Bytes;
 use mvcc::{KeySpace, RangeOptions, ReadTxn, SpaceCursor};
 
-use super::caller::Caller;
 use super::usage::{CHILDREN_MAX, PREFIX_BYTES_MAX, authorize, limit};
-use super::{GrpcServer, decode, encode};
 use crate::grpc::{Failure, Framed};
+use crate::services::caller::Caller;
+use crate::services::{GrpcServer, decode, encode};
 
 /// One turn reads at most this many revisions. A page ends with the key at which it has read as many.
 const ENTRIES_MAX: u64 = 50_000;
 
-pub(super) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
+pub(crate) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let request: UsageRequest = decode(&raw)?;
     let right = authorize(server, caller, &request).await?;
     let page = if request.largest_first {
@@ -84,7 +84,7 @@ async fn largest(server: &GrpcServer, caller: &Caller, request: &UsageRequest) -
 }
 
 /// The prefix with the most keys and history, and their size. It is as deep as it must be to tell a resource of Kubernetes.
-pub(super) async fn largest_prefix(server: &GrpcServer, caller: &Caller) -> Option<(Bytes, i64)> {
+pub(crate) async fn largest_prefix(server: &GrpcServer, caller: &Caller) -> Option<(Bytes, i64)> {
     let request = UsageRequest { separator: "/".into(), depth: 2, limit: 1, ..UsageRequest::default() };
     let SpacePage { total, mut children, .. } = largest(server, caller, &request).await.ok()?;
     let size = |space: &Space| space.bytes + space.history_bytes;

@@ -97,7 +97,7 @@ impl Trends {
     }
 
     /// The facts that need the time or earlier samples.
-    pub(super) async fn facts(&self) -> MemberFacts {
+    pub(crate) async fn facts(&self) -> MemberFacts {
         self.facts_at(&self.sample().await)
     }
 

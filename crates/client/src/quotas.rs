@@ -16,8 +16,7 @@ impl Client {
     /// limits of that prefix. Writes that would exceed them fail with the code `ResourceExhausted`.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `FailedPrecondition` while a member runs a version that does
-    /// not know quotas. etcd responds to all calls about quotas with `Unimplemented`.
+    /// Any of [`Error`](crate::Error). etcd responds to all calls about quotas with `Unimplemented`.
     pub async fn set_quota(&self, quota: Quota) -> Result<SetQuotaResponse> {
         unary!(self, Repeat::Unsafe, store.set_quota(SetQuotaRequest { quota: Some(quota) })).await
     }
@@ -41,19 +40,10 @@ impl Client {
         call.await
     }
 
-    /// As [`quotas`](Self::quotas), for a program that copies a cluster. A fenced cluster responds, too, with old data.
-    ///
-    /// # Errors
-    /// As [`quotas`](Self::quotas).
-    pub async fn stored_quotas(&self) -> Result<ListQuotasResponse> {
-        unary!(self, Repeat::Harmless, store.list_quotas(ListQuotasRequest {})).await
-    }
-
     /// As [`set_quota`](Self::set_quota), with a limit for the history of the prefix.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `FailedPrecondition` or `Unimplemented` while a member runs a
-    /// version that does not know such limits.
+    /// Any of [`Error`](crate::Error).
     pub async fn set_limits(&self, limits: Limits) -> Result<SetQuotaResponse> {
         unary!(self, Repeat::Unsafe, store.set_limits(SetLimitsRequest { limits: Some(limits) })).await
     }
@@ -61,7 +51,7 @@ impl Client {
     /// As [`quotas`](Self::quotas), with the limits for the history.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn limits(&self) -> Result<ListLimitsResponse> {
         let call = self.unary(Repeat::Harmless, ListQuotasRequest {}, |stub, request| async move {
             stub.store().list_limits(current(request)).await

@@ -29,7 +29,7 @@ impl Client {
     /// As [`usage`](Self::usage), with the size of the history. The member visits every revision of the prefix.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn space(&self, request: UsageRequest) -> Result<SpaceResponse> {
         unary!(self, Repeat::Harmless, store.space(request)).await
     }
@@ -37,7 +37,7 @@ impl Client {
     /// As [`top`](Self::top), with the refused calls and the busiest clients.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn load(&self, request: TopRequest) -> Result<LoadResponse> {
         unary!(self, Repeat::Harmless, store.load(request)).await
     }
@@ -61,7 +61,7 @@ impl Client {
     /// The version of etcd-rs that the responding member runs, or that each member runs.
     ///
     /// # Errors
-    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd or an older etcd-rs.
+    /// Any of [`Error`](crate::Error). The code is `Unimplemented` if the server is an etcd.
     pub async fn builds(&self, all_members: bool) -> Result<BuildsResponse> {
         unary!(self, Repeat::Harmless, store.builds(BuildsRequest { all_members })).await
     }

@@ -1,7 +1,7 @@
 //! Decides what is slow, running out or unsafe in a cluster. This crate is internal, and has no stable API.
 //!
 //! The rules are pure functions from facts to findings, and the facts have two sources. A member collects them from its
-//! peers, for the console and for `etcd-rs-ctl check cluster`. For an etcd or an older etcd-rs, that command derives
+//! peers, for the console and for `etcd-rs-ctl check cluster`. For an etcd, that command derives
 //! them from two scrapes of `/metrics`. The command also tries each URL as a client, which no member can do for it. The
 //! report lists a check as unchecked if its facts are missing.
 

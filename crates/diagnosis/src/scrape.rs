@@ -1,4 +1,4 @@
-//! Derives the facts of an etcd, or of an older etcd-rs, from two scrapes of `/metrics`.
+//! Derives the facts of an etcd from two scrapes of `/metrics`.
 
 use std::collections::BTreeMap;
 use std::num::ParseFloatError;

@@ -219,10 +219,6 @@ impl<M: Machine> Replica<M> {
     pub async fn update_url(&self, id: u64, url: impl Into<String>) -> Result<(), ReplicaError> {
         let url = url.into();
         builder::check_url(&url, self.parts.has_tls).map_err(ReplicaError::Refused)?;
-        // A leader with version 0.1.1 of this crate would add an unknown member.
-        if !self.read(|_| self.membership().members.contains_key(&id)).await? {
-            return Err(ReplicaError::Refused(format!("member {id:x} does not exist")));
-        }
         self.change(ChangeRequest { id, url: Some(url), is_update: true, is_repeated: false }).await
     }
 

@@ -53,7 +53,6 @@ impl Observer for MemberObserver<'_> {
         let MemberState { signals, counters, clock, .. } = self.member;
         match event {
             Event::MembersChanged(role) => signals.members_changed(role),
-            Event::MemberUpgraded => signals.member_upgraded.notify_one(),
             Event::TxnStarted => counters.txns.add(1),
             Event::LeaseGranted(ttl) => counters.leases_granted.add(ttl),
             Event::LeaseRevoked => counters.leases_revoked.add(1),

@@ -4,7 +4,6 @@ pub(crate) mod bootstrap;
 pub(crate) mod clock_drift;
 pub(crate) mod divergence;
 pub(crate) mod downgrade;
-pub(crate) mod features;
 pub(crate) mod http_client;
 pub(crate) mod ids;
 pub(crate) mod join_call;

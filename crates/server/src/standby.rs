@@ -17,7 +17,6 @@
 //! | `snapshot_file` | writes snapshots without filling the disk |
 //! | `compare` | compares the data |
 //! | `renewals` | keeps the leases of a fenced source alive |
-//! | `versions` | knows whether members of version 0.1.0 are left |
 //! | `obstacles`, `promote` | takes over from the source |
 //! | `guard`, `key_sample` | recognizes the old source, and keeps it fenced |
 //! | `handover` | fences this cluster, and makes it a standby again |
@@ -61,9 +60,7 @@ mod promote;
 mod renewals;
 mod snapshot_file;
 mod users;
-mod versions;
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +68,7 @@ use std::time::Duration;
 use api::internal::StandbyRecord;
 use api::internal::standby_command::Step;
 use api::status::{self, Status};
+use futures_util::{FutureExt as _, future};
 use raftlog::Node;
 use state::standby::Phase;
 use state::{Command, Output};
@@ -80,7 +78,6 @@ pub(crate) use self::dialer::SourceDialer;
 pub(crate) use self::forward::Forwarded;
 use self::link::Link;
 use self::users::OldUsers;
-use crate::cluster::peer_client::PeerClient;
 use crate::config::Config;
 use crate::grpc::Failure;
 use crate::member::MemberState;
@@ -93,13 +90,10 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Standby {
     member: Arc<MemberState>,
     node: Node,
-    peer_client: PeerClient,
     link: Link,
     request_timeout: Duration,
     /// The interval of polls: an election timeout.
     tick: Duration,
-    /// The members that knew `STANDBY_GAPS` when they last responded.
-    upgraded: watch::Sender<BTreeSet<u64>>,
     /// The number of the last attempt to promote whose command has ended on this member.
     abandoned: watch::Sender<u32>,
     /// What is wrong with the old source.
@@ -121,24 +115,16 @@ pub(crate) struct RoleChange {
 }
 
 impl Standby {
-    pub(crate) fn new(
-        config: &Config,
-        member: Arc<MemberState>,
-        node: Node,
-        peer_client: PeerClient,
-        dialer: SourceDialer,
-    ) -> Self {
+    pub(crate) fn new(config: &Config, member: Arc<MemberState>, node: Node, dialer: SourceDialer) -> Self {
         let link = Link::new(dialer, member.clock, 2 * config.election_timeout);
         let (request_timeout, tick) = (config.request_timeout(), config.election_timeout);
-        let (upgraded, abandoned, breach, is_cut_off, old_users, gap_problem) = Default::default();
+        let (abandoned, breach, is_cut_off, old_users, gap_problem) = Default::default();
         Self {
             member,
             node,
-            peer_client,
             link,
             request_timeout,
             tick,
-            upgraded,
             abandoned,
             breach,
             is_cut_off,
@@ -168,10 +154,12 @@ impl Standby {
                     self.lead(record.generation),
                 );
             };
+            // The guard may end long before the role changes.
+            let work = Box::pin(work.then(|()| future::pending::<()>()));
             tokio::select! {
                 biased;
                 _ = self.record_where(|now| now.generation != record.generation) => self.link.reset(),
-                _ = Box::pin(async { tokio::join!(work, self.watch_versions()) }) => return,
+                () = work => {}
             }
             self.breach.send_replace(None);
             self.old_users.send_replace(None);

@@ -4,7 +4,7 @@
 //! *exempt* command. Applying that differs from an ordinary write in one way: NOSPACE and the quotas do not refuse it.
 //! Permissions, fences and CORRUPT do.
 //!
-//! The exemption is part of the entry, so all members decide alike, and an older member stops instead of diverging.
+//! The exemption is part of the entry, so all members decide alike.
 
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{PutRequest, TxnRequest};

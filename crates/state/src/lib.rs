@@ -79,9 +79,7 @@ pub use history_limit::HistoryLimit;
 pub use life::Life;
 pub use machine::{Options, Outcome, StateMachine};
 pub use members::{MemberRole, Members};
-pub use meta::{
-    AppliedMeta, EXEMPT_PUTS, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, STANDBY, STANDBY_GAPS, STANDBY_NOTES,
-};
+pub use meta::{AppliedMeta, FEATURES, HISTORY_QUOTAS, PREFIX_QUOTAS, STANDBY};
 pub use observer::{Event, Observer, Unobserved};
 pub use output::{ApplyResult, OpOutput, Output, OverQuota, Resource, TxnOutput};
 pub use permit::Permit;

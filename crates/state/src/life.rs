@@ -130,13 +130,11 @@ impl Life {
         self.read().record.incarnations.contains_key(&self.own_id)
     }
 
-    /// Stores the incarnation of a member, unless it has one. Returns whether it did.
-    pub(crate) fn publish(&self, tx: &mut WriteTx, member: u64, incarnation: u64) -> bool {
-        let is_new = incarnation != 0 && !self.read().record.incarnations.contains_key(&member);
-        if is_new {
+    /// Stores the incarnation of a member, unless it has one.
+    pub(crate) fn publish(&self, tx: &mut WriteTx, member: u64, incarnation: u64) {
+        if incarnation != 0 && !self.read().record.incarnations.contains_key(&member) {
             self.change(tx, |record| _ = record.incarnations.insert(member, incarnation));
         }
-        is_new
     }
 
     /// Stores that a member has forced a new cluster.

@@ -204,15 +204,12 @@ pub(crate) fn found(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: MembersFou
 /// Stores a member's name, client URLs and incarnation.
 pub(crate) fn publish(cx: Context<'_>, txn: &mut WriteTxn<'_>, request: MemberPublish) -> Output {
     if let Some(Member { id, name, client_ur_ls, .. }) = request.member {
-        let mut has_run = false;
         let exists = cx.state.members.change(cx.observer, txn, id, |member| {
-            has_run = !member.client_ur_ls.is_empty();
             member.name = name;
             member.client_ur_ls = client_ur_ls;
         });
-        let is_new = exists && cx.state.life.publish(txn.tx(), id, request.incarnation);
-        if is_new && has_run && id != cx.state.member_id.get() {
-            cx.observer.notify(Event::MemberUpgraded);
+        if exists {
+            cx.state.life.publish(txn.tx(), id, request.incarnation);
         }
     }
     done(txn)

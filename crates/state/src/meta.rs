@@ -15,16 +15,9 @@ pub const PREFIX_QUOTAS: u64 = 1;
 pub const HISTORY_QUOTAS: u64 = 2;
 /// The feature of the state of a standby.
 pub const STANDBY: u64 = 4;
-/// A member knows gaps in the history of a standby, regrants at a promotion, and marked tokens. No state depends on it.
-pub const STANDBY_GAPS: u64 = 8;
-/// A member stores the notes about a source, and so obeys `standby forget`. No state depends on it.
-pub const STANDBY_NOTES: u64 = 16;
-/// A member knows the exempt put of Kubernetes' compaction key. No state depends on it.
-pub const EXEMPT_PUTS: u64 = 32;
-/// All features that this version knows: what a state may have that members of the first version cannot apply
-/// entries to. The bits are those of `MemberStatus.features`.
-pub const FEATURES: u64 =
-    PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | STANDBY_GAPS | STANDBY_NOTES | EXEMPT_PUTS;
+/// All features that this version knows, as the bits of `MemberStatus.features`. No state has the bits 8, 16 and 32, but
+/// members of 0.1.6 require them of their peers. `docs/internals/formats.md` lists them.
+pub const FEATURES: u64 = PREFIX_QUOTAS | HISTORY_QUOTAS | STANDBY | 8 | 16 | 32;
 
 /// The position of the last applied entry, and a rolling hash.
 ///

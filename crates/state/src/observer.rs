@@ -26,8 +26,6 @@ pub trait Observer {
 pub enum Event {
     /// The record of a member changed, or all records were loaded. The value is the role of this member.
     MembersChanged(MemberRole),
-    /// Another member published its first incarnation after an upgrade.
-    MemberUpgraded,
     /// A transaction passed the permission check.
     TxnStarted,
     /// A lease was granted with this time to live, in seconds.

@@ -76,10 +76,8 @@ pub mod request {
         QuotaAlarm(super::QuotaAlarm),
         #[prost(message, tag = "41")]
         DowngradeSet(super::DowngradeSet),
-        /// Only proposed if all members know it; see the features of MemberStatus.
         #[prost(message, tag = "42")]
         PrefixQuotaSet(super::PrefixQuota),
-        /// A command of its own, because older members would ignore a new field of PrefixQuota and diverge.
         #[prost(message, tag = "43")]
         HistoryQuotaSet(super::HistoryQuota),
         #[prost(message, tag = "44")]
@@ -201,7 +199,7 @@ pub struct MembersFound {
 pub struct MemberPublish {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
-    /// Tells this data directory from others with the same member id; 0 from older versions, which also ignore it.
+    /// Tells this data directory from others with the same member id; 0 in entries of early releases.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
 }
@@ -538,7 +536,7 @@ pub struct MembersChanged {
     #[prost(message, optional, tag = "2")]
     pub member: ::core::option::Option<super::etcdserverpb::Member>,
 }
-/// Renews many leases at once. Members that do not know this request are asked to renew one lease after the other.
+/// Renews many leases at once.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeasesKeepAlive {
     #[prost(int64, repeated, tag = "1")]
@@ -568,12 +566,12 @@ pub struct MemberStatus {
     /// docs/internals/formats.md.
     #[prost(uint64, tag = "4")]
     pub features: u64,
-    /// The version of etcd-rs and its commit; empty from older versions.
+    /// The version of etcd-rs and its commit.
     #[prost(string, tag = "5")]
     pub etcd_rs_version: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub git_sha: ::prost::alloc::string::String,
-    /// The value of --leader-priority; 0 from older versions.
+    /// The value of --leader-priority.
     #[prost(uint32, tag = "7")]
     pub leader_priority: u32,
 }

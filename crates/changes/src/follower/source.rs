@@ -39,7 +39,7 @@ impl Source {
     pub async fn connect(client: &Client, endpoint: &str) -> Result<Self> {
         let client = within(CALL_TIMEOUT, client.only(endpoint)).await?;
         let status = within(CALL_TIMEOUT, client.status()).await?;
-        let is_etcd = supported(within(CALL_TIMEOUT, client.stored_quotas()).await)?.is_none();
+        let is_etcd = supported(within(CALL_TIMEOUT, client.stored_limits()).await)?.is_none();
         let is_before_3_6 = ["3.3.", "3.4.", "3.5."].iter().any(|old| status.version.starts_with(old));
         let cluster = status.header.unwrap_or_default().cluster_id;
         Ok(Self { client, cluster, is_before_3_6, is_etcd, is_irreplaceable: false })
@@ -173,18 +173,9 @@ impl Source {
         if self.is_etcd {
             return Ok(None);
         }
-        let limits: Vec<_> = match supported(within(CALL_TIMEOUT, self.client.stored_limits()).await)? {
-            Some(all) => {
-                all.limits.into_iter().filter_map(|it| Some((it.quota?, it.history_bytes))).collect()
-            }
-            None => within(CALL_TIMEOUT, self.client.stored_quotas())
-                .await?
-                .quotas
-                .into_iter()
-                .map(|it| (it, 0))
-                .collect(),
-        };
-        let quotas = limits.into_iter().map(|(quota, history_bytes)| {
+        let limits = within(CALL_TIMEOUT, self.client.stored_limits()).await?.limits;
+        let limits = limits.into_iter().filter_map(|it| Some((it.quota?, it.history_bytes)));
+        let quotas = limits.map(|(quota, history_bytes)| {
             let (bytes, keys) = (quota.bytes.unsigned_abs(), quota.keys.unsigned_abs());
             let quota = Some(PrefixQuota { prefix: quota.prefix, bytes, keys });
             HistoryQuota { quota, history_bytes: history_bytes.unsigned_abs() }

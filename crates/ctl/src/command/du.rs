@@ -66,15 +66,10 @@ async fn run(invocation: Invocation) -> Outcome {
     let is_json = is_json(&session, "du")?;
     let client = session.connect().await?;
     let new = || Tree::new(&request, with_keys);
-    let is_unknown =
-        |answer: &client::Result<Tree>| matches!(answer, Err(Error::Rpc { code: Code::Unimplemented, .. }));
-    // An older etcd-rs does not know the size of the history, and an etcd knows no size at all.
     let mut answer = ask(&session, &client, &request, with_history, new()).await;
-    if with_history && is_unknown(&answer) {
+    // An etcd knows no size.
+    if matches!(answer, Err(Error::Rpc { code: Code::Unimplemented, .. })) {
         with_history = false;
-        answer = ask(&session, &client, &request, with_history, new()).await;
-    }
-    if is_unknown(&answer) {
         answer = read(&session, &client, &request, new()).await;
     }
     let root = answer?.finish();

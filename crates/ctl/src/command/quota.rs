@@ -1,7 +1,6 @@
 //! `quota set`, `quota list` and `quota remove`: limits for the keys with a prefix.
 
-use api::etcdrs::v1::{Limits, ListLimitsResponse, ListQuotasResponse, Quota};
-use client::{Code, Error};
+use api::etcdrs::v1::{Limits, Quota};
 
 use super::{Action, Command, Invocation};
 use crate::failure::{Failure, Outcome};
@@ -51,17 +50,7 @@ async fn set(invocation: Invocation) -> Outcome {
     let limits = parse(&invocation)?;
     let name = name(&invocation);
     let (session, client) = invocation.connect().await?;
-    // Older members know only the call without a limit of history.
-    let response = if limits.history_bytes == 0 {
-        session.within(client.set_quota(limits.quota.unwrap_or_default())).await?
-    } else {
-        session.within(client.set_limits(limits)).await.map_err(|error| match error {
-            Error::Rpc { code: Code::Unimplemented, .. } => {
-                Failure::error("the server does not support --history; it is an etcd, or an older etcd-rs")
-            }
-            error => error.into(),
-        })?
-    };
+    let response = session.within(client.set_limits(limits)).await?;
     session.print(&Answer::AccessChanged(response.header.as_ref(), &format!("Quota of {name} set")))
 }
 
@@ -99,15 +88,7 @@ async fn list(invocation: Invocation) -> Outcome {
         return Err(Failure::bad_args("quota list command accepts no arguments"));
     }
     let (session, client) = invocation.connect().await?;
-    let response = match session.within(client.limits()).await {
-        // An older etcd-rs has no limits of history.
-        Err(Error::Rpc { code: Code::Unimplemented, .. }) => {
-            let ListQuotasResponse { header, quotas } = session.within(client.quotas()).await?;
-            let limits = quotas.into_iter().map(|quota| Limits { quota: Some(quota), ..Limits::default() });
-            ListLimitsResponse { header, limits: limits.collect() }
-        }
-        response => response?,
-    };
+    let response = session.within(client.limits()).await?;
     session.print(&Answer::Quotas(&response))
 }
 

@@ -104,7 +104,7 @@ async fn call<T>(
     let first = client.standby_status(StandbyStatusRequest { check: false, serializable: true });
     session.within(first).await.map_err(|error| match error {
         Error::Rpc { code: Code::Unimplemented, .. } => {
-            Failure::error("the server knows no standbys; it is an etcd, or an older etcd-rs")
+            Failure::error("the server knows no standbys; it is an etcd")
                 .with_hint("Give --endpoints the members of the standby, not those of its source.")
         }
         error => error.into(),

@@ -6,7 +6,7 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use api::etcdrs::v1::top_request::Order;
-use api::etcdrs::v1::{ClusterLoadResponse, KeyLoad, TopRequest, TopResponse, UsageRequest};
+use api::etcdrs::v1::{ClusterLoadResponse, LoadResponse, TopRequest, UsageRequest};
 use client::{Client, Code, Error};
 
 use self::screen::{Screen, shorten};
@@ -73,7 +73,7 @@ async fn run(invocation: Invocation) -> Outcome {
         let loaded = load(&session, &client, &request, is_local).await;
         let (response, warning) = loaded.map_err(|error| match error {
             Error::Rpc { code: Code::Unimplemented, .. } => {
-                Failure::error("the server does not support top; it is an etcd, or an older etcd-rs")
+                Failure::error("the server does not support top; it is an etcd")
             }
             error => error.into(),
         })?;
@@ -96,42 +96,21 @@ async fn run(invocation: Invocation) -> Outcome {
     }
 }
 
-/// The load, and a warning if it lacks members. Older releases know one member, and the oldest no refusals or clients.
+/// The load, and a warning if it lacks members.
 async fn load(
     session: &Session,
     client: &Client,
     request: &TopRequest,
     is_local: bool,
 ) -> client::Result<(ClusterLoadResponse, Option<String>)> {
-    if !is_local {
-        match session.within(client.cluster_load(request.clone())).await {
-            Err(Error::Rpc { code: Code::Unimplemented, .. }) => {}
-            answer => {
-                let load = answer?;
-                let names: Vec<_> =
-                    load.missing_members.iter().map(|name| go::printable(name.as_bytes())).collect();
-                let warning =
-                    format!("Not included, because unreachable or older than 0.1.3: {}", names.join(", "));
-                return Ok((load, (!names.is_empty()).then_some(warning)));
-            }
-        }
+    if is_local {
+        let LoadResponse { header, entries, clients } = session.within(client.load(request.clone())).await?;
+        return Ok((ClusterLoadResponse { header, entries, clients, missing_members: Vec::new() }, None));
     }
-    let mut load = ClusterLoadResponse::default();
-    (load.header, load.entries, load.clients) = match session.within(client.load(request.clone())).await {
-        Err(Error::Rpc { code: Code::Unimplemented, .. }) => {
-            let TopResponse { header, entries } = session.within(client.top(request.clone())).await?;
-            (
-                header,
-                entries.into_iter().map(|heat| KeyLoad { heat: Some(heat), refused: 0.0 }).collect(),
-                Vec::new(),
-            )
-        }
-        answer => answer.map(|load| (load.header, load.entries, load.clients))?,
-    };
-    Ok((
-        load,
-        (!is_local).then(|| "This shows one member, because the server is older than 0.1.3.".to_owned()),
-    ))
+    let load = session.within(client.cluster_load(request.clone())).await?;
+    let names: Vec<_> = load.missing_members.iter().map(|name| go::printable(name.as_bytes())).collect();
+    let warning = format!("Not included, because unreachable: {}", names.join(", "));
+    Ok((load, (!names.is_empty()).then_some(warning)))
 }
 
 /// The order that --sort names.

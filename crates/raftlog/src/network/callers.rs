@@ -42,7 +42,7 @@ use http::HeaderMap;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::headers::{Greeting, Location, Parties, UNNUMBERED};
+use super::headers::{Greeting, Location, Parties};
 use super::held_entries::HeldEntries;
 use super::links::{Links, Purpose};
 use super::refusals::{COPY, MISPLACED};
@@ -107,8 +107,7 @@ impl Callers {
     /// Refuses a caller that is not the process of its member.
     pub(crate) async fn admit(self: &Arc<Self>, parties: Parties, headers: &HeaderMap) -> Result<(), Status> {
         let (Parties { from, process, .. }, greeting) = (parties, Greeting::read(headers));
-        // An older version cannot be checked. It is refused only once its member is known to be upgraded.
-        if self.admitted(from).unwrap_or(UNNUMBERED) != process {
+        if self.admitted(from) != Some(process) {
             let checked = self.check(parties, Location::read(headers), greeting).boxed().await;
             return checked.map_err(|reason| Status::unavailable(format!("{MISPLACED}{reason}")));
         }

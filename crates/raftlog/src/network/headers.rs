@@ -24,9 +24,6 @@ const AT_BYTES_MAX: usize = 1024;
 /// Further URLs in [`AT`] are ignored.
 const AT_URLS_MAX: usize = 4;
 
-/// The number of a process whose version, 7c17a6f or older, sends none.
-pub(crate) const UNNUMBERED: u64 = 0;
-
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
@@ -53,8 +50,7 @@ impl Parties {
 
     pub(crate) fn read(headers: &HeaderMap) -> Option<Self> {
         let id = |name| u64::from_str_radix(text(headers, name)?, 16).ok();
-        let process = id(PROCESS).unwrap_or(UNNUMBERED);
-        Some(Self { cluster: id(CLUSTER)?, from: id(FROM)?, process, to: id(TO)? })
+        Some(Self { cluster: id(CLUSTER)?, from: id(FROM)?, process: id(PROCESS)?, to: id(TO)? })
     }
 }
 

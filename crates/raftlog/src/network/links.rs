@@ -42,7 +42,7 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::connector::{Connector, NoConnection, Route, Urls};
-use super::headers::{Greeting, INTRODUCTION, Location, Parties, UNNUMBERED, write_logs};
+use super::headers::{Greeting, INTRODUCTION, Location, Parties, write_logs};
 use super::refusals::{COPY, is_foreign, is_mismatch, is_misplaced, is_removal};
 use super::tunnels::HalfTunnel;
 use super::wire::{self, IdentifyResponse, MESSAGE_BYTES, PingMessage, PingResponse, TunnelBytes};
@@ -215,7 +215,8 @@ impl Links {
         let links = Self {
             cluster: config.cluster_id,
             member: config.id,
-            process: random.max(UNNUMBERED + 1),
+            // Members of 0.1.6 do not check a caller with the number 0.
+            process: random.max(1),
             started: Instant::now(),
             connector: Connector::new(
                 Arc::clone(&config.dial),
@@ -385,11 +386,6 @@ impl Links {
         let response = tokio::time::timeout(self.connector.busy_timeout, response);
         match response.await.map_err(|_| format!("member {member:x} does not respond at {url}"))? {
             Ok(IdentifyResponse { process }) => Ok(process),
-            Err(status)
-                if status.code() == Code::Unimplemented && status.message().ends_with(wire::IDENTIFY) =>
-            {
-                Ok(UNNUMBERED)
-            }
             Err(status) if cause::<NoConnection>(&status).is_some() => Err(Reasons(&status).to_string()),
             Err(status) => Err(format!("member {member:x} does not respond at {url} ({:?})", status.code())),
         }

@@ -36,7 +36,7 @@ function row(member) {
         h("td", {}, showChecks(member)),
         h("td", "number", member.fsync === null ? "–" : latency(member.fsync)),
         h("td", "number", member.lag === null ? "–" : count(member.lag)),
-        h("td", {}, member.build || (member.responds ? "an older version" : "–")),
+        h("td", {}, member.build || "–"),
         h("td", {}, member.urls.join(", ")),
         h("td", "code", member.id),
     );

@@ -14,7 +14,7 @@ export async function readStandby(signal) {
     if (!status.source) {
         return null;
     }
-    // An older member behind the same address lacks this call.
+    // The status is useful without the details.
     const details = await call("/etcdrs/v1/standby/details", {}, signal).catch(() => null);
     return {
         /** @type {string} */

@@ -5,7 +5,6 @@
 //! | status | meaning |
 //! |---|---|
 //! | 200 | the cluster has the member |
-//! | 404 | the called member runs an older version |
 //! | 409 | the leader refuses, for the reason in the body |
 //! | 410 | the id was removed from the cluster |
 //! | 503 | the called member is not the leader of this cluster |

@@ -9,8 +9,6 @@
 //! **Safety.** Only renewals and questions about leases are sent again. A replaced leader that gets the first copy late can at
 //! most extend a lease, and it answers nothing without a quorum. **Progress.** A repeat needs no response from that member.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::etcdserverpb::{HashKvRequest, HashKvResponse, Member};
@@ -28,8 +26,6 @@ use crate::member::MemberState;
 const RETRY: Duration = Duration::from_millis(50);
 /// The timeout for the status of a learner, so that a dead one delays little.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a member may be silent while a client waits. The tools wait 5 s, and must get the error that names the member.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How long a replaced leader may take to show that it still works on a change of membership.
 const REPLACED_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// How fast the slowest member computes its hash.
@@ -40,22 +36,11 @@ const HASHED_BYTES_PER_SECOND: u64 = 4 << 20;
 pub(crate) struct PeerClient {
     node: Node,
     timeout: Duration,
-    /// The features in the last status of each member.
-    features: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
 impl PeerClient {
-    pub(crate) fn new(node: Node, timeout: Duration) -> Self {
-        Self { node, timeout, features: Arc::default() }
-    }
-
-    fn features(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.features.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether a member had these features in its last [status](Self::status); `None` if it has never responded.
-    pub(crate) fn had_features(&self, member: &Member, features: u64) -> Option<bool> {
-        self.features().get(&member.id).map(|known| known & features == features)
+    pub(crate) const fn new(node: Node, timeout: Duration) -> Self {
+        Self { node, timeout }
     }
 
     /// A client whose calls have the time to hash a history of this size.
@@ -79,17 +64,9 @@ impl PeerClient {
         let timeout = if member.is_learner { LEARNER_TIMEOUT } else { self.timeout };
         let asked = self.ask(member.id, Request::MemberStatus(MemberStatusRequest {}));
         match tokio::time::timeout(timeout, asked).await {
-            Ok(Ok(Response::MemberStatus(status))) => {
-                self.features().insert(member.id, status.features);
-                Some(status)
-            }
+            Ok(Ok(Response::MemberStatus(status))) => Some(status),
             _ => None,
         }
-    }
-
-    /// Like [`status`](Self::status), for a caller that cannot wait for a slow handshake.
-    pub(crate) async fn prompt_status(&self, member: &Member) -> Option<MemberStatus> {
-        tokio::time::timeout(SILENCE_MAX, self.status(member)).await.ok()?
     }
 
     /// Like [`ask`](Self::ask), but ends when `leader` is [lost](Self::lost).

@@ -60,7 +60,8 @@ async fn register_member(
         ..own.clone()
     };
     if own != published || !member.life.is_published() {
-        publish_record(member, published).await?;
+        let publish = MemberPublish { member: Some(published), incarnation: member.life.own() };
+        propose_with_retry(member, &Command::member_publish(&publish)).await?;
     }
     catch_up(node, config.request_timeout()).await?;
     tracing::info!("published local member to cluster through raft");
@@ -72,23 +73,6 @@ async fn register_member(
         tokio::time::sleep(RETRY / 10).await;
     }
     Ok(())
-}
-
-async fn publish_record(member: &Arc<MemberState>, own: Member) -> Result<()> {
-    let publish = MemberPublish { member: Some(own), incarnation: member.life.own() };
-    propose_with_retry(member, &Command::member_publish(&publish)).await
-}
-
-/// Publishes this member again whenever another one was upgraded, because its older version has ignored the
-/// incarnation. Runs until the member stops or is removed.
-pub(crate) async fn repeat_after_upgrades(member: Arc<MemberState>) {
-    loop {
-        member.signals.member_upgraded.notified().await;
-        let Ok(own) = own_record(&member).await else { return };
-        if publish_record(&member, own).await.is_err() {
-            return;
-        }
-    }
 }
 
 /// Waits until a linearizable read succeeds within the timeout of a request. The state then has every change of keys and

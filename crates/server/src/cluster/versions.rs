@@ -8,7 +8,6 @@ use api::internal::ClusterVersionSet;
 use raftlog::Node;
 use state::Command;
 
-use crate::cluster::features;
 use crate::cluster::peer_client::PeerClient;
 use crate::config::flags::ETCD_VERSION;
 use crate::error::{Error, Result};
@@ -18,15 +17,13 @@ use crate::member::MemberState;
 /// (`monitorVersionInterval`).
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// Polls the members' versions while this member is the leader. A follower asks only until it knows their features.
+/// Polls the members' versions while this member is the leader.
 pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: PeerClient) {
     let mut leadership = node.leadership();
     loop {
         let is_leader = leadership.borrow_and_update().is_leader;
         if is_leader {
-            poll_versions(&member, &peer_client).await;
-        } else {
-            features::learn(&member, &peer_client).await;
+            agree(&member, &ask(&member, &peer_client).await).await;
         }
         // A new leader polls at once.
         tokio::select! {
@@ -34,10 +31,6 @@ pub(crate) async fn watch(member: Arc<MemberState>, node: Node, peer_client: Pee
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }
-}
-
-async fn poll_versions(member: &Arc<MemberState>, peer_client: &PeerClient) {
-    agree(member, &ask(member, peer_client).await).await;
 }
 
 /// The version of each member; `None` for a voter that does not respond. Such a learner is left out.

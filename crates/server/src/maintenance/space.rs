@@ -193,14 +193,10 @@ impl Space {
 
     /// The levels of the voters that respond and need no snapshot.
     async fn ask(&self, peers: &[Peer], timeout: Duration) -> BTreeMap<u64, Level> {
-        let own = self.node.status();
-        let purged = own.purged.filter(|_| own.is_leader).map_or(0, |last| last.index);
         let asked = peers.iter().filter(|peer| peer.is_voter).map(|peer| async move {
             let (status, disk) = member_reports::ask(&self.node, peer.id, timeout).await?;
-            // A released member does not say that it has refused a snapshot. Its last hash tells what it has applied.
-            let is_stuck = status.disk_scarce && status.hashes.last().map_or(0, |last| last.index) < purged;
             let level = match disk.missing_bytes {
-                _ if disk.snapshot_missing_bytes > 0 || is_stuck && disk.missing_bytes == 0 => return None,
+                _ if disk.snapshot_missing_bytes > 0 => return None,
                 _ if status.disk_scarce => Level::Scarce,
                 0 => Level::Ample,
                 _ => Level::Short,

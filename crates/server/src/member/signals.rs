@@ -14,8 +14,6 @@ pub(crate) struct Signals {
     is_ready: watch::Sender<bool>,
     alarms: watch::Sender<Vec<AlarmMember>>,
     pub(crate) leader: KnownLeader,
-    /// Notified when another member has published its incarnation after an upgrade.
-    pub(crate) member_upgraded: Notify,
     /// Notified when an applied write exceeds the quota.
     pub(crate) quota_exceeded: Notify,
     /// Notified when the record of the standby has changed.
@@ -30,7 +28,6 @@ impl Signals {
             is_ready: watch::Sender::new(false),
             alarms: watch::Sender::default(),
             leader: KnownLeader::default(),
-            member_upgraded: Notify::new(),
             quota_exceeded: Notify::new(),
             standby: watch::Sender::default(),
         }

@@ -181,7 +181,7 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
         }
         let identity = Identity { username: request.name.as_str().into(), revision: rules.revision() };
         let token = users.tokens.issue(&prefix, index, &identity, server.member.authenticator.now())?;
-        let is_marked = users.tokens.is_simple() && server.standby.outdated_member().is_none();
+        let is_marked = users.tokens.is_simple() && server.member.standby.record().generation > 0;
         let token = if is_marked { super::caller::marked(&token) } else { token };
         return encode::response(
             &server.member,

@@ -54,7 +54,7 @@ impl ReadScope {
     }
 }
 
-/// Whether this may be a standby that lists the quotas. Standbys of 0.1.0 do not identify themselves, and could not
+/// Whether this may be a standby that lists the quotas. Standbys of 0.1.6 do not identify themselves, and could not
 /// take over if they were refused. So all callers with their gRPC library count, unless they ask for current quotas.
 pub(super) fn may_be_standby(method: Method, headers: &HeaderMap) -> bool {
     matches!(method, Method::ListQuotas | Method::ListLimits)

@@ -98,12 +98,6 @@ impl Standby {
 
     pub(super) async fn bridge_gap(&self, member: &SourceMember) -> Result<(), Failure> {
         self.check_life(member).await?;
-        self.ask_versions().await;
-        if let Some(outdated) = self.outdated_member() {
-            return Err(Failure::precondition(format!(
-                "the source has compacted revisions that the standby lacks; to recover, start or upgrade member {outdated}"
-            )));
-        }
         let snapshot =
             snapshot_file::download(&member.source, self.member.host, &self.member.data_dir).await?;
         let reader = self.member.reader.clone();

@@ -18,8 +18,6 @@ use api::etcdserverpb::AlarmType;
 use api::internal::StandbyRecord;
 use api::{LeaseId, MemberId, status};
 use changes::Source;
-use futures_util::future::join_all;
-use state::STANDBY_NOTES;
 use state::standby::{Fence, Phase, SourceNotes};
 use tokio::time::Instant;
 
@@ -54,18 +52,7 @@ impl Standby {
             return Err(refusal("this cluster is still its standby"));
         }
         let is_new = self.is_guarding(&record);
-        // A repeated command reaches a member that was down with an older version.
         if record.generation > 0 {
-            let members = self.member.members.list();
-            let statuses = join_all(members.iter().map(|peer| self.peer_client.prompt_status(peer))).await;
-            for (peer, status) in members.iter().zip(statuses) {
-                if status.is_some_and(|status| status.features & STANDBY_NOTES == 0) {
-                    return Err(refusal(&format!(
-                        "member {:x} runs an older version; upgrade it first",
-                        peer.id
-                    )));
-                }
-            }
             let notes = SourceNotes { is_forgotten: true, ..SourceNotes::default() };
             self.propose(record.generation, notes.into_step()).await?;
         }

@@ -6,11 +6,10 @@ use api::internal::{StandbyComparison, StandbyFollow, StandbyRecord, StandbySour
 use api::{MemberId, status};
 use changes::Source;
 use host::Host;
+use state::Output;
 use state::standby::{Fence, FenceKind, Phase};
-use state::{Output, STANDBY};
 
 use super::{RoleChange, Standby, cause, obstacles, within};
-use crate::cluster::features;
 use crate::grpc::Failure;
 
 /// A random tag other than 0.
@@ -36,7 +35,6 @@ impl Standby {
                 "etcd-rs: cannot fence: another cluster has fenced this one, and may have taken over",
             ));
         }
-        features::require(&self.member, &self.peer_client, STANDBY, "standbys").await?;
         match self.propose(record.generation, Step::Fence(new_tag(self.member.host))).await? {
             Output::Revision(revision) => Ok(RoleChange { is_new: true, revision }),
             _ => Err(status::STANDBY_ROLE_CHANGED.into()),
@@ -57,11 +55,8 @@ impl Standby {
         self.learn_role().await?;
         let record = within(self.request_timeout, async { Ok::<_, Failure>(self.settled().await) }).await?;
         let revision = self.member.reader.revision();
-        if record.phase() == Phase::Primary {
-            if self.member.alarms.fences().is_empty() {
-                return Err(refusal("this cluster takes writes; fence it first with `standby fence`"));
-            }
-            features::require(&self.member, &self.peer_client, STANDBY, "standbys").await?;
+        if record.phase() == Phase::Primary && self.member.alarms.fences().is_empty() {
+            return Err(refusal("this cluster takes writes; fence it first with `standby fence`"));
         }
         let source = self.link.dialer.connect_any(&urls).await?;
         let named = StandbySource { urls, cluster_id: source.cluster() };

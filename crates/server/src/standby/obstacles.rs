@@ -30,12 +30,9 @@ impl Standby {
     }
 
     fn late(&self) -> String {
-        let outdated =
-            |member| format!("after a compaction it recovers only if member {member} runs and is upgraded");
         let gap_problem = self.gap_problem.borrow().clone();
         let cause = gap_problem
             .or_else(|| self.link.problem())
-            .or_else(|| self.outdated_member().map(outdated))
             .map_or(String::new(), |problem| format!(" ({problem})"));
         format!("the standby is more than {LAG_MAX:?} behind the source{cause}")
     }

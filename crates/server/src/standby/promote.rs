@@ -161,7 +161,7 @@ impl Standby {
         }
         let regranted = self.copy_leases(&member.source, member.generation).await?;
         self.note_sample(member.generation).await?;
-        Ok(if self.outdated_member().is_none() { regranted } else { BTreeSet::new() })
+        Ok(regranted)
     }
 
     /// The change stream misses an id that was granted again, with another TTL, between two of its polls. Returns the

@@ -214,7 +214,6 @@ impl Joined {
         let swept = Arc::clone(member);
         tasks.spawn("token expiry", async move { swept.authenticator.sweep(&swept.users.tokens).await });
         tasks.spawn("caches", age_caches(member.reader.clone(), member.host));
-        tasks.spawn_finite("publication", publish::repeat_after_upgrades(Arc::clone(member)));
         tasks
             .spawn("cluster version", versions::watch(Arc::clone(member), node.clone(), peer_client.clone()));
         if let Some(retention) = config.auto_compaction.retention()? {
@@ -284,13 +283,7 @@ impl Joined {
             node: node.clone(),
             peer_client: peer_client.clone(),
             membership: Arc::clone(membership),
-            standby: Arc::new(Standby::new(
-                config,
-                Arc::clone(member),
-                node.clone(),
-                peer_client.clone(),
-                source_dialer,
-            )),
+            standby: Arc::new(Standby::new(config, Arc::clone(member), node.clone(), source_dialer)),
             limits: limits(config),
             gateway_lines: SharedLines::default(),
             v2: config.enable_v2.then(v2::Service::default),

@@ -1,4 +1,4 @@
-//! Quotas by prefix: all members judge alike, and all must know quotas.
+//! Quotas by prefix: all members judge alike.
 
 use api::etcdrs::v1 as rs;
 use api::etcdserverpb as pb;
@@ -72,17 +72,15 @@ async fn every_member_refuses_the_same_writes() {
     cluster.end().await;
 }
 
-/// A member that does not respond may be one that does not know quotas. Quotas that exist stay in force, and can
-/// be removed.
+/// Regression: a quota was set only while all voters responded.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quota_is_only_set_while_all_members_respond() {
+async fn quotas_are_set_and_removed_while_a_voter_is_down() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
-    set(&cluster, "a", quota("t", 1)).await.unwrap();
     cluster.stop("c").await;
     cluster.leader().await;
-    let refused = set(&cluster, "a", quota("u", 1)).await.unwrap_err();
-    assert_eq!(refused.code, Some(9), "{refused:?}");
-    assert!(refused.text.contains("(c) does not respond"), "{refused:?}");
+    for prefix in ["t", "u"] {
+        set(&cluster, "a", quota(prefix, 1)).await.unwrap();
+    }
 
     cluster.put("b", "t1").await.unwrap();
     cluster.put("b", "t2").await.unwrap_err();
@@ -93,10 +91,9 @@ async fn a_quota_is_only_set_while_all_members_respond() {
     remove().await.unwrap();
     cluster.put("b", "t2").await.unwrap();
     assert_eq!(remove().await.unwrap_err().text, "etcd-rs: there is no quota for the prefix \"t\"");
-    assert!(list(&cluster, "a").await.is_empty());
 
     cluster.join("c").await;
-    eventually(async || set(&cluster, "a", quota("u", 1)).await.is_ok()).await;
+    assert_eq!(list(&cluster, "c").await, [quota("u", 1)]);
     cluster.end().await;
 }
 

@@ -5,7 +5,7 @@ use api::internal::{MemberAdd, MemberPublish, MemberRemove, MembersFound, Member
 use backend::MemBackend;
 
 use super::*;
-use crate::{Command, Event, ReplicatedState, testing};
+use crate::{Command, ReplicatedState, testing};
 
 /// A member that has applied `log`. Its own log has this incarnation.
 fn member(id: u64, incarnation: u64, start: Option<u64>, log: &[Command]) -> Arc<ReplicatedState> {
@@ -130,19 +130,6 @@ fn a_log_is_refused_with_the_state_of_another_life() {
     assert!(life.match_log(Some(own ^ 1), 5, 9).is_err());
     assert!(life.match_log(Some(0), 5, 0).is_err(), "the log is older than the restored state");
     assert_eq!(life.match_log(Some(0), 5, 9), Ok(own), "an older version has run on the restored state");
-}
-
-#[test]
-fn members_publish_again_only_for_one_that_was_upgraded() {
-    for (before, is_upgrade) in [(None, false), (Some(0), true), (Some(12), false)] {
-        let mut member = testing::Member::new(1, &Arc::default());
-        let log =
-            log(10, &[1]).into_iter().chain(before.map(|before| publish(2, before))).chain([publish(2, 12)]);
-        for command in log {
-            member.apply(1, command.entry());
-        }
-        assert_eq!(member.has_reported(Event::MemberUpgraded), is_upgrade, "{before:?}");
-    }
 }
 
 #[test]

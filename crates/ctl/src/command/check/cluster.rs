@@ -91,10 +91,7 @@ pub(super) static COMMAND: Command =
          certificates  only the server certificate\n\
          compaction    only from 10,000 old revisions\n\
          auth, tls     only the advertised URLs\n\
-         limits        only the quota\n\
-         \n\
-         A member of etcd-rs before 0.1.3 is checked like etcd. An upgraded member lists\n\
-         such members as unchecked, so ask one of them too.",
+         limits        only the quota",
     );
 
 /// The exit status 1 means a finding, so a mistake in the command line gets another one.

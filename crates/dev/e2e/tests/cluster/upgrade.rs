@@ -1,15 +1,14 @@
 //! Rolling restarts. `make test-upgrade` sets `UPGRADE_FROM` to an older server, which makes them an upgrade and a downgrade.
 
+use std::env;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
 use api::etcdserverpb::MoveLeaderRequest;
 use tokio::time::timeout;
 
 use crate::e2e::load::Load;
-use crate::e2e::{Cluster, Member, Shape, Target, eventually, programs, run_alone};
+use crate::e2e::{Cluster, Shape, Target, eventually, programs, run_alone};
 use crate::{SOME, compaction_key, under_load};
 
 #[test]
@@ -39,8 +38,6 @@ fn old_and_new_members_move_and_replace_their_leader_before_an_election_timeout(
     const LIMIT: Duration = Duration::from_secs(4);
     let new = &programs().server;
     let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
-    // The first release replaces a killed leader only after an election timeout.
-    let fails_over = !version(&old).contains("82f4f7b");
     run_alone(async {
         for old_members in 1..=if old == *new { 1 } else { 2 } {
             let mut cluster =
@@ -53,7 +50,7 @@ fn old_and_new_members_move_and_replace_their_leader_before_an_election_timeout(
                 let moved = timeout(LIMIT, move_settled_leader(&cluster, to)).await;
                 moved.unwrap_or_else(|_| panic!("no transfer to {to} with {old_members} old members"));
             }
-            for killed in cluster.numbers().filter(|_| fails_over) {
+            for killed in cluster.numbers() {
                 move_leader(&cluster, killed).await;
                 settle(&cluster).await;
                 cluster[killed].kill();
@@ -68,35 +65,24 @@ fn old_and_new_members_move_and_replace_their_leader_before_an_election_timeout(
     });
 }
 
-/// An older member would refuse the put of the compaction key, and diverge. So it is refused while that member runs or is down.
+/// An old member applies the exempt put of a new one, also if it was down at the time, and the reverse.
 #[test]
-fn a_full_store_accepts_the_compaction_key_once_all_members_know_it() {
-    let new = &programs().server;
-    let old = env::var_os("UPGRADE_FROM").map_or_else(|| new.clone(), PathBuf::from);
-    let version = version(&old);
-    let is_older = ["82f4f7b", "c6dea21", "7c17a6f", "decc391", "37470bf", "f8427ee"]
-        .iter()
-        .any(|commit| version.contains(commit));
+fn old_and_new_members_accept_the_compaction_key_in_a_full_store() {
+    let old = env::var_os("UPGRADE_FROM").map_or_else(|| programs().server.clone(), PathBuf::from);
     run_alone(async {
         let mut cluster = Cluster::stopped(Target::Binary, compaction_key::small(3)).await;
         cluster[2].set_program(&old);
         cluster.launch_all().await;
         compaction_key::fill(&cluster).await;
-        let is_refused = async |member: &Member| {
-            compaction_key::announce(member, 0).await.is_err_and(compaction_key::is_full)
-        };
         for number in cluster.numbers() {
-            assert_eq!(is_refused(&cluster[number]).await, is_older);
+            compaction_key::announce(&cluster[number], 0).await.unwrap();
         }
         cluster[2].stop("TERM").await;
         cluster.leader_other_than(2).await;
-        assert_eq!(is_refused(&cluster[0]).await, is_older);
+        compaction_key::announce(&cluster[0], 0).await.unwrap();
         cluster.launch(2).await;
         assert_eq!(cluster[2].get("compact_rev_key").await, cluster[0].get("compact_rev_key").await);
-        cluster[2].stop("TERM").await;
-        cluster[2].set_program(new);
-        cluster.launch(2).await;
-        compaction_key::recover(&cluster[0]).await;
+        compaction_key::recover(&cluster[2]).await;
     });
 }
 
@@ -105,21 +91,12 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: &Path) {
     for number in cluster.numbers() {
         cluster[number].stop("TERM").await;
         load.goes_on(SOME).await;
-        prepare_downgrade(&cluster[number].data_dir(), program);
         cluster[number].set_program(program);
         cluster.launch(number).await;
         for leader in [number, cluster.numbers().end - 1] {
             move_leader(cluster, leader).await;
             load.goes_on(SOME).await;
         }
-    }
-}
-
-/// The steps under "Before you downgrade" in the changelog.
-fn prepare_downgrade(data_dir: &Path, program: &Path) {
-    let version = version(program);
-    if ["82f4f7b", "c6dea21"].iter().any(|commit| version.contains(commit)) {
-        fs::rename(data_dir.join("member/snap"), data_dir.join("snap")).unwrap();
     }
 }
 
@@ -152,8 +129,4 @@ async fn settle(cluster: &Cluster) -> usize {
         }
     }
     leader
-}
-
-fn version(program: &Path) -> String {
-    String::from_utf8(Command::new(program).arg("--version").output().unwrap().stdout).unwrap()
 }

@@ -525,11 +525,6 @@ impl Newcomer<'_, '_> {
                 Some((url, StatusCode::CONFLICT, why)) => {
                     return Ok(Round::Refused(format!("the leader at {url} refuses: {why}")));
                 }
-                Some((url, StatusCode::NOT_FOUND, _)) => {
-                    reason = format!(
-                        "cluster {cluster} has no leader that knows --auto-join; upgrade the member at {url}"
-                    );
-                }
                 _ => {}
             }
         }

@@ -1,7 +1,6 @@
 //! Lets kube-apiserver update its [compaction key](state::compaction_key) in a full store.
 //!
-//! The put is exempt only if the ordinary command would be refused. So a cluster with room writes nothing that an older
-//! version lacks, and can be downgraded as before.
+//! The put is exempt only if the ordinary command would be refused. So a cluster with room pays nothing for the check below.
 //!
 //! The key's own history bounds the growth. Each member checks it for one request at a time, with all committed
 //! entries applied. Puts in flight, from other members or from clients that have left, may pass the bound once; they
@@ -12,10 +11,9 @@ use api::{Method, status};
 use bytes::Bytes;
 use mvcc::{Reader, SpaceCursor};
 use state::compaction_key::KEY;
-use state::{Command, EXEMPT_PUTS, Output, Permit};
+use state::{Command, Output, Permit};
 
 use super::{ReadScope, Written, admit};
-use crate::cluster::features;
 use crate::grpc::Failure;
 use crate::services::GrpcServer;
 use crate::services::caller::Caller;
@@ -51,9 +49,7 @@ pub(in crate::services) async fn write(
     // The client of an earlier put may have left before this member applied it.
     server.read(ReadScope::Cluster).await?;
     let reader = member.reader.clone();
-    if server.admission.compute(caller.connection, move || has_room(&reader)).await??
-        && features::are_known(member, &server.peer_client, EXEMPT_PUTS).await
-    {
+    if server.admission.compute(caller.connection, move || has_room(&reader)).await?? {
         return server.write(caller, call, 0, command.exempt(), ask).await;
     }
     match refusal {

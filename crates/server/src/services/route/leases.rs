@@ -86,8 +86,7 @@ where
     Ok(iter::once(Some(first)).chain(known(others)).collect())
 }
 
-/// Asks the leader to renew several leases. Returns `None` if the leader does not respond, was replaced, or is
-/// too old to support this request.
+/// Asks the leader to renew several leases. Returns `None` if the leader does not respond, or was replaced.
 async fn renew_many(server: &GrpcServer, ids: Vec<i64>) -> Option<Vec<i64>> {
     let count = ids.len();
     if count < 2 {

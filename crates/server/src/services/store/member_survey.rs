@@ -29,7 +29,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_millis(4500);
 struct SurveyResponse {
     status: MemberStatus,
     disk: DiskStatus,
-    /// `None` if the member is older, or is starting.
+    /// `None` if the member is starting.
     facts: Option<MemberFacts>,
     /// The entries that it lacks after [`CATCH_UP`].
     lag: u64,
@@ -185,17 +185,10 @@ fn surveyed(
         }
     };
     (surveyed.presence, surveyed.lag) = (Presence::Responds, Some(*lag as f64));
-    let version = if status.etcd_rs_version.is_empty() { "0.1.0" } else { &status.etcd_rs_version };
-    surveyed.version = Some(format!("etcd-rs {version}"));
+    surveyed.version = Some(format!("etcd-rs {}", status.etcd_rs_version));
     match facts {
         Some(facts) => (surveyed.clock, surveyed.facts) = (Some(facts.now), facts.clone()),
-        None if version == env!("CARGO_PKG_VERSION") => {
-            surveyed.why_unknown = "the member is starting".to_owned();
-        }
-        None => {
-            surveyed.why_unknown =
-                "this version reports only to `check cluster` at its own endpoint".to_owned();
-        }
+        None => surveyed.why_unknown = "the member is starting".to_owned(),
     }
     if !is_root {
         surveyed.facts.clients = None;

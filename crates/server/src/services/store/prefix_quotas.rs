@@ -10,9 +10,8 @@ use api::etcdserverpb::ResponseHeader;
 use api::internal::{HistoryQuota, PrefixQuota};
 use bytes::Bytes;
 use state::prefix_quotas::range;
-use state::{Command, HISTORY_QUOTAS, Output, PREFIX_QUOTAS, Permit};
+use state::{Command, Output, Permit};
 
-use crate::cluster::features;
 use crate::grpc::{Failure, Framed};
 use crate::services::caller::Caller;
 use crate::services::{GrpcServer, ReadScope, decode, encode, kv};
@@ -31,16 +30,13 @@ pub(crate) async fn set_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: B
 }
 
 async fn replace(server: &GrpcServer, caller: &Caller, limits: Limits) -> Framed {
-    // Without a limit of history, the command is one that older members know.
-    let (command, feature, what) = match checked(limits)? {
-        (quota, 0) => (Command::prefix_quota_set(&quota), PREFIX_QUOTAS, "quotas by prefix"),
+    let command = match checked(limits)? {
+        (quota, 0) => Command::prefix_quota_set(&quota),
         (quota, history_bytes) => {
-            let quota = HistoryQuota { quota: Some(quota), history_bytes };
-            (Command::history_quota_set(&quota), HISTORY_QUOTAS, "quotas of history")
+            Command::history_quota_set(&HistoryQuota { quota: Some(quota), history_bytes })
         }
     };
     let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
-    features::require(&server.member, &server.peer_client, feature, what).await?;
     let header = propose(server, command).await?;
     encode::response(&server.member, &SetQuotaResponse { header: Some(header) })
 }

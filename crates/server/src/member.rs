@@ -262,6 +262,7 @@ impl MemberState {
             member_id: self.member_id.get(),
             revision,
             raft_term: self.applied.term(),
+            leader_id: self.signals.leader.id(),
         }
     }
 

@@ -129,18 +129,13 @@ impl Alarms {
 
     /// Returns an error if an active alarm rejects the command.
     pub fn admit(&self, command: &Command) -> Result<(), Status> {
-        self.admit_unless(command, false)
-    }
-
-    /// NOSPACE does not reject a command that [`is_exempt`](crate::compaction_key).
-    pub(crate) fn admit_unless(&self, command: &Command, is_exempt: bool) -> Result<(), Status> {
         if self.read().is_empty() {
             return Ok(());
         }
         if self.is_raised(AlarmType::Corrupt) && changes_keys(command) {
             return Err(status::CORRUPT);
         }
-        if self.is_raised(AlarmType::Nospace) && !is_exempt && takes_space(command) {
+        if self.is_raised(AlarmType::Nospace) && takes_space(command) {
             return Err(status::NO_SPACE);
         }
         Ok(())
@@ -152,9 +147,11 @@ impl Alarms {
             return Ok(());
         }
         let batch = Batch::decode(entry.clone()).unwrap_or_default();
-        crate::compaction_key::requests(batch, entry)
-            .filter_map(|(request, is_exempt)| Some((request.command?, is_exempt)))
-            .try_for_each(|(command, is_exempt)| self.admit_unless(&command, is_exempt))
+        batch
+            .requests
+            .iter()
+            .filter_map(|request| request.command.as_ref())
+            .try_for_each(|command| self.admit(command))
     }
 }
 
@@ -165,6 +162,8 @@ pub(crate) fn changes_keys(command: &Command) -> bool {
         Command::Put(_)
             | Command::DeleteRange(_)
             | Command::Txn(_)
+            | Command::ExemptPut(_)
+            | Command::ExemptTxn(_)
             | Command::Compaction(_)
             | Command::LeaseGrant(_)
             | Command::LeaseRevoke(_)
@@ -172,6 +171,7 @@ pub(crate) fn changes_keys(command: &Command) -> bool {
     )
 }
 
+/// An [exempt](crate::compaction_key) command does not count.
 fn takes_space(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::LeaseGrant(_) => true,

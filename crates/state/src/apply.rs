@@ -38,8 +38,6 @@ pub(crate) struct Context<'a> {
     pub(crate) lease_now: &'a dyn Fn() -> Duration,
     pub(crate) token_now: &'a dyn Fn() -> Duration,
     pub(crate) causes: Option<&'a Causes>,
-    /// Whether the request is [exempt](crate::compaction_key) from the quotas.
-    pub(crate) is_exempt: bool,
 }
 
 /// Applies one request of the entry at `position`. Permissions are checked again, by the rules at this entry, so
@@ -61,27 +59,28 @@ pub(crate) fn request(
         return Err(status::LEADER_CHANGED.into());
     }
     state.standby.admit(&command)?;
-    state.alarms.admit_unless(&command, cx.is_exempt)?;
+    state.alarms.admit(&command)?;
     let (username, revision) = (request.username, request.auth_revision);
     let identity = (!username.is_empty()).then(|| Identity { username: username.into(), revision });
     let rules = state.users.rules();
     let permit = Permit::new(&rules, identity.as_ref(), &state.lessor);
+    let is_exempt = matches!(command, Command::ExemptPut(_) | Command::ExemptTxn(_));
     Ok(match command {
-        Command::Put(request) => {
+        Command::Put(request) | Command::ExemptPut(request) => {
             let request = decode(request)?;
             permit.put(&request)?;
-            kv::put(cx, txn, &request, awaited)?
+            kv::put(state, txn, &request, is_exempt, awaited)?
         }
         Command::DeleteRange(request) => {
             let request = decode(request)?;
             permit.delete_range(&request)?;
             kv::delete_range(state, txn, &request, awaited)?
         }
-        Command::Txn(request) => {
+        Command::Txn(request) | Command::ExemptTxn(request) => {
             let request = nested_txn::decode(&request).map_err(|error| mvcc::Error::undecodable(&error))?;
             permit.txn(&request)?;
             cx.observer.notify(Event::TxnStarted);
-            txn::apply(cx, txn, &request, awaited)?
+            txn::apply(state, txn, &request, is_exempt, awaited)?
         }
         Command::Compaction(request) => kv::compact(txn, &request)?,
         Command::LeaseGrant(request) => lease::grant(cx, txn, &request)?,

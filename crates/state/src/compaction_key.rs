@@ -8,10 +8,6 @@
 
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{PutRequest, TxnRequest};
-use api::internal::request::Command;
-use api::internal::{Batch, BatchExemptions, Request};
-use bytes::Bytes;
-use prost::Message as _;
 
 /// The key. It has no prefix, whatever `--etcd-prefix` says.
 pub const KEY: &[u8] = b"compact_rev_key";
@@ -36,25 +32,6 @@ pub fn is_txn(txn: &TxnRequest) -> bool {
         })
 }
 
-/// A request with its command, and whether that is exempt.
-pub(crate) type Decoded = (Request, bool);
-
-/// The requests of the `batch` that was decoded from `entry`. `Request` is released, and lacks the exempt commands.
-pub(crate) fn requests(batch: Batch, entry: &Bytes) -> impl Iterator<Item = Decoded> + use<> {
-    let mut exemptions = Vec::new().into_iter();
-    if batch.requests.iter().any(|request| request.command.is_none()) {
-        exemptions = BatchExemptions::decode(entry.clone()).unwrap_or_default().requests.into_iter();
-    }
-    batch.requests.into_iter().map(move |mut request| {
-        let exempt = exemptions
-            .next()
-            .and_then(|one| one.exempt_put.map(Command::Put).or(one.exempt_txn.map(Command::Txn)));
-        let is_exempt = exempt.is_some();
-        request.command = exempt.or(request.command);
-        (request, is_exempt)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -62,6 +39,7 @@ mod tests {
     use api::etcdserverpb::alarm_request::AlarmAction;
     use api::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest, RequestOp};
     use api::internal::{HistoryQuota, PrefixQuota};
+    use prost::Message as _;
 
     use super::*;
     use crate::Command;

@@ -17,7 +17,6 @@ use prost::Message as _;
 
 use crate::apply::{self, Context};
 use crate::cause::{Cause, Causes};
-use crate::compaction_key;
 use crate::{
     Alarms, AppliedMeta, ApplyResult, Entry, Error, Event, Fatal, Life, Members, Observer, Output,
     PrefixQuotas, Quota, ReplicatedState, RequestCounts, Standby, Unobserved, Users, request_counts,
@@ -239,21 +238,15 @@ impl StateMachine {
             if let Some(causes) = &mut causes {
                 causes.begin_entry(&entry.data);
             }
-            for (request, is_exempt) in compaction_key::requests(batch, &entry.data) {
+            for request in batch.requests {
                 let (id, op) = (request.id, request.command.as_ref().and_then(request_counts::op));
                 let awaited = || is_own && observer.is_awaited(id);
                 let before = (txn.revision(), txn.compact_revision());
                 if let Some(causes) = &mut causes {
                     causes.begin_request(request.command.as_ref(), txn.revision());
                 }
-                let cx = Context {
-                    state: &self.state,
-                    observer,
-                    lease_now,
-                    token_now,
-                    causes: causes.as_ref(),
-                    is_exempt,
-                };
+                let cx =
+                    Context { state: &self.state, observer, lease_now, token_now, causes: causes.as_ref() };
                 let result = match apply::request(cx, &mut txn, position, request, &awaited) {
                     Ok(output) => Ok(output),
                     Err(Error::Refused(status)) => Err(status),

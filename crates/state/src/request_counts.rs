@@ -37,9 +37,9 @@ impl RequestCounts {
 /// etcd's name for a request of this kind, or `None` if etcd does not measure it.
 pub(crate) fn op(command: &Command) -> Option<&'static str> {
     Some(match command {
-        Command::Put(_) => "Put",
+        Command::Put(_) | Command::ExemptPut(_) => "Put",
         Command::DeleteRange(_) => "DeleteRange",
-        Command::Txn(_) => "Txn",
+        Command::Txn(_) | Command::ExemptTxn(_) => "Txn",
         Command::Compaction(_) => "Compaction",
         Command::LeaseGrant(_) => "LeaseGrant",
         Command::LeaseRevoke(_) | Command::LeaseExpire(_) => "LeaseRevoke",

@@ -153,7 +153,7 @@ mod tests {
                 .map(|(delete, size, prev)| Event { r#type: delete.into(), kv: Some(kv(size)), prev_kv: prev.map(kv) })
                 .collect();
             let expected = WatchResponse {
-                header: Some(ResponseHeader { cluster_id: ids.0, member_id: ids.1, revision, raft_term: ids.2 }),
+                header: Some(ResponseHeader { cluster_id: ids.0, member_id: ids.1, revision, raft_term: ids.2, leader_id: 0 }),
                 watch_id,
                 created: flags.0,
                 canceled: flags.1,

@@ -25,7 +25,7 @@ pub struct Request {
     pub term: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 44, 60"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40, 41, 42, 43, 44, 60, 45, 46"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -84,6 +84,11 @@ pub mod request {
         Standby(super::StandbyCommand),
         #[prost(message, tag = "60")]
         AuthChange(super::AuthChange),
+        /// A put or txn whose only put is a small one of compact_rev_key, and to which no quota applies.
+        #[prost(bytes, tag = "45")]
+        ExemptPut(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "46")]
+        ExemptTxn(::prost::bytes::Bytes),
     }
 }
 /// Where and when a member received a request. The bytes are text.
@@ -115,19 +120,6 @@ pub struct RequestAuthor {
     pub username: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub author: ::core::option::Option<Author>,
-}
-/// Decodes the exempt commands from the bytes of a Batch.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BatchExemptions {
-    #[prost(message, repeated, tag = "1")]
-    pub requests: ::prost::alloc::vec::Vec<RequestExemption>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RequestExemption {
-    #[prost(bytes = "bytes", optional, tag = "45")]
-    pub exempt_put: ::core::option::Option<::prost::bytes::Bytes>,
-    #[prost(bytes = "bytes", optional, tag = "46")]
-    pub exempt_txn: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// A change of users, roles or permissions. Passwords are hashed before they are proposed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -463,6 +455,12 @@ pub struct DowngradeSet {
 /// A request from one member to another, usually to the leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerRequest {
+    /// With member_status, these ask for the fields of the response that have the same names.
+    #[prost(bool, tag = "100")]
+    pub facts: bool,
+    /// An etcdrs.v1.TopRequest.
+    #[prost(bytes = "bytes", optional, tag = "101")]
+    pub load: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(oneof = "peer_request::Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub request: ::core::option::Option<peer_request::Request>,
 }
@@ -494,6 +492,19 @@ pub mod peer_request {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerResponse {
+    /// The following fields come only with member_status.
+    /// The disk space that would end the member's warning; 0 if there is no warning.
+    #[prost(uint64, tag = "100")]
+    pub missing_bytes: u64,
+    /// The disk space that the member lacks for a snapshot that it has refused.
+    #[prost(uint64, tag = "101")]
+    pub snapshot_missing_bytes: u64,
+    /// The MemberFacts of the crate etcd-rs-diagnosis, as JSON; empty if the member has only begun to start.
+    #[prost(bytes = "bytes", tag = "102")]
+    pub facts: ::prost::bytes::Bytes,
+    /// An etcdrs.v1.LoadResponse without the applied writes, which each member knows.
+    #[prost(bytes = "bytes", optional, tag = "103")]
+    pub load: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(oneof = "peer_response::Response", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub response: ::core::option::Option<peer_response::Response>,
 }
@@ -574,36 +585,6 @@ pub struct MemberStatus {
     /// The value of --leader-priority.
     #[prost(uint32, tag = "7")]
     pub leader_priority: u32,
-}
-/// Follows a PeerResponse with a MemberStatus in the same bytes, so PeerResponse must not use these numbers. Older versions
-/// neither send nor read it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DiskStatus {
-    /// The disk space that would end the member's warning; 0 if there is no warning.
-    #[prost(uint64, tag = "100")]
-    pub missing_bytes: u64,
-    /// The disk space that the member lacks for a snapshot that it has refused.
-    #[prost(uint64, tag = "101")]
-    pub snapshot_missing_bytes: u64,
-}
-/// Follows a PeerRequest for a MemberStatus in the same bytes. Older versions ignore it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportRequest {
-    #[prost(bool, tag = "100")]
-    pub facts: bool,
-    /// An etcdrs.v1.TopRequest.
-    #[prost(bytes = "bytes", optional, tag = "101")]
-    pub load: ::core::option::Option<::prost::bytes::Bytes>,
-}
-/// Follows the DiskStatus in the response to a ReportRequest.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Report {
-    /// The MemberFacts of the crate etcd-rs-diagnosis, as JSON.
-    #[prost(bytes = "bytes", tag = "102")]
-    pub facts: ::prost::bytes::Bytes,
-    /// An etcdrs.v1.LoadResponse without the applied writes, which each member knows.
-    #[prost(bytes = "bytes", optional, tag = "103")]
-    pub load: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppliedHash {

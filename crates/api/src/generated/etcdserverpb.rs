@@ -12,6 +12,9 @@ pub struct ResponseHeader {
     /// The term of the last entry that the member has applied.
     #[prost(uint64, tag = "4")]
     pub raft_term: u64,
+    /// The leader that the member knows, or 0; since etcd 3.8.
+    #[prost(uint64, tag = "5")]
+    pub leader_id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeRequest {

@@ -65,6 +65,7 @@ fn head(revision: i64) -> Option<ResponseHeader> {
         member_id: 0x8e9e_05c5_2164_694d,
         revision,
         raft_term: 2,
+        leader_id: 0,
     })
 }
 

@@ -18,14 +18,8 @@ const PUBLIC: [&str; 8] = [
 ];
 /// The protocol between members.
 const INTERNAL: [&str; 1] = ["internal.proto"];
-/// Fields that are in the descriptors but not in the structs, because their own code encodes and decodes them: file,
-/// message and field.
-const WIRE_ONLY: [(&str, &str, &str); 4] = [
-    ("rpc.proto", "ResponseHeader", "leader_id"),
-    ("internal.proto", "Request", "author"),
-    ("internal.proto", "Request", "exempt_put"),
-    ("internal.proto", "Request", "exempt_txn"),
-];
+/// The message and the field that the generated struct lacks. Only a member with an audit log decodes it, by its own code.
+const WIRE_ONLY: (&str, &str) = ("Request", "author");
 
 /// Generates the code; with `check`, only compares it with the committed code. Unchanged files are not
 /// written, so that cargo does not rebuild their dependents.
@@ -80,12 +74,10 @@ fn generate(root: &Path, out: &Path) -> Result<(), String> {
     for (names, has_servers) in [(ours, false), (others, true)] {
         let mut descriptors =
             protox::compile(paths(&names), [&proto]).map_err(|e| format!("parse proto/: {e:?}"))?;
-        for (file, message, field) in WIRE_ONLY {
-            let files = descriptors.file.iter_mut().filter(|known| known.name() == file);
-            for known in files.flat_map(|file| &mut file.message_type).filter(|known| known.name() == message)
-            {
-                known.field.retain(|known| known.name() != field);
-            }
+        let internal = descriptors.file.iter_mut().filter(|file| INTERNAL.contains(&file.name()));
+        for message in internal.flat_map(|file| &mut file.message_type).filter(|it| it.name() == WIRE_ONLY.0)
+        {
+            message.field.retain(|field| field.name() != WIRE_ONLY.1);
         }
         tonic_prost_build::configure()
             .bytes(".")

@@ -53,7 +53,7 @@ impl PeerClient {
     /// # Errors
     /// Fails if the member cannot be reached, does not respond in time, or rejects the request.
     pub(crate) async fn ask(&self, member: u64, request: Request) -> Result<Response, CallError> {
-        let request = PeerRequest { request: Some(request) }.encode_to_vec();
+        let request = PeerRequest { request: Some(request), ..PeerRequest::default() }.encode_to_vec();
         let answer = self.node.call(member, request.into(), self.timeout).await?;
         let decoded = PeerResponse::decode(answer).ok().and_then(|answer| answer.response);
         decoded.ok_or_else(|| CallError::Refused("cannot decode the response".to_owned()))

@@ -51,10 +51,9 @@ async fn authorize_write(server: &GrpcServer, caller: &Caller, change: Change) -
 pub(super) async fn change(server: &Arc<GrpcServer>, caller: &Caller, change: Change) -> Framed {
     let command = authorize_write(server, caller, change).await?;
     match server.write_rules(command).await? {
-        Output::Revision(revision) => encode::response(
-            &server.member,
-            &pb::AuthEnableResponse { header: Some(server.member.header(revision)) },
-        ),
+        Output::Revision(revision) => {
+            encode::frame(&pb::AuthEnableResponse { header: Some(server.member.header(revision)) })
+        }
         other => Err(kv::mismatched(&other)),
     }
 }
@@ -104,7 +103,7 @@ pub(super) async fn auth_status(server: &GrpcServer, caller: &Caller, raw: &Byte
     decode::<pb::AuthStatusRequest>(raw)?;
     let (rules, header) = seen(server, caller, ReadScope::Rights, |_, _| Ok(())).await?;
     let (enabled, auth_revision) = (rules.enabled(), rules.revision());
-    encode::response(&server.member, &pb::AuthStatusResponse { header, enabled, auth_revision })
+    encode::frame(&pb::AuthStatusResponse { header, enabled, auth_revision })
 }
 
 pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
@@ -112,14 +111,14 @@ pub(super) async fn user_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) 
     let judge = |rules: &Rules, identity: Option<&Identity>| rules.check_user_get(identity, &request.name);
     let (rules, header) = seen(server, caller, ReadScope::Users, judge).await?;
     let user = rules.user(&request.name).ok_or(status::USER_NOT_FOUND)?;
-    encode::response(&server.member, &pb::AuthUserGetResponse { header, roles: user.roles().to_vec() })
+    encode::frame(&pb::AuthUserGetResponse { header, roles: user.roles().to_vec() })
 }
 
 pub(super) async fn user_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthUserListRequest>(raw)?;
     let (rules, header) = seen(server, caller, ReadScope::Users, Rules::check_root).await?;
     let users = rules.users().map(str::to_owned).collect();
-    encode::response(&server.member, &pb::AuthUserListResponse { header, users })
+    encode::frame(&pb::AuthUserListResponse { header, users })
 }
 
 pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
@@ -128,14 +127,14 @@ pub(super) async fn role_get(server: &GrpcServer, caller: &Caller, raw: &Bytes) 
     let (rules, header) = seen(server, caller, ReadScope::Users, judge).await?;
     let role = rules.role(&request.role).ok_or(status::ROLE_NOT_FOUND)?;
     let perm = if request.role == ROOT { vec![everything()] } else { role.permissions().to_vec() };
-    encode::response(&server.member, &pb::AuthRoleGetResponse { header, perm })
+    encode::frame(&pb::AuthRoleGetResponse { header, perm })
 }
 
 pub(super) async fn role_list(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<pb::AuthRoleListRequest>(raw)?;
     let (rules, header) = seen(server, caller, ReadScope::Users, Rules::check_root).await?;
     let roles = rules.roles().map(str::to_owned).collect();
-    encode::response(&server.member, &pb::AuthRoleListResponse { header, roles })
+    encode::frame(&pb::AuthRoleListResponse { header, roles })
 }
 
 /// Issues a token for a user and password. This member verifies the password, and then a proposal announces
@@ -183,9 +182,6 @@ pub(super) async fn authenticate(server: &Arc<GrpcServer>, caller: &Caller, raw:
         let token = users.tokens.issue(&prefix, index, &identity, server.member.authenticator.now())?;
         let is_marked = users.tokens.is_simple() && server.member.standby.record().generation > 0;
         let token = if is_marked { super::caller::marked(&token) } else { token };
-        return encode::response(
-            &server.member,
-            &pb::AuthenticateResponse { header: Some(server.member.header_now()), token },
-        );
+        return encode::frame(&pb::AuthenticateResponse { header: Some(server.member.header_now()), token });
     }
 }

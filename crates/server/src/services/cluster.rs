@@ -27,10 +27,7 @@ pub(super) async fn member_list(server: &Arc<GrpcServer>, _: &Caller, raw: &Byte
     if request.linearizable {
         server.read(ReadScope::Cluster).await?;
     }
-    encode::response(
-        &server.member,
-        &MemberListResponse { header: header(server), members: server.member.members.list() },
-    )
+    encode::frame(&MemberListResponse { header: header(server), members: server.member.members.list() })
 }
 
 pub(super) async fn member_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
@@ -38,12 +35,12 @@ pub(super) async fn member_add(server: &Arc<GrpcServer>, caller: &Caller, raw: &
     membership::peer_urls(&request.peer_ur_ls)?;
     server.root(caller).await?;
     let Changed { added: member, members } = add_or_remove(server, Request::MemberAdd(request)).await?;
-    encode::response(&server.member, &MemberAddResponse { header: header(server), member, members })
+    encode::frame(&MemberAddResponse { header: header(server), member, members })
 }
 
 pub(super) async fn member_remove(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let members = add_or_remove(server, Request::MemberRemove(decode(raw)?)).await?.members;
-    encode::response(&server.member, &MemberRemoveResponse { header: header(server), members })
+    encode::frame(&MemberRemoveResponse { header: header(server), members })
 }
 
 pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
@@ -52,7 +49,7 @@ pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &By
     server
         .waiting(async {
             let members = change(server, &request, server.peer_client.ask_leader(&request)).await?.members;
-            encode::response(&server.member, &MemberUpdateResponse { header: header(server), members })
+            encode::frame(&MemberUpdateResponse { header: header(server), members })
         })
         .await
 }
@@ -60,7 +57,7 @@ pub(super) async fn member_update(server: &Arc<GrpcServer>, _: &Caller, raw: &By
 pub(super) async fn member_promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request = Request::MemberPromote(decode(raw)?);
     let members = change(server, &request, server.peer_client.ask_leader_in_time(&request)).await?.members;
-    encode::response(&server.member, &MemberPromoteResponse { header: header(server), members })
+    encode::frame(&MemberPromoteResponse { header: header(server), members })
 }
 
 /// Responses of the Cluster service have no revision.

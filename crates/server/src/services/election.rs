@@ -22,7 +22,6 @@ use super::methods::Opened;
 use super::{GrpcServer, decode, encode, watch};
 use crate::grpc::body::FutureFrames;
 use crate::grpc::{Failure, Framed, Messages};
-use crate::member::MemberState;
 
 pub(super) async fn campaign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     server.waiting(run_for_leader(server, caller, decode(raw)?)).await
@@ -40,7 +39,7 @@ async fn run_for_leader(server: &Arc<GrpcServer>, caller: &Caller, request: Camp
     }
     let leader = LeaderKey { name: request.name, key: candidate.key.clone(), rev: candidate.revision, lease };
     candidate.keep();
-    encode::response(&server.member, &CampaignResponse { header: response.header, leader: Some(leader) })
+    encode::frame(&CampaignResponse { header: response.header, leader: Some(leader) })
 }
 
 /// Waits until the candidate leads. If its key already existed with another value, that is updated first.
@@ -68,7 +67,7 @@ pub(super) async fn proclaim(server: &Arc<GrpcServer>, caller: &Caller, raw: &By
     let own = LoopbackClient::new(server, caller);
     let lease = candidate::lease(&own, leader.lease).await?;
     let response = say(&own, leader.key, leader.rev, lease, request.value).await?;
-    encode::response(&server.member, &ProclaimResponse { header: response.header })
+    encode::frame(&ProclaimResponse { header: response.header })
 }
 
 /// Updates the value of the key that was created at `revision`.
@@ -90,7 +89,7 @@ pub(super) async fn leader(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byte
     let request: LeaderRequest = decode(raw)?;
     let found = LoopbackClient::new(server, caller).range(&candidate::oldest(&request.name)).await?;
     match found.kvs.into_iter().next() {
-        Some(kv) => encode::response(&server.member, &LeaderResponse { header: found.header, kv: Some(kv) }),
+        Some(kv) => encode::frame(&LeaderResponse { header: found.header, kv: Some(kv) }),
         None => Err(Failure::unknown("election: no leader")),
     }
 }
@@ -99,7 +98,7 @@ pub(super) async fn resign(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byte
     let request: ResignRequest = decode(raw)?;
     let leader = request.leader.ok_or_else(no_leader_key)?;
     let response = candidate::remove(&LoopbackClient::new(server, caller), leader.key, leader.rev).await?;
-    encode::response(&server.member, &ResignResponse { header: response.header })
+    encode::frame(&ResignResponse { header: response.header })
 }
 
 fn no_leader_key() -> Failure {
@@ -113,10 +112,10 @@ pub(super) async fn observe(
 ) -> Opened {
     let raw = messages.only().await?;
     let request: LeaderRequest = decode(&raw)?;
-    let (own, member) = (LoopbackClient::new(server, caller), Arc::clone(&server.member));
+    let own = LoopbackClient::new(server, caller);
     let (server, caller) = (Arc::clone(server), caller.clone());
     Ok(Box::new(FutureFrames::new(|listener| async move {
-        let observer = Observer { own, member, name: request.name, listener };
+        let observer = Observer { own, name: request.name, listener };
         let followed = tokio::select! {
             biased;
             followed = Box::pin(observer.follow()) => followed,
@@ -129,7 +128,6 @@ pub(super) async fn observe(
 /// Sends an election's leaders to a client.
 struct Observer {
     own: LoopbackClient,
-    member: Arc<MemberState>,
     name: Bytes,
     listener: mpsc::Sender<Framed>,
 }
@@ -194,7 +192,7 @@ impl Observer {
     }
 
     async fn tell(&self, header: Option<ResponseHeader>, kv: KeyValue) {
-        let message = encode::response(&self.member, &LeaderResponse { header, kv: Some(kv) });
+        let message = encode::frame(&LeaderResponse { header, kv: Some(kv) });
         // The receiver owns this future, so the future is not polled after the receiver is dropped.
         drop(self.listener.send(message).await);
     }

@@ -7,61 +7,22 @@
 use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use mvcc::RangeResult;
-use prost::encoding::uint64;
 use prost::{Message, Oneof};
 use state::{OpOutput, TxnOutput};
 
-use crate::grpc::frame::{PREFIX_BYTES, framed, prefix};
+use crate::grpc::frame::framed;
 use crate::grpc::{Failure, Framed, SEND_BYTES};
-use crate::member::MemberState;
-
-/// The number of the field `leader_id` in `ResponseHeader`.
-const LEADER_ID: u32 = 5;
 
 /// Encodes `message` as a gRPC frame.
 ///
 /// # Errors
 /// The response is too large to be sent. The request was executed nevertheless.
 pub(crate) fn frame(message: &impl Message) -> Framed {
-    let length = sendable(message.encoded_len())?;
-    Ok(framed(length, |out| message.encode(out).expect("the buffer grows as needed")))
-}
-
-fn sendable(length: usize) -> Result<usize, Failure> {
-    if length > SEND_BYTES { Err(Failure::too_large_to_send(length, SEND_BYTES)) } else { Ok(length) }
-}
-
-/// Encodes a response whose field 1 is its header as a gRPC frame, and adds the leader to the header.
-///
-/// # Errors
-/// As for [`frame`].
-pub(crate) fn response(member: &MemberState, message: &impl Message) -> Framed {
-    with_leader(member.signals.leader.id(), message)
-}
-
-/// The released struct `ResponseHeader` cannot get the field `leader_id`, so the field is added to the bytes. The
-/// message is encoded behind a gap, and only its header is moved.
-fn with_leader(leader_id: u64, message: &impl Message) -> Framed {
-    let length = sendable(message.encoded_len())?;
-    let gap = if leader_id == 0 { 0 } else { uint64::encoded_len(LEADER_ID, &leader_id) };
-    let begin = PREFIX_BYTES + gap;
-    let mut out = Vec::with_capacity(begin + length);
-    out.resize(begin, 0);
-    message.encode(&mut out).expect("a vector grows as needed");
-    // The four other fields have at most 44 bytes, so the length of the header stays one byte.
-    if let [0x0a, header_len @ 0..=44, ..] = out[begin..]
-        && gap > 0
-    {
-        let end = PREFIX_BYTES + 2 + usize::from(header_len);
-        out.copy_within(begin..end + gap, PREFIX_BYTES);
-        out[PREFIX_BYTES + 1] += u8::try_from(gap).expect("at most 11 bytes");
-        uint64::encode(LEADER_ID, &leader_id, &mut &mut out[end..]);
-    } else {
-        out.drain(..gap);
+    let length = message.encoded_len();
+    if length > SEND_BYTES {
+        return Err(Failure::too_large_to_send(length, SEND_BYTES));
     }
-    let prefix = prefix(sendable(out.len() - PREFIX_BYTES)?);
-    out[..PREFIX_BYTES].copy_from_slice(&prefix);
-    Ok(out.into())
+    Ok(framed(length, |out| message.encode(out).expect("the buffer grows as needed")))
 }
 
 /// `RangeResponse`. In a stream only the last one has a header.
@@ -185,48 +146,12 @@ mod tests {
     }
 
     fn header() -> ResponseHeader {
-        ResponseHeader { cluster_id: u64::MAX, member_id: 2, revision: -1, raft_term: 4 }
+        ResponseHeader { cluster_id: u64::MAX, member_id: 2, revision: -1, raft_term: 4, leader_id: 5 }
     }
 
     fn check<M: Message + Default + PartialEq + std::fmt::Debug>(message: &impl Message, expected: &M) {
         let frame = frame(message).unwrap();
         assert_eq!(M::decode(&frame[5..]).unwrap(), *expected);
-    }
-
-    #[test]
-    fn the_leader_is_added_to_headers_of_every_size() {
-        #[derive(Clone, PartialEq, Message)]
-        struct NewHeader {
-            #[prost(uint64, tag = "1")]
-            cluster_id: u64,
-            #[prost(uint64, tag = "2")]
-            member_id: u64,
-            #[prost(int64, tag = "3")]
-            revision: i64,
-            #[prost(uint64, tag = "4")]
-            raft_term: u64,
-            #[prost(uint64, tag = "5")]
-            leader_id: u64,
-        }
-        #[derive(Clone, PartialEq, Message)]
-        struct NewPut {
-            #[prost(message, optional, tag = "1")]
-            header: Option<NewHeader>,
-            #[prost(bytes = "bytes", optional, tag = "2")]
-            prev: Option<Bytes>,
-        }
-        let sizes = || (0..=64).map(|bits| u64::MAX.checked_shr(bits).unwrap_or(0));
-        for (leader_id, id) in sizes().flat_map(|leader| sizes().map(move |id| (leader, id))) {
-            for (has_header, prev) in [(true, None), (true, Some(encoded("a"))), (false, Some(encoded("a")))]
-            {
-                let (cluster_id, member_id, revision, raft_term) = (id, id, id.cast_signed(), id);
-                let old = has_header.then_some(ResponseHeader { cluster_id, member_id, revision, raft_term });
-                let new =
-                    has_header.then_some(NewHeader { cluster_id, member_id, revision, raft_term, leader_id });
-                let expected = frame(&NewPut { header: new, prev: prev.clone() });
-                assert_eq!(with_leader(leader_id, &Put { header: old, prev }), expected);
-            }
-        }
     }
 
     #[test]

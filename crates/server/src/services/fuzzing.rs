@@ -106,9 +106,11 @@ fn entry(raw: &Bytes) {
     let Some(batch) = again::<Batch>(raw) else { return };
     for request in batch.requests {
         match request.command {
-            Some(request::Command::Put(body)) => drop(again::<pb::PutRequest>(&body)),
+            Some(request::Command::Put(body) | request::Command::ExemptPut(body)) => {
+                drop(again::<pb::PutRequest>(&body));
+            }
             Some(request::Command::DeleteRange(body)) => drop(again::<pb::DeleteRangeRequest>(&body)),
-            Some(request::Command::Txn(body)) => drop(txn_again(&body)),
+            Some(request::Command::Txn(body) | request::Command::ExemptTxn(body)) => drop(txn_again(&body)),
             _ => {}
         }
     }

@@ -121,7 +121,7 @@ const fn effort(bytes: usize, has_many_keys: bool) -> usize {
 fn read(member: &MemberState, options: &RangeOptions, right: &ReadRight) -> Framed {
     let result = member.reader.range(options)?;
     right.recheck(&member.users.rules())?;
-    let frame = encode::response(member, &encode::Range::new(member.header(result.revision), result))?;
+    let frame = encode::frame(&encode::Range::new(member.header(result.revision), result))?;
     member.access_sampler.read(&options.key, &options.range_end, frame.len());
     Ok(frame)
 }
@@ -254,7 +254,7 @@ pub(super) async fn put(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
         Forwarded(response) => Ok(share.hold(response)),
         Applied(Output::Put { revision, prev }) => {
             let header = Some(server.member.header(revision));
-            Ok(share.hold(encode::response(&server.member, &encode::Put { header, prev })?))
+            Ok(share.hold(encode::frame(&encode::Put { header, prev })?))
         }
         Applied(Output::OverQuota(excess)) => Err(clients::over_quota(server, caller, &excess).await),
         Applied(other) => Err(mismatched(&other)),
@@ -282,7 +282,7 @@ pub(super) async fn delete_range(server: &Arc<GrpcServer>, caller: &Caller, raw:
         Forwarded(response) => Ok(share.hold(response)),
         Applied(Output::DeleteRange { revision, deleted, prevs }) => {
             let header = Some(server.member.header(revision));
-            Ok(share.hold(encode::response(&server.member, &encode::DeleteRange { header, deleted, prevs })?))
+            Ok(share.hold(encode::frame(&encode::DeleteRange { header, deleted, prevs })?))
         }
         Applied(other) => Err(mismatched(&other)),
     }
@@ -320,7 +320,7 @@ pub(super) async fn txn(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -
             server.audit_txn(caller, &request, Some(&output));
             count_reads(&server.member.access_sampler, &request, &output);
             let header = server.member.header(output.revision);
-            Ok(share.hold(encode::response(&server.member, &encode::Txn::new(header, output))?))
+            Ok(share.hold(encode::frame(&encode::Txn::new(header, output))?))
         }
         Applied(Output::OverQuota(excess)) => Err(clients::over_quota(server, caller, &excess).await),
         Applied(Output::TooLarge { bytes, bytes_max }) => Err(Failure::too_large_to_send(bytes, bytes_max)),
@@ -380,7 +380,7 @@ pub(super) async fn compact(server: &Arc<GrpcServer>, caller: &Caller, raw: &Byt
                 server.member.compactions.finished(running.revision()).await;
             }
             let header = Some(server.member.header(revision));
-            encode::response(&server.member, &CompactionResponse { header })
+            encode::frame(&CompactionResponse { header })
         }
         Ok(Applied(other)) => Err(mismatched(&other)),
         Err(refusal) => {

@@ -46,7 +46,7 @@ pub(super) async fn grant(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
         Forwarded(response) => Ok(response),
         Applied(Output::LeaseGrant { revision, id, ttl }) => {
             let header = Some(server.member.header(revision));
-            encode::response(&server.member, &LeaseGrantResponse { header, id, ttl, error: String::new() })
+            encode::frame(&LeaseGrantResponse { header, id, ttl, error: String::new() })
         }
         Applied(other) => Err(kv::mismatched(&other)),
     }
@@ -58,10 +58,9 @@ pub(super) async fn revoke(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
     let command = server.authorize_write(caller, Command::lease_revoke(&request), ask).await?;
     match server.write(caller, (Method::LeaseRevoke, &raw), 0, command, ask).await? {
         Forwarded(response) => Ok(response),
-        Applied(Output::Revision(revision)) => encode::response(
-            &server.member,
-            &LeaseRevokeResponse { header: Some(server.member.header(revision)) },
-        ),
+        Applied(Output::Revision(revision)) => {
+            encode::frame(&LeaseRevokeResponse { header: Some(server.member.header(revision)) })
+        }
         Applied(other) => Err(kv::mismatched(&other)),
     }
 }
@@ -91,7 +90,7 @@ pub(super) async fn leases(server: &GrpcServer, caller: &Caller, raw: Bytes) -> 
 /// keys on a lease.
 async fn within_budget(server: &GrpcServer, caller: &Caller, response: &impl Message) -> Framed {
     let share = server.reserve(caller, response.encoded_len()).await;
-    Ok(share.hold(encode::response(&server.member, response)?))
+    Ok(share.hold(encode::frame(response)?))
 }
 
 /// A LeaseKeepAlive stream. It sends a response for each request, in order.
@@ -229,7 +228,7 @@ impl Frames for KeepAlive {
                     drop(self.spans.pop_front());
                     let header = Some(self.server.member.header_now());
                     let response = LeaseKeepAliveResponse { header, id, ttl };
-                    answers.extend_from_slice(&encode::response(&self.server.member, &response)?);
+                    answers.extend_from_slice(&encode::frame(&response)?);
                 }
                 Poll::Ready(Some(Err(failure))) => {
                     self.count(Some(&failure));

@@ -128,7 +128,7 @@ impl ListRequest {
         let member = &self.server.member;
         self.right.recheck(&member.users.rules())?;
         let head = encode::Range { header: Some(member.header(revision)), ..Default::default() };
-        let head = encode::response(member, &head)?.slice(frame::PREFIX_BYTES..);
+        let head = encode::frame(&head)?.slice(frame::PREFIX_BYTES..);
         let tail = encode::Range { more: list.more, count: list.count, ..Default::default() }.encode_to_vec();
         let length = head.len() + list.lengths().map(field_len).sum::<usize>() + tail.len();
         if length > SEND_BYTES {

@@ -36,7 +36,7 @@ async fn acquire(server: &Arc<GrpcServer>, caller: &Caller, request: LockRequest
     };
     let key = candidate.key.clone();
     candidate.keep();
-    encode::response(&server.member, &LockResponse { header, key })
+    encode::frame(&LockResponse { header, key })
 }
 
 /// Waits until the candidate holds the lock. Fails if its lease has expired in the meantime.
@@ -55,5 +55,5 @@ async fn turn(
 pub(super) async fn unlock(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
     let request: UnlockRequest = decode(raw)?;
     let response = LoopbackClient::new(server, caller).delete(request.key).await?;
-    encode::response(&server.member, &UnlockResponse { header: response.header })
+    encode::frame(&UnlockResponse { header: response.header })
 }

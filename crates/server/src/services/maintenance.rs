@@ -44,25 +44,22 @@ pub(super) async fn status(server: &GrpcServer, _: &Caller, raw: &Bytes) -> Fram
             check.full_members().map(|id| format!("etcd-rs: the disk of member {id:x} is nearly full")),
         );
     }
-    encode::response(
-        &server.member,
-        &StatusResponse {
-            header: Some(member.header_now()),
-            version: ETCD_VERSION.to_owned(),
-            // Clients divide by the size, so it must not be 0.
-            db_size: signed(size.total_bytes.max(live).max(1)),
-            leader: raft.leader.unwrap_or(0),
-            raft_index: raft.committed.map_or(0, |committed| committed.index),
-            raft_term: member.applied.term(),
-            raft_applied_index: applied,
-            errors,
-            db_size_in_use: signed(live.max(1)),
-            is_learner: member.members.is_learner(),
-            storage_version: member.members.version().unwrap_or_default(),
-            db_size_quota: member.quota.limit().map_or(-1, signed),
-            downgrade_info: Some(downgrade_info(member)),
-        },
-    )
+    encode::frame(&StatusResponse {
+        header: Some(member.header_now()),
+        version: ETCD_VERSION.to_owned(),
+        // Clients divide by the size, so it must not be 0.
+        db_size: signed(size.total_bytes.max(live).max(1)),
+        leader: raft.leader.unwrap_or(0),
+        raft_index: raft.committed.map_or(0, |committed| committed.index),
+        raft_term: member.applied.term(),
+        raft_applied_index: applied,
+        errors,
+        db_size_in_use: signed(live.max(1)),
+        is_learner: member.members.is_learner(),
+        storage_version: member.members.version().unwrap_or_default(),
+        db_size_quota: member.quota.limit().map_or(-1, signed),
+        downgrade_info: Some(downgrade_info(member)),
+    })
 }
 
 /// Formats an alarm like protobuf's text format, which omits a member ID of 0. An unknown type is printed as
@@ -88,7 +85,7 @@ pub(super) async fn downgrade(server: &Arc<GrpcServer>, caller: &Caller, raw: &B
     server.root(caller).await?;
     let timeout = server.limits.request_timeout;
     let response = downgrade::answer(&server.member, &server.node, timeout, &request).await?;
-    encode::response(&server.member, &response)
+    encode::frame(&response)
 }
 
 pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes) -> Framed {
@@ -101,7 +98,7 @@ pub(super) async fn alarm(server: &Arc<GrpcServer>, caller: &Caller, raw: &Bytes
         Output::Alarms { revision, mut alarms } => {
             alarms.extend(Box::pin(server.standby.forward_alarm(&request)).await?);
             let header = Some(server.member.header(revision));
-            encode::response(&server.member, &AlarmResponse { header, alarms })
+            encode::frame(&AlarmResponse { header, alarms })
         }
         other => Err(kv::mismatched(&other)),
     }
@@ -128,7 +125,7 @@ pub(super) async fn defragment(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes
         return Err(status::NO_SPACE.into());
     }
     tracing::info!("finished defragment");
-    encode::response(&server.member, &DefragmentResponse { header: None })
+    encode::frame(&DefragmentResponse { header: None })
 }
 
 /// Returns the CRC-32C of all records in all tables except the one with the applied position.
@@ -138,7 +135,7 @@ pub(super) async fn hash(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> F
     let work = server.member.hash(move || hash_tables(&*backend));
     let hash = server.member.clock.time(&server.member.counters.times.hashes, work).await;
     let hash = hash.map_err(|_| status::STOPPED)??;
-    encode::response(&server.member, &HashResponse { header: Some(server.member.header_now()), hash })
+    encode::frame(&HashResponse { header: Some(server.member.header_now()), hash })
 }
 
 fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
@@ -157,16 +154,13 @@ fn hash_tables(backend: &dyn Backend) -> backend::Result<u32> {
 pub(super) async fn hash_kv(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: HashKvRequest = decode(raw)?;
     let work = peer_client::hash_kv(&server.member, &request);
-    encode::response(
-        &server.member,
-        &server.member.clock.time(&server.member.counters.times.revision_hashes, work).await?,
-    )
+    encode::frame(&server.member.clock.time(&server.member.counters.times.revision_hashes, work).await?)
 }
 
 pub(super) async fn move_leader(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: MoveLeaderRequest = decode(raw)?;
     server.membership.move_leader(request.target_id).await?;
-    encode::response(&server.member, &MoveLeaderResponse { header: None })
+    encode::frame(&MoveLeaderResponse { header: None })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use api::internal::peer_request::Request;
 use api::internal::peer_response::Response;
-use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse, Report, ReportRequest};
+use api::internal::{LeasesKeptAlive, MemberStatus, PeerRequest, PeerResponse};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -18,7 +18,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::hash_kv;
 use crate::cluster::{divergence, versions};
 use crate::grpc::Failure;
-use crate::maintenance::{leases, member_reports};
+use crate::maintenance::leases;
 use crate::member::MemberState;
 
 const NOT_RUNNING: &str = "the member is starting or stopping";
@@ -76,21 +76,24 @@ impl raftlog::RequestHandler for PeerHandler {
             let Some(HandlerSource { member, membership: Some(membership) }) = source else {
                 return Err(NOT_RUNNING.to_owned());
             };
-            let wanted: ReportRequest = decode(&request).unwrap_or_default();
-            let request = PeerRequest::decode(request).map_err(|error| error.to_string())?;
-            let request = request.request.ok_or("unknown request: this member may be older")?;
-            let response = answer(&member, &membership, request).await;
-            let response = response.unwrap_or_else(|failure| Response::Refusal(failure.into()));
-            let disk =
-                matches!(response, Response::MemberStatus(_)).then(|| member_reports::own_disk(&member));
-            let mut bytes = PeerResponse { response: Some(response) }.encode_to_vec();
-            bytes.extend(disk.unwrap_or_default().encode_to_vec());
-            if wanted != ReportRequest::default()
+            let PeerRequest { request, facts, load } =
+                PeerRequest::decode(request).map_err(|error| error.to_string())?;
+            let request = request.ok_or("unknown request: this member may be older")?;
+            let answer = answer(&member, &membership, request).await;
+            let answer = answer.unwrap_or_else(|failure| Response::Refusal(failure.into()));
+            let mut response = PeerResponse::default();
+            if matches!(answer, Response::MemberStatus(_)) {
+                let disk = member.disk.last();
+                response.missing_bytes = disk.decision.missing;
+                response.snapshot_missing_bytes = disk.facts.snapshot_missing;
+            }
+            response.response = Some(answer);
+            if (facts || load.is_some())
                 && let Some(server) = server.upgrade()
             {
-                bytes.extend(Box::pin(report(&server, wanted)).await.encode_to_vec());
+                Box::pin(add_reports(&server, facts, load, &mut response)).await;
             }
-            Ok(bytes.into())
+            Ok(response.encode_to_vec().into())
         }
         .boxed()
     }
@@ -161,18 +164,14 @@ async fn answer(
     }
 }
 
-async fn report(server: &GrpcServer, wanted: ReportRequest) -> Report {
-    let mut report = Report::default();
-    if wanted.facts {
-        report.facts = member_facts::collect(server).await.encode().into();
+async fn add_reports(server: &GrpcServer, facts: bool, load: Option<Bytes>, response: &mut PeerResponse) {
+    if facts {
+        response.facts = member_facts::collect(server).await.encode().into();
     }
-    if let Some(Ok(request)) = wanted.load.as_ref().map(decode) {
-        report.load = top::measure(server, request, LoadScope::Local)
-            .await
-            .ok()
-            .map(|load| load.encode_to_vec().into());
+    if let Some(Ok(request)) = load.as_ref().map(decode) {
+        let measured = top::measure(server, request, LoadScope::Local).await;
+        response.load = measured.ok().map(|load| load.encode_to_vec().into());
     }
-    report
 }
 
 /// What this member tells others about itself.

@@ -96,7 +96,7 @@ fn read(
     if !chunk.last {
         return Ok((encode::frame(&encode::RangeStream { range: Some(range) })?, Some(chunks)));
     }
-    let last = encode::response(member, &range)?.slice(PREFIX_BYTES..);
+    let last = encode::frame(&range)?.slice(PREFIX_BYTES..);
     drop(range);
     Ok((encode::frame(&encode::EncodedRangeStream { range: Some(last) })?, None))
 }

@@ -6,15 +6,15 @@ use api::status;
 use bytes::Bytes;
 use mvcc::WriteTxn;
 
-use super::Context;
 use super::prefix_quotas::{self, Write};
 use super::reads::Awaited;
 use crate::{Error, Output, ReplicatedState};
 
 pub(super) fn put(
-    Context { state, is_exempt, .. }: Context<'_>,
+    state: &ReplicatedState,
     txn: &mut WriteTxn<'_>,
     request: &PutRequest,
+    is_exempt: bool,
     awaited: Awaited<'_>,
 ) -> Result<Output, Error> {
     let put = Put::resolve(state, txn, request)?;

@@ -16,7 +16,6 @@ use mvcc::{KeyMeta, RangeOptions, RangeResult, ReadTxn, Reader, WriteTxn};
 
 pub use self::compare::compared;
 use self::compare::holds;
-use super::Context;
 use super::kv::{self, Put};
 use super::prefix_quotas::{self, Write};
 use super::reads::{Awaited, Reads};
@@ -193,9 +192,10 @@ fn check_taken_away(path: &Path<'_>) -> Result<(), Status> {
 }
 
 pub(super) fn apply(
-    Context { state, is_exempt, .. }: Context<'_>,
+    state: &ReplicatedState,
     txn: &mut WriteTxn<'_>,
     request: &TxnRequest,
+    is_exempt: bool,
     awaited: Awaited<'_>,
 ) -> Result<Output, Error> {
     let path = Path::choose(txn, request)?;

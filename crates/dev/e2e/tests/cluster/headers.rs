@@ -9,13 +9,6 @@ use prost::Message;
 use crate::e2e::{self, Member, get};
 use crate::{Shape, faults};
 
-/// The field of `ResponseHeader` that the generated struct lacks.
-#[derive(Clone, PartialEq, Message)]
-struct Header {
-    #[prost(uint64, tag = "5")]
-    leader_id: u64,
-}
-
 /// A message with another one as its field 1.
 #[derive(Clone, PartialEq, Message)]
 struct Wrapper {
@@ -41,7 +34,7 @@ async fn named_leaders(member: &Member) -> Vec<u64> {
         for _ in 0..depth {
             message = Wrapper::decode(message).unwrap().first;
         }
-        leaders.push(Header::decode(message).unwrap().leader_id);
+        leaders.push(pb::ResponseHeader::decode(message).unwrap().leader_id);
     }
     leaders
 }

@@ -20,7 +20,7 @@ async fn fill(member: &Member) {
 fn check(ours: &Shell, theirs: &Shell, words: &[&str]) -> Said {
     let ours = ours.run(words);
     let theirs = theirs.run(words);
-    // In protobuf, etcdctl from 3.7 on keeps the header's `leader_id`; `same` compares the other fields.
+    // In protobuf, etcdctl before 3.7 drops the header's `leader_id`; `same` compares the other fields.
     let start = |said: &Said| said.out.find("k00000").filter(|_| words.contains(&"protobuf")).unwrap_or(0);
     let is_same = ours.out[start(&ours)..] == theirs.out[start(&theirs)..];
     assert!(is_same, "{words:?}: {:.2000}\n{:.2000}", ours.out, theirs.out);

@@ -94,12 +94,12 @@ fn with_ascii_frames(output: Vec<u8>) -> Vec<u8> {
     text.replace('│', "|").replace('─', "-").replace(|c| "┌┬┐├┼┤└┴┘".contains(c), "+").into_bytes()
 }
 
-/// Encodes the response headers in an output again. Our members send `leader_id`, which etcdctl from 3.7 on keeps
-/// in the format protobuf as an unknown field.
+/// Encodes the response headers in an output again. Our members send `leader_id`, which etcdctl before 3.7 drops
+/// in the format protobuf.
 fn without_leader(mut output: &[u8]) -> Vec<u8> {
     // The commands for leases print only the header.
     if let Some(header) = ResponseHeader::decode(output).ok().filter(|header| header.member_id != 0) {
-        return header.encode_to_vec();
+        return ResponseHeader { leader_id: 0, ..header }.encode_to_vec();
     }
     let mut kept = Vec::new();
     while let [first, rest @ ..] = output {
@@ -111,7 +111,7 @@ fn without_leader(mut output: &[u8]) -> Vec<u8> {
             if let Ok(header) = ResponseHeader::decode_length_delimited(&mut after)
                 && header.member_id != 0
             {
-                kept.extend(header.encode_length_delimited_to_vec());
+                kept.extend(ResponseHeader { leader_id: 0, ..header }.encode_length_delimited_to_vec());
                 output = after;
             }
         }

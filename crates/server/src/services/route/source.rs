@@ -87,7 +87,7 @@ async fn send(
 /// The source's response with the header of this member.
 fn response(server: &GrpcServer, Forwarded { revision, fields }: &Forwarded) -> Framed {
     let only_header = PutResponse { header: Some(server.member.header(*revision)), prev_kv: None };
-    let header = encode::response(&server.member, &only_header)?.slice(PREFIX_BYTES..);
+    let header = encode::frame(&only_header)?.slice(PREFIX_BYTES..);
     Ok(frame::framed(header.len() + fields.len(), |out| out.extend([header, fields.clone()])))
 }
 

@@ -82,15 +82,12 @@ pub(crate) async fn activity(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) 
     let members = server.member.members.list();
     let members =
         futures_util::future::join_all(members.iter().map(|record| version(server, record.id))).await;
-    encode::response(
-        &server.member,
-        &ActivityResponse {
-            header: Some(server.member.header_now()),
-            interval: INTERVAL.as_secs().cast_signed(),
-            samples: server.activity.samples().iter().copied().collect(),
-            members,
-        },
-    )
+    encode::frame(&ActivityResponse {
+        header: Some(server.member.header_now()),
+        interval: INTERVAL.as_secs().cast_signed(),
+        samples: server.activity.samples().iter().copied().collect(),
+        members,
+    })
 }
 
 /// Asks a member for its version, which is empty if there is no answer.

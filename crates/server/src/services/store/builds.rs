@@ -19,7 +19,7 @@ pub(crate) async fn builds(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
         vec![server.member.member_id.get()]
     };
     let members = futures_util::future::join_all(ids.into_iter().map(|id| build(server, id))).await;
-    encode::response(&server.member, &BuildsResponse { header: Some(server.member.header_now()), members })
+    encode::frame(&BuildsResponse { header: Some(server.member.header_now()), members })
 }
 
 async fn build(server: &GrpcServer, id: u64) -> MemberBuild {

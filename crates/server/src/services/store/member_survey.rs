@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::etcdrs::v1::{CheckClusterRequest, CheckClusterResponse};
 use api::etcdserverpb::Member;
-use api::internal::{DiskStatus, MemberStatus, ReportRequest};
+use api::internal::{MemberStatus, PeerRequest, PeerResponse};
 use bytes::Bytes;
 use diagnosis::{CATCH_UP, Check, ClusterFacts, MemberFacts, Presence, SurveyedMember};
 use futures_util::future::{join, join_all};
@@ -28,7 +28,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_millis(4500);
 /// What a member has responded.
 struct SurveyResponse {
     status: MemberStatus,
-    disk: DiskStatus,
+    report: PeerResponse,
     /// `None` if the member is starting.
     facts: Option<MemberFacts>,
     /// The entries that it lacks after [`CATCH_UP`].
@@ -40,7 +40,7 @@ type Responses = Vec<(Member, Result<SurveyResponse, Presence>)>;
 
 pub(crate) async fn check_cluster(server: &GrpcServer, caller: &Caller, raw: &Bytes) -> Framed {
     decode::<CheckClusterRequest>(raw)?;
-    encode::response(&server.member, &Box::pin(survey(server, caller, true)).await.0)
+    encode::frame(&Box::pin(survey(server, caller, true)).await.0)
 }
 
 /// Returns the findings, raft's committed voters and the members that respond. Ids are strings, as in the gateway.
@@ -53,7 +53,7 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
     // The console polls, and has a view of the prefixes.
     let (check, responses) = Box::pin(survey(server, &caller, false)).await;
     let responding = responses.into_iter().filter_map(|(member, response)| {
-        let SurveyResponse { status, disk, facts, lag } = response.ok()?;
+        let SurveyResponse { status, report, facts, lag } = response.ok()?;
         Some(json!({
             "ID": member.id.to_string(),
             "version": status.etcd_rs_version,
@@ -62,8 +62,8 @@ pub(crate) async fn survey_members(server: &GrpcServer, head: &Parts) -> Result<
             "lag_entries": lag,
             "fsync_seconds": facts.and_then(|facts| facts.fsyncs?.latency.mean()),
             "disk_full": status.disk_scarce,
-            "disk_missing_bytes": disk.missing_bytes,
-            "snapshot_missing_bytes": disk.snapshot_missing_bytes,
+            "disk_missing_bytes": report.missing_bytes,
+            "snapshot_missing_bytes": report.snapshot_missing_bytes,
         }))
     });
     let voters: Vec<String> = server.node.voters().iter().map(u64::to_string).collect();
@@ -110,13 +110,13 @@ async fn survey(
 }
 
 async fn ask_all(server: &GrpcServer) -> Responses {
-    let (members, mut wanted) = (server.member.members.list(), ReportRequest::default());
-    wanted.facts = true;
-    let ask = |id| member_reports::ask_for(&server.node, id, &wanted, TIMEOUT);
+    let (members, wanted) =
+        (server.member.members.list(), PeerRequest { facts: true, ..PeerRequest::default() });
+    let ask = |id| member_reports::ask_for(&server.node, id, wanted.clone(), TIMEOUT);
     let responses = join_all(members.iter().map(|member| ask(member.id))).await;
     let newest = responses.iter().flatten().map(|(status, ..)| applied(status)).max().unwrap_or(0);
     let responses = members.into_iter().zip(responses).map(|(member, response)| async move {
-        let (status, disk, report) = match response {
+        let (status, report) = match response {
             Ok(response) => response,
             Err(error) => {
                 let presence = absence(server, member.id, &error).await;
@@ -124,7 +124,7 @@ async fn ask_all(server: &GrpcServer) -> Responses {
             }
         };
         let lag = lag(server, member.id, applied(&status), newest).await;
-        (member, Ok(SurveyResponse { status, disk, facts: MemberFacts::decode(&report.facts), lag }))
+        (member, Ok(SurveyResponse { status, facts: MemberFacts::decode(&report.facts), report, lag }))
     });
     join_all(responses).await
 }

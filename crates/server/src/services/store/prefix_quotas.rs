@@ -38,7 +38,7 @@ async fn replace(server: &GrpcServer, caller: &Caller, limits: Limits) -> Framed
     };
     let command = server.authorize_write(caller, command, |permit| permit.root()).await?;
     let header = propose(server, command).await?;
-    encode::response(&server.member, &SetQuotaResponse { header: Some(header) })
+    encode::frame(&SetQuotaResponse { header: Some(header) })
 }
 
 /// Returns the quota and its limit of history.
@@ -68,7 +68,7 @@ pub(crate) async fn remove(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes
         return Err(Failure::not_found(format!("etcd-rs: there is no quota for the prefix {prefix:?}")));
     }
     let header = propose(server, command).await?;
-    encode::response(&server.member, &RemoveQuotaResponse { header: Some(header) })
+    encode::frame(&RemoveQuotaResponse { header: Some(header) })
 }
 
 async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader, Failure> {
@@ -81,11 +81,11 @@ async fn propose(server: &GrpcServer, command: Command) -> Result<ResponseHeader
 pub(crate) async fn list(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
     let ListLimitsResponse { header, limits } = readable(server, caller, &raw).await?;
     let quotas = limits.into_iter().filter_map(|limits| limits.quota).collect();
-    encode::response(&server.member, &ListQuotasResponse { header, quotas })
+    encode::frame(&ListQuotasResponse { header, quotas })
 }
 
 pub(crate) async fn list_limits(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes) -> Framed {
-    encode::response(&server.member, &readable(server, caller, &raw).await?)
+    encode::frame(&readable(server, caller, &raw).await?)
 }
 
 /// The quotas of the prefixes that the caller may read entirely.

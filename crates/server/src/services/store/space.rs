@@ -25,16 +25,13 @@ pub(crate) async fn space(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     };
     right.recheck(&server.member.users.rules())?;
     let SpacePage { total, children, next } = page;
-    encode::response(
-        &server.member,
-        &SpaceResponse {
-            header: Some(server.member.header_now()),
-            total: Some(Space { prefix: request.prefix, ..total }),
-            children,
-            next,
-            compact_revision: server.member.reader.compact_revision().max(0),
-        },
-    )
+    encode::frame(&SpaceResponse {
+        header: Some(server.member.header_now()),
+        total: Some(Space { prefix: request.prefix, ..total }),
+        children,
+        next,
+        compact_revision: server.member.reader.compact_revision().max(0),
+    })
 }
 
 /// The children in a part of a prefix, and their sum.

@@ -55,13 +55,10 @@ pub(crate) async fn status(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) ->
         let obstacles = server.standby.obstacles(&record, true).await;
         // The reason of a stop during the check matters more.
         if server.member.standby.record().stopped == record.stopped {
-            return encode::response(
-                &server.member,
-                &StandbyStatusResponse { obstacles, ..known_status(server) },
-            );
+            return encode::frame(&StandbyStatusResponse { obstacles, ..known_status(server) });
         }
     }
-    encode::response(&server.member, &known_status(server))
+    encode::frame(&known_status(server))
 }
 
 pub(crate) async fn promote(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
@@ -95,7 +92,7 @@ pub(crate) async fn details(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -
     if !member.host.acts_as_etcd() {
         response.life = member.life.for_standby(&member.members);
     }
-    encode::response(member, &response)
+    encode::frame(&response)
 }
 
 async fn change(
@@ -106,7 +103,7 @@ async fn change(
     let changed = async {
         let RoleChange { is_new, revision } = change.await?;
         let header = Some(server.member.header_now());
-        encode::response(&server.member, &StandbyChangeResponse { header, changed: is_new, revision })
+        encode::frame(&StandbyChangeResponse { header, changed: is_new, revision })
     };
     server.waiting(changed).await
 }

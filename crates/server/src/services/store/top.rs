@@ -7,7 +7,7 @@ use api::etcdrs::v1::top_request::Order;
 use api::etcdrs::v1::{
     ClientLoad, ClusterLoadResponse, Heat, KeyLoad, LoadResponse, TopRequest, TopResponse,
 };
-use api::internal::ReportRequest;
+use api::internal::PeerRequest;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
@@ -40,25 +40,25 @@ pub(crate) enum LoadScope {
 pub(crate) async fn top(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let LoadResponse { header, entries, .. } = measure(server, decode(raw)?, LoadScope::Keys).await?;
     let entries = entries.into_iter().filter_map(|entry| entry.heat).collect();
-    encode::response(&server.member, &TopResponse { header, entries })
+    encode::frame(&TopResponse { header, entries })
 }
 
 pub(crate) async fn load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
-    encode::response(&server.member, &measure(server, decode(raw)?, LoadScope::All).await?)
+    encode::frame(&measure(server, decode(raw)?, LoadScope::All).await?)
 }
 
 pub(crate) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Bytes) -> Framed {
     let request: TopRequest = decode(raw)?;
     let wider = TopRequest { limit: request.limit.max(SUMMED_MIN), ..request.clone() };
-    let wanted = ReportRequest { load: Some(wider.encode_to_vec().into()), ..ReportRequest::default() };
+    let wanted = PeerRequest { load: Some(wider.encode_to_vec().into()), ..PeerRequest::default() };
     let mut others = server.member.members.list();
     others.retain(|member| member.id != server.member.member_id.get());
-    let ask = |id| member_reports::ask_for(&server.node, id, &wanted, member_reports::TIMEOUT);
+    let ask = |id| member_reports::ask_for(&server.node, id, wanted.clone(), member_reports::TIMEOUT);
     let reports = join_all(others.iter().map(|member| ask(member.id))).await;
     let mut loads = vec![measure(server, wider, LoadScope::All).await?];
     let mut response = ClusterLoadResponse::default();
     for (member, report) in others.iter().zip(reports) {
-        match report.ok().and_then(|(.., report)| decode(&report.load?).ok()) {
+        match report.ok().and_then(|(_, report)| decode(&report.load?).ok()) {
             Some(load) => loads.push(load),
             None => response.missing_members.push(diagnosis::member_name(member)),
         }
@@ -66,7 +66,7 @@ pub(crate) async fn cluster_load(server: &Arc<GrpcServer>, _: &Caller, raw: &Byt
     response.missing_members.sort();
     response.header = Some(server.member.header_now());
     (response.entries, response.clients) = sum(&request, loads);
-    encode::response(&server.member, &response)
+    encode::frame(&response)
 }
 
 fn sum(request: &TopRequest, loads: Vec<LoadResponse>) -> (Vec<KeyLoad>, Vec<ClientLoad>) {

@@ -53,7 +53,7 @@ pub(crate) async fn usage(server: &Arc<GrpcServer>, caller: &Caller, raw: Bytes)
     });
     let response = response.await?;
     right.recheck(&server.member.users.rules())?;
-    encode::response(&server.member, &response)
+    encode::frame(&response)
 }
 
 /// Returns a page of the children, and where the next one begins.

@@ -144,9 +144,6 @@ restore:
   request: ""
   # The backup of another cluster, which a request reads instead of backup.url. Nothing is written there.
   from: ""
-  # Deprecated, because it can create a second primary. Restores the newest point of backup.url without a request, if
-  # every voter is empty. Set it to NAMESPACE/RELEASE, so that another release rejects a copy of these values.
-  automatic: ""
 
 repair:
   # Stops all members, and runs this one, such as NAME-voter-0, as a single-member cluster.

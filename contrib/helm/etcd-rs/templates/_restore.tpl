@@ -23,7 +23,11 @@
 {{- $restore := .Values.restore | default dict }}
 {{- $url := .Values.backup.url }}
 {{- $request := include "etcd-rs.request" . }}
-{{- if and (not $url) (or $restore.automatic (and $request (not $restore.from) (not (has "empty" (splitList "@" $request))))) }}
+{{- /* The schema keeps this value, because --reuse-values brings its empty default from earlier charts. */}}
+{{- if $restore.automatic }}
+{{- fail "restore.automatic no longer exists, because it could create a second primary. Remove it, and restore with restore.request" }}
+{{- end }}
+{{- if and (not $url) $request (not $restore.from) (not (has "empty" (splitList "@" $request))) }}
 {{- fail "a restore needs backup.url, or restore.request with restore.from" }}
 {{- end }}
 {{- if and $restore.from (eq (trimSuffix "/" $restore.from) (trimSuffix "/" $url)) }}
@@ -43,14 +47,6 @@
 {{- end }}
 {{- with $request }}
 - {{ print "--restore-request=" . | quote }}
-{{- end }}
-{{- with $restore.automatic }}
-{{- /* With a boolean, a copy of the values would restore the backup and write into it without a question. */}}
-{{- $own := print $.Release.Namespace "/" $.Release.Name }}
-{{- if ne (toString .) $own }}
-{{- fail (printf "restore.automatic must name this release, %s. If the values come from another release, change backup.url first" $own) }}
-{{- end }}
-- --auto-restore
 {{- end }}
 {{- end }}
 

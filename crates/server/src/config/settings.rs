@@ -41,9 +41,6 @@ pub struct Settings {
     pub restore_request: String,
     /// The backup that a request reads instead of `backup_location`.
     pub restore_from: String,
-    /// Whether the listed members restore the backup without a request if all of them are empty. This is deprecated,
-    /// because it can create a second primary.
-    pub auto_restore: bool,
     /// The command that a waiting member logs. `{}` stands for the request.
     pub restore_hint: String,
     /// The file of the audit log, or `stdout`.

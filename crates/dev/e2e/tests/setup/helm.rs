@@ -111,7 +111,10 @@ fn values_that_cannot_work_are_refused_with_the_reason() {
             "backup.url=s3://prod,backup.keySecret=key,restore.from=s3://prod/",
             "would write into restore.from",
         ),
-        ("backup.url=s3://prod,backup.keySecret=key,restore.automatic=prod/etcd", "this release, shop/etcd"),
+        (
+            "backup.url=s3://prod,backup.keySecret=key,restore.automatic=prod/etcd",
+            "restore.automatic no longer exists",
+        ),
         ("repair.member=voter-1", "such as etcd-voter-0"),
         ("repair.fromBackup=true,backup.url=s3://prod,backup.keySecret=key", "needs repair.member"),
     ] {

@@ -353,7 +353,7 @@ impl Newcomer<'_, '_> {
     /// Bootstraps the cluster that all listed members have offered.
     async fn begin(&mut self, beginning: Beginning, members: Vec<MemberRecord>) -> Round {
         if beginning.restores() {
-            return match self.restorer.found(beginning, self.data_dir, self.stored.id, members).await {
+            return match self.restorer.found(self.data_dir, self.stored.id, members).await {
                 Ok((identity, origin)) => Round::Done(identity, origin),
                 Err(error) => {
                     self.restorer.back_off(&error.to_string()).await;
@@ -506,7 +506,7 @@ impl Newcomer<'_, '_> {
         let (dial, timeout) = (self.dial, self.config.request_timeout());
         let mut responses: FuturesUnordered<_> =
             members.iter().map(|urls| join_call::ask_to_join(dial, urls, &request, timeout)).collect();
-        let mut reason = format!(
+        let reason = format!(
             "cluster {cluster} has no leader that responds. A majority of its voters must run with their data. If their \
              data is lost, continue from a member that has its data ({survivors}), unless a backup has later writes; \
              see \"Recover from quorum loss\" in docs/recovery.md, or in docs/deployment.md for Helm"

@@ -27,7 +27,6 @@
 //! member moves its data without the offers of all others, so the newest data decides. The comparison uses no message. It
 //! stays true however long the process pauses: the process holds the directory's lock and serves nothing, and a backup
 //! only grows at its end. A new process compares again, so a late offer never stands for the data that a member moves.
-//! A member of an earlier release offers without a comparison, but still waits for the others.
 //!
 //! **A request that can complete does.** A member repeats the comparison, so it goes on when the backup has saved the last
 //! writes. Otherwise it logs a request with a revision, which needs no comparison. Empty and damaged data stop nothing.
@@ -51,7 +50,7 @@ use tokio::time::Instant;
 
 use self::export::Exported;
 use self::gap::BackupGap;
-use self::policy::{Beginning, MemberData, PeerState, RestoreAction, RestoreFacts, saved_number};
+use self::policy::{MemberData, PeerState, RestoreAction, RestoreFacts, saved_number};
 use crate::cluster::ids::{is_restored, request_number, restored_cluster_id};
 use crate::config::Settings;
 use crate::config::restore_request::RestoreRequest;
@@ -103,14 +102,8 @@ impl<'a> Restorer<'a> {
             return Err(Error::config("--backup-location and --restore-request need --auto-join"));
         }
         let needs_backup = is_requested && !request.is_empty && settings.restore_from.is_empty();
-        if (needs_backup || settings.auto_restore) && !has_backup {
-            return Err(Error::config("--restore-request and --auto-restore need --backup-location"));
-        }
-        if settings.auto_restore {
-            tracing::warn!(
-                "--auto-restore is deprecated; use --restore-request. An automatic restore next to a promoted standby, or \
-                 in a copy of these settings, creates a second primary"
-            );
+        if needs_backup && !has_backup {
+            return Err(Error::config("--restore-request needs --backup-location"));
         }
         Ok(Self {
             settings,
@@ -160,7 +153,6 @@ impl<'a> Restorer<'a> {
         self.has_seen_data |= self.data.is_some() || peers.iter().any(has_data);
         let facts = RestoreFacts {
             request: &self.request,
-            auto_restore: self.settings.auto_restore,
             is_clone: !self.settings.restore_from.is_empty(),
             data: self.data,
             peers,
@@ -236,18 +228,14 @@ impl<'a> Restorer<'a> {
         }
     }
 
-    fn plan(&self, beginning: Beginning) -> RestorePlan {
-        let (Settings { backup_location, restore_from, .. }, saved_number) =
-            (self.settings, saved_number(self.saved_clusters()));
-        let (request, location) = match beginning {
-            Beginning::Requested if restore_from.is_empty() => (self.request.clone(), backup_location),
-            Beginning::Requested => (self.request.clone(), restore_from),
-            Beginning::Automatic | Beginning::Ordinary => {
-                let number = saved_number.unwrap_or(0);
-                (RestoreRequest { number, ..RestoreRequest::default() }, backup_location)
-            }
-        };
-        RestorePlan { request, location: location.clone(), saved_number }
+    fn plan(&self) -> RestorePlan {
+        let Settings { backup_location, restore_from, .. } = self.settings;
+        let location = if restore_from.is_empty() { backup_location } else { restore_from }.clone();
+        RestorePlan {
+            request: self.request.clone(),
+            location,
+            saved_number: saved_number(self.saved_clusters()),
+        }
     }
 
     /// Logs a failure, and pauses.
@@ -295,7 +283,7 @@ impl<'a> Restorer<'a> {
 
     /// Compares the member's data with the backup. The first member also exports the point. Pauses after a failure.
     pub(super) async fn check_backup(&mut self, data_dir: &DataDir, is_first: bool) {
-        let plan = self.plan(Beginning::Requested);
+        let plan = self.plan();
         tracing::info!(
             location = export::printable(&plan.location),
             "checking the backup before the data is moved aside"
@@ -398,12 +386,11 @@ impl<'a> Restorer<'a> {
     /// Fails if the backup cannot be read or imported. The call can be repeated.
     pub(super) async fn found(
         &self,
-        beginning: Beginning,
         data_dir: &DataDir,
         own: u64,
         founders: Vec<MemberRecord>,
     ) -> Result<(Identity, Origin)> {
-        let plan = &self.plan(beginning);
+        let plan = &self.plan();
         let number = plan.request.number;
         let cluster_id = ClusterId::new(restored_cluster_id(number, self.host.random()));
         let (members, others): (Vec<_>, Vec<_>) = founders.into_iter().partition(|member| member.id == own);

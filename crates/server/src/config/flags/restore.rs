@@ -16,9 +16,6 @@ pub(super) const FLAGS: &[Flag] = flags! {
          Each number takes effect only once.";
     "restore-from", Kind::Text, "", [settings.restore_from: text],
         "Backup of another cluster, which --restore-request reads instead of --backup-location.";
-    "auto-restore", Kind::Switch, "false", [settings.auto_restore: boolean],
-        "Deprecated, because it can create a second primary. If all listed members are empty, restore the \
-         newest point of --backup-location without --restore-request.";
     "restore-hint", Kind::Text, "", [settings.restore_hint: text],
         "Command that a waiting member logs for the operator; {} stands for the request.";
 };

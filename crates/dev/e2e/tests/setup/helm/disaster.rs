@@ -374,14 +374,13 @@ fn a_request_can_be_taken_back_or_corrected_and_runs_once() {
         }
         release.lose_volumes(&VOTERS[..1]);
         waits(&mut release, VOTERS[0], "request 2 is done already").await;
-        request(&mut release, &format!("{earlier},restore.automatic=shop/etcd"));
+        request(&mut release, "3,restore.automatic=");
         assert_eq!(color(&mut release).await, "white");
-        assert!(release.log(VOTERS[0]).contains("--auto-restore is deprecated"));
-        request(&mut release, "3@empty");
+        request(&mut release, "4@empty");
         assert_eq!(color(&mut release).await, "");
         // The revision went back on purpose.
         save(&release, "black").await;
-        request(&mut release, "4");
+        request(&mut release, "5");
         assert_eq!(color(&mut release).await, "black");
     });
 }

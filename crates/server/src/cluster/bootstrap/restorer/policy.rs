@@ -56,7 +56,6 @@ pub(crate) enum PeerState<'a> {
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct RestoreFacts<'a, 'p> {
     pub(super) request: &'a RestoreRequest,
-    pub(super) auto_restore: bool,
     /// Whether the request reads the backup of another cluster.
     pub(super) is_clone: bool,
     pub(super) data: Option<MemberData>,
@@ -76,13 +75,11 @@ pub(super) struct RestoreFacts<'a, 'p> {
 pub(crate) enum Beginning {
     Ordinary,
     Requested,
-    /// By the deprecated `--auto-restore`. It drops the last seconds of writes, even if the volumes were only detached.
-    Automatic,
 }
 
 impl Beginning {
     pub(crate) fn restores(self) -> bool {
-        self != Self::Ordinary
+        self == Self::Requested
     }
 }
 
@@ -195,7 +192,6 @@ fn choose_beginning<'p>(
         _ if facts.data.is_some() => Err(RestoreObstacle::UsedRequest),
         (_, Some(name)) => Err(RestoreObstacle::WaitingData(name)),
         (None, None) if request.number == 0 => Ok(Beginning::Ordinary),
-        (Some(_), None) if facts.auto_restore => Ok(Beginning::Automatic),
         _ => Err(RestoreObstacle::NoRequest),
     }
 }

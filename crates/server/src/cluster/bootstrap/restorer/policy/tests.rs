@@ -57,7 +57,6 @@ struct Machine {
 struct Site {
     machines: [Machine; 3],
     backup: Option<&'static [u64]>,
-    auto_restore: bool,
     /// The member that has writes from a gap of the backup.
     ahead: Option<usize>,
     /// The cluster that this run has begun. Its first member alone is a quorum.
@@ -65,7 +64,7 @@ struct Site {
 }
 
 impl Site {
-    fn new(volumes: [Volume; 3], backup: Option<&'static [u64]>, auto_restore: bool) -> Self {
+    fn new(volumes: [Volume; 3], backup: Option<&'static [u64]>) -> Self {
         let machines = volumes.map(|volume| {
             let cluster = match volume {
                 Volume::Old | Volume::Absent => Some(OLD),
@@ -75,7 +74,7 @@ impl Site {
             let data = cluster.map(|cluster| MemberData { cluster, earlier_request: 0 });
             Machine { volume, data, process: None, has_moved: false }
         });
-        Self { machines, backup, auto_restore, ahead: None, begun: None }
+        Self { machines, backup, ahead: None, begun: None }
     }
 
     /// Restarts the members with these requests, and lets them take turns until nothing changes.
@@ -137,7 +136,6 @@ impl Site {
         process.has_seen_data |= data.is_some() || peers.iter().any(has_data);
         let facts = RestoreFacts {
             request,
-            auto_restore: self.auto_restore,
             is_clone: false,
             data,
             peers: &peers,
@@ -161,9 +159,6 @@ impl Site {
             RestoreAction::Begin(beginning) => {
                 self.begun = match beginning {
                     Beginning::Ordinary => Some(NEW),
-                    Beginning::Automatic => {
-                        self.backup.and_then(saved_number).map(|it| restored_cluster_id(it, NEW))
-                    }
                     Beginning::Requested => {
                         (has_point || request.is_empty).then_some(restored_cluster_id(request.number, NEW))
                     }
@@ -178,7 +173,7 @@ impl Site {
 
 fn sites() -> impl Iterator<Item = Site> {
     let volumes = (0..125).map(|number| [1, 5, 25].map(|digit| VOLUMES[number / digit % 5]));
-    volumes.flat_map(|volumes| BACKUPS.map(|backup| Site::new(volumes, backup, false)))
+    volumes.flat_map(|volumes| BACKUPS.map(|backup| Site::new(volumes, backup)))
 }
 
 /// Calls `check` with each site before and after a run. The request reaches all members, or all but one, or one.
@@ -270,7 +265,7 @@ fn a_used_request_leaves_later_data_in_service() {
 fn a_lost_disk_rejoins_the_cluster_of_a_snapshot_with_the_request_in_place() {
     let request = RestoreRequest::parse("1@empty").unwrap();
     for backup in BACKUPS {
-        let mut site = Site::new([Volume::Empty, Volume::Snapshot, Volume::Snapshot], backup, false);
+        let mut site = Site::new([Volume::Empty, Volume::Snapshot, Volume::Snapshot], backup);
         for _ in 0..2 {
             site.run([&request; 3], [0, 1, 2]);
             assert_eq!(site.serving().filter(|data| data.cluster == SNAPSHOT).count(), 3, "{site:#?}");
@@ -290,11 +285,10 @@ fn a_copied_request_changes_no_cluster_that_has_data() {
 
 #[test]
 fn without_a_request_a_cluster_begins_only_on_empty_members() {
-    for (mut site, auto_restore) in sites().flat_map(|site| [(site.clone(), false), (site, true)]) {
-        site.auto_restore = auto_restore;
+    for mut site in sites() {
         site.run([&RestoreRequest::default(); 3], [0, 1, 2]);
         let is_empty = site.machines.iter().all(|machine| machine.volume == Volume::Empty);
-        let is_allowed = site.backup.is_some_and(|clusters| clusters.is_empty() || auto_restore);
+        let is_allowed = site.backup.is_some_and(<[u64]>::is_empty);
         assert_eq!((site.begun.is_some(), moved(&site).count()), (is_empty && is_allowed, 0), "{site:#?}");
     }
 }

@@ -74,6 +74,21 @@ pub struct Config {
     /// become the data of the entry that does this. Use it if the majority of a cluster is lost permanently.
     /// The other members must never be started again with their old data.
     pub force_new_cluster: Option<Bytes>,
+    /// Admits a member that no other member can call, for example after a move or behind NAT. It then takes part over
+    /// the connections that it opens. A copy of its directory may take its place while it is down, which can lose entries.
+    pub skip_url_verification: bool,
+    /// The members that a joining member greets until its log has a membership that lists it. Only a member that cannot
+    /// be called needs them.
+    pub contacts: BTreeMap<u64, Member>,
+    /// The size of the entries from the leader that may wait for the disk. The default is 64 MiB. Below 16 MiB, the log
+    /// also has fewer write buffers.
+    pub received_bytes_max: usize,
+    /// Whether [`check_log`](crate::check_log) has just accepted the log. The start then does not read all entries again.
+    #[doc(hidden)]
+    pub is_log_checked: bool,
+    /// Whether the application may apply nothing for seconds. As the leader, the node then keeps serving the other members.
+    #[doc(hidden)]
+    pub application_pauses: bool,
 }
 
 impl fmt::Debug for Config {
@@ -114,6 +129,11 @@ impl Config {
             answer: None,
             proposal_timeout: Duration::from_secs(7),
             force_new_cluster: None,
+            skip_url_verification: false,
+            contacts: BTreeMap::new(),
+            received_bytes_max: 64 << 20,
+            is_log_checked: false,
+            application_pauses: false,
         }
     }
 
@@ -151,7 +171,7 @@ impl Config {
                 "an election timeout of {election} ms is too short for a heartbeat of {heartbeat} ms"
             )));
         }
-        let config = openraft::Config {
+        let mut config = openraft::Config {
             cluster_name: format!("{:x}", self.cluster_id),
             heartbeat_interval: heartbeat,
             election_timeout_min: election_min,
@@ -174,6 +194,10 @@ impl Config {
             max_payload_entries: 4096,
             ..Default::default()
         };
+        if self.application_pauses {
+            // openraft does nothing while this queue is full. Its items are only ranges of the log.
+            config.state_machine_channel_size = Some(1 << 20);
+        }
         config.validate().map_err(|error| Error::Config(error.to_string()))
     }
 }

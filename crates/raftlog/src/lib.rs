@@ -191,7 +191,6 @@ mod reads;
 mod replica;
 pub mod rolling_upgrade;
 mod service;
-mod settings;
 mod state_machine;
 mod sync;
 mod ticks;
@@ -200,9 +199,6 @@ mod writes;
 
 pub use application::{Application, ApplicationError, Applied, Entry, Flushing, LogId};
 pub use config::{Config, Member};
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RequestHandler`")]
-pub use dial::RequestHandler as Answer;
 pub use dial::{Dial, Io, RequestHandler, Tcp, Tls};
 pub use disk_space::{clear_snapshots, free_disk_bytes, received_snapshot_bytes};
 pub use error::{CallError, Error, ProposeError, ReadIndexError, Result};
@@ -215,7 +211,6 @@ pub use metrics::{Durations, Histogram, Metrics, PeerMetrics, SnapshotMetrics};
 pub use node::{Node, Status};
 pub use replica::{Machine, Replica, ReplicaBuilder, ReplicaError, SaveMetrics};
 pub use service::PeerService;
-pub use settings::Settings;
 pub use tls::Settings as TlsSettings;
 pub use types::membership::Membership;
 pub use types::proposal::{Awaited, Proposal, Submission};

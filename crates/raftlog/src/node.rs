@@ -34,7 +34,6 @@ use crate::network::wire::{self, CallMessage};
 use crate::raft::Raft;
 use crate::reads::read_index::ReadIndex;
 use crate::service::PeerService;
-use crate::settings::Settings;
 use crate::types;
 use crate::types::membership::Membership;
 use crate::types::proposal::{Proposal, Submission, UnconditionalSubmission};
@@ -135,23 +134,13 @@ impl Node {
     ///
     /// Panics outside a tokio runtime.
     pub async fn open(config: Config, application: impl Application) -> Result<Self> {
-        Self::open_with(config.into(), application).await
-    }
-
-    /// Like [`open`](Self::open), with all settings.
-    ///
-    /// # Errors
-    ///
-    /// As [`open`](Self::open).
-    pub async fn open_with(settings: Settings, application: impl Application) -> Result<Self> {
         let runtime = tokio::runtime::Handle::current();
         // The start reads the whole log. It also must not be cancelled, because only a started node stops its threads.
         let open = move || {
-            let config = &settings.config;
             let dir = config.log_dir.as_ref().unwrap_or(&config.dir);
-            let mut disk = RocksDisk::open_within(dir, settings.received_bytes_max.saturating_mul(4))?;
-            disk.is_checked = settings.is_log_checked;
-            runtime.block_on(Self::open_on(Host::REAL, Arc::new(disk), settings, application))
+            let mut disk = RocksDisk::open_within(dir, config.received_bytes_max.saturating_mul(4))?;
+            disk.is_checked = config.is_log_checked;
+            runtime.block_on(Self::open_on(Host::REAL, Arc::new(disk), config, application))
         };
         Host::REAL.blocking(open).await.map_err(Error::of_task)?
     }
@@ -171,24 +160,13 @@ impl Node {
         Self::open_on(host, Arc::new(log), config, application).await
     }
 
-    /// Like [`open_in_memory`](Self::open_in_memory), with all settings.
-    #[doc(hidden)]
-    pub async fn open_in_memory_with(
-        host: Host,
-        log: MemoryLog,
-        settings: Settings,
-        application: impl Application,
-    ) -> Result<Self> {
-        Self::open_on(host, Arc::new(log), settings, application).await
-    }
-
     pub(crate) async fn open_on(
         host: Host,
         disk: Arc<dyn Disk>,
-        settings: impl Into<Settings>,
+        config: Config,
         application: impl Application,
     ) -> Result<Self> {
-        Self::open_erased(host, disk, settings.into(), Box::new(application)).await
+        Self::open_erased(host, disk, config, Box::new(application)).await
     }
 
     /// A generic or `async` function is compiled in the crate that calls it. With these boxes, openraft is compiled
@@ -196,25 +174,19 @@ impl Node {
     fn open_erased(
         host: Host,
         disk: Arc<dyn Disk>,
-        settings: Settings,
+        config: Config,
         application: Box<dyn Application>,
     ) -> BoxFuture<'static, Result<Self>> {
-        Box::pin(Self::start(host, disk, settings, application))
+        Box::pin(Self::start(host, disk, config, application))
     }
 
     async fn start(
         host: Host,
         disk: Arc<dyn Disk>,
-        settings: Settings,
+        config: Config,
         application: Box<dyn Application>,
     ) -> Result<Self> {
-        let config = &settings.config;
-        let mut openraft = config.openraft()?;
-        if settings.application_pauses {
-            // openraft does nothing while this queue is full. Its items are only ranges of the log.
-            openraft.state_machine_channel_size = Some(1 << 20);
-        }
-        let openraft = Arc::new(openraft);
+        let openraft = Arc::new(config.openraft()?);
         let failure = Failure::new();
         let sole_voter = Arc::new(SoleVoter::new(config.id));
         let queue = Arc::new(ApplyQueue::new(host));
@@ -228,7 +200,7 @@ impl Node {
         )?;
         let mut parts = Parts::new(log.clone(), writer, failure.clone());
         let (stop, asked) = mpsc::channel(1);
-        match start::start(&mut parts, stop, openraft, settings, application, sole_voter, queue).await {
+        match start::start(&mut parts, stop, openraft, config, application, sole_voter, queue).await {
             Ok(inner) => {
                 tokio::spawn(supervisor::run(parts, asked));
                 Ok(Self { inner: Arc::new(inner) })

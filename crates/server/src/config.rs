@@ -1,7 +1,7 @@
 //! The configuration of a member.
 //!
-//! [`flags`](crate::config::flags) converts the user's input to [`Settings`], and [`Config::check`] validates
-//! them with etcd's error messages.
+//! [`flags`](crate::config::flags) converts the user's input to a [`Config`], and [`Config::check`] validates
+//! it with etcd's error messages.
 
 mod discovery;
 pub mod flags;
@@ -12,7 +12,6 @@ pub(crate) mod password_file;
 pub(crate) mod restore_request;
 mod retention;
 mod security;
-mod settings;
 mod standby;
 mod traces;
 pub(crate) mod url;
@@ -29,8 +28,6 @@ pub use discovery::{Discovery, Registry};
 pub use retention::AutoCompaction;
 pub(crate) use retention::Retention;
 pub use security::{ClientTls, PeerTls};
-pub use settings::Settings;
-pub(crate) use settings::WATCH_LEADERLESS_TIMEOUT;
 pub use standby::StandbyOptions;
 pub use traces::Tracing;
 
@@ -84,7 +81,7 @@ pub enum ClusterState {
     Existing,
 }
 
-/// The settings of a [`Server`](crate::Server). [`Config::default`] has etcd's defaults.
+/// The settings of a [`Server`](crate::Server), with a field for each flag. [`Config::default`] has etcd's defaults.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The name of the member.
@@ -154,9 +151,9 @@ pub struct Config {
     pub downgrade_check_time: Duration,
     /// The maximum size of a request, in bytes.
     pub max_request_bytes: usize,
-    /// The memory budget for all large responses in progress, in bytes. Further ones wait. The default value shrinks
-    /// with the memory limit.
-    pub answer_bytes_max: usize,
+    /// The memory budget for all large responses in progress, in bytes. Further ones wait. The default is 256 MiB,
+    /// or a quarter of the memory limit if that is less.
+    pub answer_bytes_max: Option<usize>,
     /// The maximum number of comparisons, and of operations in each branch, of a transaction.
     pub max_txn_ops: usize,
     /// The maximum number of concurrent streams of a connection. `u32::MAX` selects the server's default of
@@ -176,8 +173,8 @@ pub struct Config {
     pub compaction_batch_limit: usize,
     /// The length of the pauses during a compaction.
     pub compaction_sleep_interval: Duration,
-    /// The size of the block cache of the state, in bytes. The default value follows the state and the memory limit.
-    pub cache_bytes: usize,
+    /// The size of the block cache of the state, in bytes. The default follows the state and the memory limit.
+    pub cache_bytes: Option<usize>,
     /// Whether to refuse membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
     /// The maximum number of learners.
@@ -242,6 +239,37 @@ pub struct Config {
     pub enable_log_rotation: bool,
     /// When to rotate the log file, and which old files to keep.
     pub log_rotation: LogRotation,
+    /// The memory for current values. The default is 32 MiB, and up to a quarter of the memory limit for values that are
+    /// read often. Many keys leave less.
+    pub value_cache_bytes: Option<usize>,
+    /// Admits a member that cannot be called at its peer URLs, as etcd does. A copy of its data may then take its place.
+    pub peer_skip_url_verification: bool,
+    /// The memory of the whole member. The default is the cgroup's limit, or the machine's memory.
+    pub memory_limit_bytes: Option<usize>,
+    /// A file with the password of root, with which the member enables authentication before it serves clients.
+    pub auth_root_password_file: Option<PathBuf>,
+    /// Whether a client certificate also names the user of a JSON request.
+    pub json_cert_auth: bool,
+    /// Whether the only URI in a client certificate takes the place of the common name, if that user exists.
+    pub client_cert_user_by_uri: bool,
+    /// The location of the continuous backup of this cluster. Reading a backup needs the feature `program`.
+    pub backup_location: String,
+    /// The file with the keys of the backup.
+    pub backup_key_file: Option<PathBuf>,
+    /// Asks once for a restore, as `--restore-request` does.
+    pub restore_request: String,
+    /// The backup that a request reads instead of `backup_location`.
+    pub restore_from: String,
+    /// The command that a waiting member logs. `{}` stands for the request.
+    pub restore_hint: String,
+    /// The file of the audit log, or `stdout`.
+    pub audit_log: Option<PathBuf>,
+    /// The prefixes whose reads the audit log records; `*` for all keys.
+    pub audit_reads: Vec<String>,
+    /// The default keeps ten files of 100 MiB.
+    pub audit_log_rotation: Option<LogRotation>,
+    /// The time without a leader after which all watch streams end. Zero means never, as in etcd.
+    pub watch_leaderless_timeout: Duration,
 }
 
 /// etcd's default quota, 2 GiB.
@@ -282,7 +310,7 @@ impl Default for Config {
             disk_reserve_bytes: 64 * 1024 * 1024,
             downgrade_check_time: Duration::from_secs(5),
             max_request_bytes: 1_572_864,
-            answer_bytes_max: 256 * 1024 * 1024,
+            answer_bytes_max: None,
             max_txn_ops: 128,
             max_concurrent_streams: u32::MAX,
             grpc_keepalive_min_time: Duration::from_secs(5),
@@ -292,7 +320,7 @@ impl Default for Config {
             auto_compaction: AutoCompaction::default(),
             compaction_batch_limit: 1000,
             compaction_sleep_interval: Duration::from_millis(10),
-            cache_bytes: 32 * 1024 * 1024,
+            cache_bytes: None,
             strict_reconfig_check: true,
             max_learners: 1,
             auth_token: "simple".to_owned(),
@@ -324,6 +352,22 @@ impl Default for Config {
             log_outputs: vec![LogOutput::Stderr],
             enable_log_rotation: false,
             log_rotation: LogRotation::default(),
+            value_cache_bytes: None,
+            peer_skip_url_verification: false,
+            memory_limit_bytes: None,
+            auth_root_password_file: None,
+            json_cert_auth: false,
+            client_cert_user_by_uri: false,
+            backup_location: String::new(),
+            backup_key_file: None,
+            restore_request: String::new(),
+            restore_from: String::new(),
+            restore_hint: String::new(),
+            audit_log: None,
+            audit_reads: Vec::new(),
+            audit_log_rotation: None,
+            // It outlasts elections and restarts, because some clients never reopen a watch.
+            watch_leaderless_timeout: Duration::from_secs(30),
         }
     }
 }

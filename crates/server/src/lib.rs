@@ -1,7 +1,7 @@
 //! A complete etcd-rs member as a library.
 //!
 //! The program `etcd-rs` is a thin wrapper around this crate. Other programs can embed a member in the same
-//! way: start a [`Server`] with a [`Config`] or with [`Settings`], and shut it down at the end.
+//! way: start a [`Server`] with a [`Config`], and shut it down at the end.
 //!
 //! ```no_run
 //! # async fn run() -> etcd_rs_server::Result<()> {
@@ -72,21 +72,16 @@ mod watch_hub;
 
 #[doc(hidden)]
 pub use cluster::ids::request_number;
-pub use config::flags::Launch;
 #[doc(hidden)]
 pub use config::password_file::PasswordFile;
 pub use config::{
     AutoCompaction, ClientTls, ClusterState, Config, Discovery, LogFormat, LogOutput, LogRotation, PeerTls,
-    Registry, Settings, StandbyOptions, Tracing,
+    Registry, StandbyOptions, Tracing,
 };
 pub use config::{flags, logging};
-#[doc(hidden)]
-pub use datadir::{MemberRecord, Provenance, StoppedEtcd};
 pub use error::{Error, Result};
 pub use host::Host;
-pub use migrate::{
-    LogOptions, Migrate, Migrated, Restore, Restored, StoppedMember, state_dir, verify_snapshot,
-};
+pub use migrate::{Migrate, Migrated, Restore, Restored};
 #[doc(hidden)]
 pub use startup::check_keys;
 pub use startup::{Environment, Server, lists_only_others, main, notify_systemd, process_memory_limit};

@@ -5,38 +5,16 @@
 
 mod from_etcd;
 mod restore;
-mod stopped;
-
-use std::path::{Path, PathBuf};
 
 use datadir::Founder;
-pub use datadir::{LogOptions, Migrated};
+pub use datadir::{Migrated, Restored};
 
 pub use self::from_etcd::Migrate;
-pub use self::restore::{Restore, Restored};
-pub use self::stopped::StoppedMember;
+pub use self::restore::Restore;
 use crate::cluster::bootstrap;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::member::life;
-
-/// Makes the checks of [`Restore`] on a snapshot, and writes nothing. Returns whether the file has a hash. The
-/// database file of an etcd has none, and is restored only with `skip_hash_check`.
-///
-/// # Errors
-/// The file is damaged or not a snapshot.
-pub fn verify_snapshot(path: &Path) -> Result<bool> {
-    Ok(datadir::verify_snapshot(path)?)
-}
-
-/// The directory of the replicated state of a stopped member, for offline tools. `None` if `data_dir` is not
-/// from etcd-rs.
-///
-/// # Errors
-/// Fails if the directory is from a newer etcd-rs, or cannot be read.
-pub fn state_dir(data_dir: &Path) -> Result<Option<PathBuf>> {
-    Ok(datadir::data_dir::state_dir(data_dir)?)
-}
 
 /// Converts the data directory of a starting member if etcd's `snapshot restore` has written it.
 pub(crate) async fn convert_restored(config: &Config) -> Result<()> {

@@ -36,8 +36,8 @@ use self::ports::Ports;
 pub use self::program::main;
 use self::running_member::GONE;
 pub use self::sole_member::lists_only_others;
+use crate::config::Config;
 use crate::config::logging::{self, FATAL};
-use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::transport::security::Security;
 use crate::transport::serve::{self, Capacity};
@@ -73,15 +73,7 @@ impl Server {
     /// Fails if the configuration, the data directory or an address cannot be used. Then nothing is left
     /// running.
     pub async fn start(config: Config) -> Result<Self> {
-        Self::start_with(config.into()).await
-    }
-
-    /// Like [`start`](Self::start), with all settings.
-    ///
-    /// # Errors
-    /// As [`start`](Self::start).
-    pub async fn start_with(settings: Settings) -> Result<Self> {
-        Self::start_with_in(settings, Environment::default()).await
+        Self::start_in(config, Environment::default()).await
     }
 
     /// Like [`start`](Self::start), in an environment that may be simulated.
@@ -89,25 +81,16 @@ impl Server {
     /// # Errors
     /// As [`start`](Self::start).
     pub async fn start_in(config: Config, environment: Environment) -> Result<Self> {
-        Self::start_with_in(config.into(), environment).await
-    }
-
-    /// Like [`start_in`](Self::start_in), with all settings.
-    ///
-    /// # Errors
-    /// As [`start`](Self::start).
-    pub async fn start_with_in(settings: Settings, environment: Environment) -> Result<Self> {
-        let config = &settings.config;
         config.check()?;
         // Before the first file is written: a generated certificate would create the data directory.
         for dir in std::iter::once(&config.data_dir).chain(&config.wal_dir) {
             datadir::data_dir::check_no_comment(dir)?;
         }
         let capacity = Capacity::of_process()?;
-        let security = Security::prepare(config)?;
-        let ports = Ports::bind(config, &security, capacity, environment.network.as_deref())?;
+        let security = Security::prepare(&config)?;
+        let ports = Ports::bind(&config, &security, capacity, environment.network.as_deref())?;
         let dial = environment.network.clone().map_or(security.dial as Arc<dyn Dial>, |network| network);
-        Box::pin(start::start(&settings, environment, dial, ports)).await
+        Box::pin(start::start(config, environment, dial, ports)).await
     }
 
     /// The addresses on which clients are served, one for each URL that is not a Unix socket.
@@ -161,28 +144,12 @@ impl Server {
     /// Runs a member as a program: until a signal or a fatal error stops it.
     #[must_use]
     pub fn run(config: Config) -> ExitCode {
-        Self::run_with(config.into())
-    }
-
-    /// Like [`run`](Self::run), with all settings.
-    #[must_use]
-    pub fn run_with(settings: Settings) -> ExitCode {
-        Self::run_with_in(settings, Environment::default())
-    }
-
-    /// Like [`run`](Self::run), in an environment.
-    #[must_use]
-    pub fn run_in(config: Config, environment: Environment) -> ExitCode {
-        Self::run_with_in(config.into(), environment)
-    }
-
-    fn run_with_in(settings: Settings, environment: Environment) -> ExitCode {
         serve::raise_file_limit();
         // With huge pages a member takes up to half as much memory again. Only answers of many megabytes would need
         // less CPU time.
         #[cfg(target_os = "linux")]
         nix::sys::prctl::set_thp_disable(true).ok();
-        threads::log(ThreadBudget::of_process_within(settings.memory_limit_bytes));
+        threads::log(ThreadBudget::of_process_within(config.memory_limit_bytes));
         let start_guard = StartGuard::install();
         let runtime = match ::serve::program_runtime() {
             Ok(runtime) => runtime,
@@ -191,16 +158,12 @@ impl Server {
                 return ExitCode::FAILURE;
             }
         };
-        let outcome = runtime.block_on(Self::run_until_signal(settings, environment, start_guard));
+        let outcome = runtime.block_on(Self::run_until_signal(config, start_guard));
         runtime.shutdown_timeout(Duration::from_secs(1));
         outcome
     }
 
-    async fn run_until_signal(
-        settings: Settings,
-        environment: Environment,
-        start_guard: StartGuard,
-    ) -> ExitCode {
+    async fn run_until_signal(config: Config, start_guard: StartGuard) -> ExitCode {
         use tokio::signal::unix::{SignalKind, signal};
         let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
         let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
@@ -210,7 +173,7 @@ impl Server {
         // Starting may take long if many entries are replayed. It can be interrupted at any point, like by a
         // crash.
         let started = tokio::select! {
-            started = Self::start_with_in(settings, environment) => started,
+            started = Self::start(config) => started,
             _ = interrupt.recv() => return broken_off("interrupt"),
             _ = terminate.recv() => return broken_off("terminated"),
         };

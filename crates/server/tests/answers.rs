@@ -49,8 +49,9 @@ async fn read(body: &mut h2::RecvStream) -> Option<usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_concurrent_full_lists_complete_in_bounded_memory() {
     let dir = tempfile::tempdir().unwrap();
-    let server =
-        Server::start(Config { answer_bytes_max: 32 * MIB, ..config(dir.path()) }).await.expect("a member");
+    let server = Server::start(Config { answer_bytes_max: Some(32 * MIB), ..config(dir.path()) })
+        .await
+        .expect("a member");
     let writer = Client::connect(&server).await;
     for n in 0..LIST_BYTES / MIB {
         let put =
@@ -115,8 +116,9 @@ async fn watch_streams(server: &Server) -> usize {
 async fn waiting_candidates_hold_no_response_memory() {
     const WAITING: usize = 8;
     let dir = tempfile::tempdir().unwrap();
-    let server =
-        Server::start(Config { answer_bytes_max: 4 * MIB, ..config(dir.path()) }).await.expect("a member");
+    let server = Server::start(Config { answer_bytes_max: Some(4 * MIB), ..config(dir.path()) })
+        .await
+        .expect("a member");
     let client = Client::connect(&server).await;
     let campaign = CampaignRequest { name: "e".into(), lease: 0, value: vec![7; MIB].into() };
     client.call::<CampaignResponse>("/v3electionpb.Election/Campaign", &campaign).await.expect("a leader");

@@ -88,13 +88,6 @@ impl Hub {
         Ok(())
     }
 
-    /// Does nothing.
-    #[deprecated(
-        since = "0.1.4",
-        note = "`publish_from_memory` and `start_reads` keep the disk from delaying other streams"
-    )]
-    pub fn prefetch<'a>(&self, _history: impl IntoIterator<Item = &'a Changes>) {}
-
     /// Delivers runs of revisions that have at most `bytes_max` together; a larger revision is a run by itself.
     fn publish_in_runs(&mut self, history: &[Changes], bytes_max: usize, source: Source) -> Result<()> {
         let mut rest = &history[history.partition_point(|changes| changes.main <= self.revision)..];

@@ -22,7 +22,7 @@ impl DataDir {
     /// Detects the type of a directory. If it is neither, it is treated as an empty one of etcd, so that the
     /// error is etcdutl's.
     pub(crate) fn find(path: &Path) -> Outcome<Self> {
-        let own = server::state_dir(path).map_err(Failure::error)?;
+        let own = datadir::data_dir::state_dir(path).map_err(Failure::error)?;
         Ok(own.map_or_else(|| Self::Etcd(path.join("member/snap/db")), Self::Own))
     }
 }

@@ -8,8 +8,8 @@ mod history;
 use std::path::Path;
 use std::time::Duration;
 
+use datadir::{LogOptions, StoppedMember};
 use mvcc::KvHash;
-use server::{LogOptions, StoppedMember};
 
 use super::database::{self, Access};
 use super::stopped::MemberCopy;

@@ -5,7 +5,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use server::{LogOptions, StoppedMember};
+use datadir::{LogOptions, StoppedMember};
 
 use super::{database, log};
 use crate::failure::{Failure, Outcome};
@@ -42,7 +42,7 @@ impl MemberCopy {
     }
 
     /// Writes a snapshot of the member.
-    pub(crate) fn save(&self, file: &File) -> server::Result<()> {
+    pub(crate) fn save(&self, file: &File) -> datadir::Result<()> {
         self.member.write_snapshot(BufWriter::with_capacity(1 << 20, file))
     }
 }
@@ -70,7 +70,7 @@ impl SnapshotFile {
 }
 
 /// An error of work in the temporary directory, which may be too small.
-fn in_scratch(error: server::Error) -> Failure {
+fn in_scratch(error: datadir::Error) -> Failure {
     let text = error.to_string();
     if text.contains("No space left on device") { with_remedy(&text) } else { Failure::error(text) }
 }

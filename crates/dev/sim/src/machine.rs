@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use host::{Host, Simulation, Work};
 use raftlog::MemoryLog;
-use server::{ClusterState, Config, Environment, Error, Server, Settings};
+use server::{ClusterState, Config, Environment, Error, Server};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -256,7 +256,7 @@ impl Machine {
         if self.world.has_nodes() {
             return Ok(Box::pin(nodes::run_node(self.world, self, stop)).await?);
         }
-        let (config, disks) = {
+        let (mut config, disks) = {
             let state = self.state.get();
             (state.config.clone(), state.disks.clone())
         };
@@ -264,12 +264,11 @@ impl Machine {
             .with_host(Host::simulated(self))
             .with_network(Arc::new(Adapter { world: self.world, machine: self.number }))
             .with_disks(Arc::new(disks.state), disks.log);
-        let mut settings = Settings::from(config);
-        settings.peer_skip_url_verification = self.world.scenario.skips_url_verification;
-        settings.audit_log = audit::path(self.world, self);
+        config.peer_skip_url_verification = self.world.scenario.skips_url_verification;
+        config.audit_log = audit::path(self.world, self);
         let before = self.world.rules.get().applied();
         let mut server = tokio::select! {
-            started = Box::pin(Server::start_with_in(settings, environment)) => started?,
+            started = Box::pin(Server::start_in(config, environment)) => started?,
             _ = &mut stop => return Ok(()),
         };
         self.world.rules.get().serves(self, before);

@@ -19,7 +19,6 @@ const RAFTLOG: &[&str] = &[
     "failure",
     "dial",
     "config",
-    "settings",
     "types",
     "apply_queue",
     "log_store",

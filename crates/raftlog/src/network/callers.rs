@@ -15,7 +15,7 @@
 //!
 //! If no process responds, the fault may lie with this member's firewall or name server. Members call only the URLs in the
 //! membership, so a process that any member has called is at those URLs. Its greeting says so, and it is admitted. With
-//! [`skip_url_verification`](crate::Settings::skip_url_verification) no member need have called it. Either way the earlier
+//! [`skip_url_verification`](crate::Config::skip_url_verification) no member need have called it. Either way the earlier
 //! process must be silent, and the new one must have the entries that its member [has had](super::held_entries). This member
 //! calls it through [tunnels](super::tunnels), and keeps searching: a process at the URLs always wins.
 //!

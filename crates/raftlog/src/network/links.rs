@@ -206,12 +206,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn new(
-        config: &Config,
-        contacts: BTreeMap<u64, Member>,
-        random: u64,
-        failure: Failure,
-    ) -> Self {
+    pub(crate) fn new(config: &Config, random: u64, failure: Failure) -> Self {
         let links = Self {
             cluster: config.cluster_id,
             member: config.id,
@@ -227,7 +222,7 @@ impl Links {
             roster: None,
             failure,
             advertised_urls: config.advertised_urls.clone(),
-            contacts: Mutex::new(contacts),
+            contacts: Mutex::new(config.contacts.clone()),
             location: Mutex::default(),
             known: Mutex::default(),
             snapshots_sent: Snapshots::default(),
@@ -627,7 +622,7 @@ mod tests {
     fn links(dial: &Arc<ClosingDialer>) -> Links {
         let dial = Arc::clone(dial) as Arc<dyn Dial>;
         let config = Config { dial, election_timeout: TIMEOUT, ..Config::new(1, 7, "unused") };
-        let links = Links::new(&config, BTreeMap::new(), 1, Failure::new());
+        let links = Links::new(&config, 1, Failure::new());
         links.introduce(2, &Member { peer_urls: vec!["a".to_owned(), "b".to_owned()] });
         links
     }

@@ -47,7 +47,6 @@ use crate::pauses::Pauses;
 use crate::raft::{Raft, ServerMetrics};
 use crate::reads::read_index::ReadIndex;
 use crate::service::{self, PeerService};
-use crate::settings::Settings;
 use crate::state_machine::StateMachine;
 use crate::state_machine::flush_policy::FlushPolicy;
 use crate::state_machine::worker::{ApplyWorker, MEMBERSHIP_FORGOTTEN};
@@ -63,13 +62,11 @@ pub(super) async fn start(
     parts: &mut Parts,
     stop: mpsc::Sender<()>,
     openraft: Arc<openraft::Config>,
-    settings: Settings,
+    config: Config,
     application: Box<dyn Application>,
     sole_voter: Arc<SoleVoter>,
     queue: Arc<ApplyQueue>,
 ) -> Result<Inner> {
-    let Settings { config, skip_url_verification, contacts, received_bytes_max, application_pauses, .. } =
-        settings;
     let log = parts.log.clone();
     let state = application.applied();
     log.state_flushed(state.last);
@@ -81,7 +78,7 @@ pub(super) async fn start(
     replay::replay(&log, &queue, state.last).await?;
 
     let is_new = log.positions().last.is_none() && state.last.is_none();
-    let context = NodeContext::new(log.host(), &config, contacts, &parts.failure, roster.clone()).await?;
+    let context = NodeContext::new(log.host(), &config, &parts.failure, roster.clone()).await?;
     let (raft, snapshots_installed) = context.start_openraft(parts, &config, openraft, queue).await?;
     begin_elections(&raft, &config, is_new, is_founded).await?;
     parts.spawn("flushes", flush_when_due(raft.clone(), flush_due));
@@ -125,13 +122,13 @@ pub(super) async fn start(
         stopped: parts.stopped(),
         runtime: Handle::current(),
         leader_timeout: config.proposal_timeout,
-        responds_at_commit: application_pauses,
+        responds_at_commit: config.application_pauses,
     });
     let (proposal_queue, forwarding) = ProposalQueue::new(Arc::clone(&proposer));
     parts.spawn("proposals", forwarding);
     let held = HeldEntries::new(raft.clone(), log.clone(), applied.clone());
-    let callers = Callers::new(Arc::clone(&context.links), held, skip_url_verification);
-    let peers = context.peer_service(&config, &callers, failover, &read_index, &proposer, received_bytes_max);
+    let callers = Callers::new(Arc::clone(&context.links), held, config.skip_url_verification);
+    let peers = context.peer_service(&config, &callers, failover, &read_index, &proposer);
     parts.spawn(
         "greetings",
         greetings::run(callers, peers.clone(), membership.clone(), context.ticks, config.election_timeout),
@@ -230,13 +227,12 @@ impl NodeContext {
     async fn new(
         host: Host,
         config: &Config,
-        contacts: BTreeMap<u64, Member>,
         failure: &Failure,
         roster: Option<Arc<Roster>>,
     ) -> Result<Self> {
         let dir = config.dir.clone();
         let snapshot_dir = host.blocking(move || clear_snapshots(&dir)).await.map_err(Error::of_task)??;
-        let mut links = Links::new(config, contacts, host.random(), failure.clone());
+        let mut links = Links::new(config, host.random(), failure.clone());
         links.roster = roster;
         let links = Arc::new(links);
         Ok(Self {
@@ -343,7 +339,7 @@ impl NodeContext {
             election_timeout: config.election_timeout,
             is_enabled: config.immediate_failover,
             suspicion: Notify::new(),
-            opposed: std::sync::Mutex::default(),
+            opposed: parking_lot::Mutex::default(),
         });
         parts.spawn("silent leader", silent_leader::replace(Arc::clone(&failover)));
         parts.spawn("failover", Arc::clone(&failover).run());
@@ -357,14 +353,13 @@ impl NodeContext {
         failover: Arc<Failover>,
         read_index: &ReadIndex,
         proposer: &Arc<Proposer>,
-        received_bytes_max: usize,
     ) -> PeerService {
         let incoming = Incoming::new(self.host, self.snapshot_dir.join(INCOMING), failover.log.metrics());
         PeerService::new(service::PeerHandler {
             cluster: config.cluster_id,
             member: config.id,
             confirm_timeout: config.confirm_timeout(),
-            received_bytes_max,
+            received_bytes_max: config.received_bytes_max,
             raft: failover.raft.clone(),
             log: failover.log.clone(),
             contact: Arc::clone(&self.contact),

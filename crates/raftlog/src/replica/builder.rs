@@ -24,7 +24,6 @@ use crate::config::{Config, Member};
 use crate::dial::Tls;
 use crate::error::{Error, Result};
 use crate::node::Node;
-use crate::settings::Settings;
 
 pub(super) const NO_LISTENER: &str = "a replica with other members needs `ReplicaBuilder::listen`";
 
@@ -32,7 +31,7 @@ pub(super) const NO_LISTENER: &str = "a replica with other members needs `Replic
 #[derive(Debug)]
 #[must_use]
 pub struct ReplicaBuilder<M> {
-    settings: Settings,
+    config: Config,
     listener: Option<TcpListener>,
     tls: Option<tls::Settings>,
     change_timeout: Duration,
@@ -42,7 +41,7 @@ pub struct ReplicaBuilder<M> {
 impl<M: Machine> ReplicaBuilder<M> {
     pub(super) fn new(config: Config) -> Self {
         Self {
-            settings: config.into(),
+            config,
             listener: None,
             tls: None,
             change_timeout: Duration::from_secs(60),
@@ -54,7 +53,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// Later starts ignore the list, but a sole voter takes its own URL from it. So that member can move.
     pub fn bootstrap<U: Into<String>>(mut self, voters: impl IntoIterator<Item = (u64, U)>) -> Self {
         let voters = voters.into_iter().map(|(id, url)| (id, Member { peer_urls: vec![url.into()] }));
-        self.settings.config.bootstrap = voters.collect();
+        self.config.bootstrap = voters.collect();
         self
     }
 
@@ -72,12 +71,6 @@ impl<M: Machine> ReplicaBuilder<M> {
     /// How long a change of the membership may take. Default: a minute.
     pub fn change_timeout(self, change_timeout: Duration) -> Self {
         Self { change_timeout, ..self }
-    }
-
-    /// Changes the [`Settings`] of the underlying [`Node`], as in `.settings(|settings| settings.received_bytes_max = 8 << 20)`.
-    pub fn settings(mut self, change: impl FnOnce(&mut Settings)) -> Self {
-        change(&mut self.settings);
-        self
     }
 
     /// Loads the saved machine, replays the log, and joins the cluster. `initial` is the state of a new cluster. If it
@@ -107,7 +100,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     ///
     /// As `open`. Also fails if the backup is damaged, or if the directory has other data. That data stays unchanged.
     pub async fn restore(self, backup: impl Into<PathBuf>) -> Result<Replica<M>> {
-        if !self.settings.config.bootstrap.contains_key(&self.settings.config.id) {
+        if !self.config.bootstrap.contains_key(&self.config.id) {
             let why =
                 "a restore creates a cluster, so `bootstrap` must list this member; added members use `open`";
             return Err(Error::Config(why.to_owned()));
@@ -140,7 +133,7 @@ impl<M: Machine> ReplicaBuilder<M> {
     }
 
     fn check(&self) -> Result<()> {
-        let config = &self.settings.config;
+        let config = &self.config;
         config.openraft()?;
         if M::VERSION == 0 {
             return Err(Error::Config("`Machine::VERSION` begins with 1".to_owned()));
@@ -160,8 +153,7 @@ impl<M: Machine> ReplicaBuilder<M> {
         origin: ReplicaOrigin<M>,
         opened: &mut oneshot::Sender<Result<Replica<M>>>,
     ) -> Result<Replica<M>> {
-        let Self { settings, tls, change_timeout, .. } = self;
-        let mut config = settings.config;
+        let Self { mut config, tls, change_timeout, .. } = self;
         let listener = listener.map(TcpListener::from_std).transpose().map_err(cannot_start)?;
         let (listens, has_tls, timeout) = (listener.is_some(), tls.is_some(), config.proposal_timeout);
         // The node gives up first, because it knows whether a leader has taken the command.
@@ -179,8 +171,8 @@ impl<M: Machine> ReplicaBuilder<M> {
             standing: machine.standing.subscribe(),
         });
         config.answer = Some(Arc::clone(&handler) as _);
-        let settings = Settings { config: config.clone(), application_pauses: true, ..settings };
-        let node = Arc::new(Node::open_with(settings, MachineApplication::new(Arc::clone(&machine))).await?);
+        config.application_pauses = true;
+        let node = Arc::new(Node::open(config.clone(), MachineApplication::new(Arc::clone(&machine))).await?);
         handler.node.get_or_init(|| Arc::downgrade(&node));
         let listening = match listen(&node, &config, listener, tls).await {
             Ok(listening) => listening,

@@ -1,9 +1,10 @@
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::flush_policy::FlushPolicy;
@@ -30,7 +31,7 @@ impl Application for Batches {
     }
 
     fn apply(&mut self, batch: &[Entry]) -> Result<(), ApplicationError> {
-        self.0.lock().unwrap().push(batch.iter().map(|entry| entry.index).collect());
+        self.0.lock().push(batch.iter().map(|entry| entry.index).collect());
         Ok(())
     }
 
@@ -39,8 +40,8 @@ impl Application for Batches {
     }
 
     fn begin_flush(&mut self) -> Option<Flushing> {
-        let told = self.1.lock().unwrap().take()?;
-        let last = self.0.lock().unwrap().iter().flatten().max().map(|&index| LogId { term: 1, index });
+        let told = self.1.lock().take()?;
+        let last = self.0.lock().iter().flatten().max().map(|&index| LogId { term: 1, index });
         Some(Box::new(move || {
             told.recv()?;
             Ok(Applied { last, membership: None })
@@ -98,7 +99,7 @@ impl Fixture {
     }
 
     fn batches(&self) -> Vec<Vec<u64>> {
-        self.batches.0.lock().unwrap().clone()
+        self.batches.0.lock().clone()
     }
 }
 
@@ -158,7 +159,7 @@ async fn a_command_runs_after_the_jobs_queued_before_it() {
 async fn entries_are_applied_during_a_flush() {
     let mut fixture = Fixture::new(100);
     let (finish, told) = std::sync::mpsc::channel();
-    *fixture.batches.1.lock().unwrap() = Some(told);
+    *fixture.batches.1.lock() = Some(told);
     fixture.push(0..3);
     let (reply, mut flushed) = tokio::sync::oneshot::channel();
     fixture.queue.push([Job::Command(Command::Flush { reply })]);
@@ -195,7 +196,7 @@ async fn a_snapshot_started_before_a_transfer_does_not_allow_purging() {
     for (sent, at) in [(Some(transfer), 1), (None, 9)] {
         // The application returns its position when it is told to finish.
         let (finish, told) = std::sync::mpsc::channel();
-        *fixture.batches.1.lock().unwrap() = Some(told);
+        *fixture.batches.1.lock() = Some(told);
         finish.send(()).unwrap();
         let built = builder.build_snapshot().await.unwrap();
         assert_eq!(built.meta.last_log_id.map(|last| last.index), Some(at));

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use raftlog::{Config, Node, RequestHandler, Settings};
+use raftlog::{Config, Node, RequestHandler};
 use tempfile::TempDir;
 
 use crate::journal::Journal;
@@ -144,11 +144,10 @@ impl Cluster {
             config.bootstrap = bootstrap;
         }
         edit(&mut config);
-        let mut settings = Settings::from(config);
         if skips {
-            (settings.skip_url_verification, settings.contacts) = (true, contacts);
+            (config.skip_url_verification, config.contacts) = (true, contacts);
         }
-        let node = Node::open_with(settings, site.journal.clone()).await.unwrap();
+        let node = Node::open(config, site.journal.clone()).await.unwrap();
         site.listener.serve(node.peer_service()).await;
         site.running = Some(Running { node, journal: site.journal.clone() });
     }

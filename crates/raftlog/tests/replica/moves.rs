@@ -109,7 +109,10 @@ async fn a_voter_moves_before_or_after_its_url_is_updated() {
 #[tokio::test]
 async fn a_setting_admits_a_member_that_is_unreachable_at_its_url() {
     let sites = Sites::new();
-    let member = |id| sites.member(id).settings(|settings| settings.skip_url_verification = true);
+    let member = |id| {
+        let builder = Replica::builder(Config { skip_url_verification: true, ..sites.config(id) });
+        builder.bootstrap((1..=3).map(|id| (id, sites.url(id)))).listen(sites.port(id).listener())
+    };
     let all =
         futures_util::future::try_join_all((1..=3).map(|id| member(id).open(Counter::<1>(0)))).await.unwrap();
     assert_eq!(all[2].propose("add").await, Ok(Some(1)));

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use raftlog::{Application as _, Entry};
 
 use super::Applier;
+use crate::config::Config;
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::{Config, Settings};
 use crate::member::Identity;
 use crate::member::MemberState;
 use crate::member::parts::Parts;
 
 pub(crate) fn budget() -> MemoryBudget {
-    MemoryBudget::new(&Settings::default(), None, 0)
+    MemoryBudget::new(&Config::default(), None, 0)
 }
 
 /// The components of member `id`, with the state in `backend`.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use host::Host;
 
 use crate::config::logging::output::{OLD_AUDIT_FILES, Rotated};
-use crate::config::{LogRotation, Settings};
+use crate::config::{Config, LogRotation};
 use crate::error::{Error, Result};
 
 /// The files take at most this fraction of a disk that they share with the data.
@@ -40,9 +40,9 @@ pub(crate) struct RegularFile {
 
 impl AuditFile {
     /// Opens the output of `--audit-log`, if there is one.
-    pub(crate) fn open(host: Host, settings: &Settings) -> Result<Option<Self>> {
-        match &settings.audit_log {
-            None if settings.audit_reads.is_empty() => Ok(None),
+    pub(crate) fn open(host: Host, config: &Config) -> Result<Option<Self>> {
+        match &config.audit_log {
+            None if config.audit_reads.is_empty() => Ok(None),
             None => Err(Error::config("--audit-reads needs --audit-log")),
             Some(path)
                 if path
@@ -51,13 +51,13 @@ impl AuditFile {
             {
                 Err(Error::config(format!("--audit-log takes a file or stdout, not {}", path.display())))
             }
-            Some(path) => Self::open_path(host, path, settings)
+            Some(path) => Self::open_path(host, path, config)
                 .map(Some)
                 .map_err(Error::io(format!("open the file of --audit-log, {}", path.display()))),
         }
     }
 
-    fn open_path(host: Host, path: &Path, settings: &Settings) -> io::Result<Self> {
+    fn open_path(host: Host, path: &Path, config: &Config) -> io::Result<Self> {
         // The locks of the standard streams would let a blocked pipe stop other threads.
         match path.to_str() {
             Some("stdout" | "/dev/stdout" | "-") => {
@@ -72,10 +72,10 @@ impl AuditFile {
             // If it is also opened for reading, a named pipe does not wait for its reader.
             return File::options().read(true).append(true).open(path).map(Self::Stream);
         }
-        let rotation = settings
+        let rotation = config
             .audit_log_rotation
             .unwrap_or(LogRotation { max_backups: OLD_AUDIT_FILES, ..LogRotation::default() });
-        let (file, config) = (open_regular(path, rotation)?, &settings.config);
+        let file = open_regular(path, rotation)?;
         let device = file.file().metadata()?.dev();
         let is_on_data_disk = config
             .wal_dir

@@ -11,7 +11,7 @@ use serde_json::Value;
 use state::{Cause, Outcome};
 
 use super::*;
-use crate::config::{LogRotation, Settings};
+use crate::config::{Config, LogRotation};
 
 fn start(file: AuditFile, reads: &[&str]) -> AuditLog {
     let reads: Vec<String> = reads.iter().map(|prefix| (*prefix).to_owned()).collect();
@@ -19,10 +19,10 @@ fn start(file: AuditFile, reads: &[&str]) -> AuditLog {
 }
 
 /// The file `audit` in a directory.
-fn open(dir: &Path, edit: impl FnOnce(&mut Settings)) -> AuditFile {
-    let mut settings = Settings { audit_log: Some(dir.join("audit")), ..Settings::default() };
-    edit(&mut settings);
-    AuditFile::open(Host::REAL, &settings).unwrap().unwrap()
+fn open(dir: &Path, edit: impl FnOnce(&mut Config)) -> AuditFile {
+    let mut config = Config { audit_log: Some(dir.join("audit")), ..Config::default() };
+    edit(&mut config);
+    AuditFile::open(Host::REAL, &config).unwrap().unwrap()
 }
 
 fn put(log: &AuditLog, revision: i64, keys: usize) {
@@ -115,7 +115,7 @@ async fn the_reserve_stops_only_a_log_on_the_data_disk_and_a_gap_follows() {
     for is_on_data_disk in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = if is_on_data_disk { dir.path() } else { Path::new("/dev") };
-        let log = start(open(dir.path(), |settings| settings.config.data_dir = data_dir.into()), &[]);
+        let log = start(open(dir.path(), |config| config.data_dir = data_dir.into()), &[]);
         until_written(dir.path(), "start").await;
         log.reserve_disk(u64::MAX);
         (2..=4).for_each(|revision| put(&log, revision, 1));
@@ -174,7 +174,7 @@ fn a_moved_deleted_or_torn_file_gets_whole_lines() {
 fn rotation_loses_no_line_and_keeps_the_files_private() {
     let (dir, rotation) =
         (tempfile::tempdir().unwrap(), LogRotation { max_bytes: 10, ..LogRotation::default() });
-    let mut file = open(dir.path(), |settings| settings.audit_log_rotation = Some(rotation));
+    let mut file = open(dir.path(), |config| config.audit_log_rotation = Some(rotation));
     (0..20).for_each(|_| file.write(b"line\n", 0).unwrap());
     let files: Vec<_> =
         dir.path().read_dir().unwrap().map(|file| file.unwrap().metadata().unwrap()).collect();
@@ -188,8 +188,8 @@ fn an_unusable_path_and_reads_without_a_log_are_errors() {
     for audit_log in
         [Some(dir.path().to_owned()), Some(dir.path().join("missing/audit")), Some("true".into()), None]
     {
-        let settings = Settings { audit_log, audit_reads: vec!["a".into()], ..Settings::default() };
-        let error = AuditFile::open(Host::REAL, &settings).err().unwrap().to_string();
+        let config = Config { audit_log, audit_reads: vec!["a".into()], ..Config::default() };
+        let error = AuditFile::open(Host::REAL, &config).err().unwrap().to_string();
         assert!(error.contains("--audit-log"), "{error}");
     }
 }

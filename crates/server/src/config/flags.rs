@@ -1,6 +1,6 @@
 //! The command line, the `ETCD_*` environment variables and the configuration file, all as in etcd.
 //!
-//! A table defines the flags: name, type, default, help, and the function that changes the [`Settings`]. As in
+//! A table defines the flags: name, type, default, help, and the function that changes the [`Config`]. As in
 //! Go, flags have one dash or two, and the form `--name value` or `--name=value`. clap parses them after
 //! single dashes were doubled. As in etcd, a flag and its variable together are an error, and a configuration
 //! file ([`file`]) replaces all flags and variables. An unknown flag is an error.
@@ -43,8 +43,8 @@ use std::sync::OnceLock;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use crate::config::Config;
 use crate::config::url::Url;
-use crate::config::{Config, Settings};
 pub(crate) use features::{Feature, features};
 #[doc(hidden)]
 pub use file::values as file_values;
@@ -54,19 +54,6 @@ use table::{Flag, Kind};
 pub use value::bare;
 pub(crate) use value::go_duration;
 use value::path_in_use;
-
-/// The former name of [`StartupNotices`].
-#[deprecated(note = "renamed to `StartupNotices`")]
-pub type Remarks = StartupNotices;
-
-/// The result of parsing the command line.
-#[derive(Debug)]
-pub enum Launch {
-    /// Run a member.
-    Run(Box<Config>, StartupNotices),
-    /// The output was printed, and the process must exit with this code.
-    Done(ExitCode),
-}
 
 /// The version of etcd whose API and behaviour this server has. Clients and tools check it for supported
 /// features.
@@ -89,9 +76,9 @@ pub(crate) fn commit() -> &'static str {
 ///
 /// # Errors
 /// The help, the version or an error was printed, and the process must exit with this code.
-pub fn settings_from_process() -> Result<(Settings, StartupNotices), ExitCode> {
+pub fn settings_from_process() -> Result<(Config, StartupNotices), ExitCode> {
     match environment().and_then(|environment| parse(arguments()?.into_iter(), &environment)) {
-        Ok(Parsed::Settings(settings, notices)) => Ok((*settings, notices)),
+        Ok(Parsed::Config(config, notices)) => Ok((*config, notices)),
         Ok(Parsed::Say(text)) => {
             // Fails if the reader, such as `head`, has read enough.
             drop(writeln!(std::io::stdout(), "{}", text.trim_end()));
@@ -112,24 +99,11 @@ pub fn settings_from_process() -> Result<(Settings, StartupNotices), ExitCode> {
 pub fn settings_from(
     args: &[String],
     environment: &[(String, String)],
-) -> Result<(Settings, StartupNotices), String> {
+) -> Result<(Config, StartupNotices), String> {
     match parse(args.iter().cloned(), environment).map_err(|refusal| refusal.text)? {
-        Parsed::Settings(settings, notices) => Ok((*settings, notices)),
+        Parsed::Config(config, notices) => Ok((*config, notices)),
         Parsed::Say(_) => Err("the flags start no member".to_owned()),
     }
-}
-
-/// Like [`settings_from_process`], but returns only the [`Config`]. The notices warn of each given flag that it lacks.
-#[must_use]
-pub fn from_process() -> Launch {
-    settings_from_process().map_or_else(Launch::Done, only_config)
-}
-
-fn only_config((settings, mut notices): (Settings, StartupNotices)) -> Launch {
-    for flag in std::mem::take(&mut notices.beside_config) {
-        notices.push(StartupNotice::NotInConfig(flag));
-    }
-    Launch::Run(Box::new(settings.config), notices)
 }
 
 /// The arguments of this process. `std::env::args` would panic with the text of an invalid one.
@@ -151,7 +125,7 @@ fn environment() -> Result<Vec<(String, String)>, Refusal> {
 }
 
 enum Parsed {
-    Settings(Box<Settings>, StartupNotices),
+    Config(Box<Config>, StartupNotices),
     Say(String),
 }
 
@@ -204,7 +178,7 @@ fn parse(args: impl Iterator<Item = String>, environment: &[(String, String)]) -
     if matches.get_flag("version") {
         return Ok(Parsed::Say(version()));
     }
-    configure(&matches, environment).map(|(settings, notices)| Parsed::Settings(Box::new(settings), notices))
+    configure(&matches, environment).map(|(config, notices)| Parsed::Config(Box::new(config), notices))
 }
 
 /// Returns the command line for clap. Go's flags also accept a single dash: `-name`.
@@ -317,13 +291,13 @@ fn refusal(error: &clap::Error) -> Refusal {
 fn configure(
     matches: &ArgMatches,
     environment: &[(String, String)],
-) -> Result<(Settings, StartupNotices), Refusal> {
+) -> Result<(Config, StartupNotices), Refusal> {
     let mut notices = StartupNotices::default();
-    let (mut settings, mut given) = (Settings::default(), Given::default());
+    let (mut config, mut given) = (Config::default(), Given::default());
     for flag in table::all() {
         // The last value of a repeated flag counts, as in Go.
         let Some(value) = matches.get_many::<String>(flag.name).and_then(Iterator::last) else { continue };
-        flag.set(&mut settings, value).map_err(|why| {
+        flag.set(&mut config, value).map_err(|why| {
             let kind = if flag.kind == Kind::Switch { "boolean value" } else { "value" };
             let value = secrets::shown(flag.name, value);
             Refusal::bad_value(format!("invalid {kind} {value:?} for flag -{}: {why}", flag.name))
@@ -335,7 +309,7 @@ fn configure(
         let shown = secrets::shown(flag.name, value);
         let refused =
             |why| Refusal::bad_value(format!("invalid value {shown:?} for flag -{}: {why}", flag.name));
-        flag.set(&mut settings, value).map_err(refused)?;
+        flag.set(&mut config, value).map_err(refused)?;
         notices.push(StartupNotice::Unneeded { flag: flag.name.to_owned(), why: flag.help });
     }
     let typed = matches.get_many::<String>("config-file").and_then(Iterator::last);
@@ -347,30 +321,26 @@ fn configure(
     let mut lines = file::KeyLines::new();
     if let Some(path) = from_file {
         let contents = file::read(path).map_err(Refusal::startup)?;
-        (settings, given, lines) = (contents.settings, contents.given, contents.lines);
+        (config, given, lines) = (contents.config, contents.given, contents.lines);
         notices.push(StartupNotice::FromFile(path.into()));
         for (key, line) in contents.unknown {
             notices.push(StartupNotice::UnknownKey { key, line });
         }
     } else {
-        apply_variables(&mut settings, &mut given, environment, &mut notices)?;
+        apply_variables(&mut config, &mut given, environment, &mut notices)?;
         if given.contains("listen-client-urls") && !given.contains("advertise-client-urls") {
             return Err(Refusal::startup(
                 "--advertise-client-urls is required when --listen-client-urls is set explicitly",
             ));
         }
     }
-    derive(&mut settings.config, &given, &mut notices).map_err(Refusal::startup)?;
-    settings.has_cache_bytes = given.contains("backend-cache-bytes");
-    settings.has_answer_bytes = given.contains("max-answer-bytes");
-    let beside_config = table::all().filter(|flag| !flag.is_in_config && given.contains(flag.name));
-    notices.beside_config = beside_config.map(|flag| flag.name).collect();
-    (notices.settings, notices.value_cache_bytes) = (given.settings, settings.value_cache_bytes);
-    settings.config.check().map_err(|error| match from_file {
+    derive(&mut config, &given, &mut notices).map_err(Refusal::startup)?;
+    notices.settings = given.settings;
+    config.check().map_err(|error| match from_file {
         Some(path) => Refusal::startup(file::locate(path, &lines, &error.to_string())),
         None => Refusal::startup(error.to_string()),
     })?;
-    Ok((settings, notices))
+    Ok((config, notices))
 }
 
 /// The flags that were given on the command line, by variables or in the file.
@@ -418,7 +388,7 @@ fn variable<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a S
 }
 
 fn apply_variables(
-    settings: &mut Settings,
+    config: &mut Config,
     given: &mut Given,
     environment: &[(String, String)],
     notices: &mut StartupNotices,
@@ -433,7 +403,7 @@ fn apply_variables(
             )));
         }
         let shown = secrets::shown(flag.name, value);
-        flag.set(settings, value)
+        flag.set(config, value)
             .map_err(|why| Refusal::startup(format!("invalid value {shown:?} for {name}: {why}")))?;
         given.add(flag, value);
         notices.push(StartupNotice::Used { name, value: shown });
@@ -526,17 +496,17 @@ fn derive(config: &mut Config, given: &Given, notices: &mut StartupNotices) -> R
 mod tests {
     use super::*;
 
-    fn parsed(args: &[&str], environment: &[(&str, &str)]) -> Result<(Settings, StartupNotices), Refusal> {
+    fn parsed(args: &[&str], environment: &[(&str, &str)]) -> Result<(Config, StartupNotices), Refusal> {
         let environment: Vec<_> =
             environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         match parse(args.iter().map(|arg| (*arg).to_owned()), &environment)? {
-            Parsed::Settings(settings, notices) => Ok((*settings, notices)),
+            Parsed::Config(config, notices) => Ok((*config, notices)),
             Parsed::Say(text) => Err(Refusal { text, code: 0 }),
         }
     }
 
     fn run(args: &[&str], environment: &[(&str, &str)]) -> Result<Config, Refusal> {
-        parsed(args, environment).map(|(settings, _)| settings.config)
+        parsed(args, environment).map(|(config, _)| config)
     }
 
     fn notices(args: &[&str], environment: &[(&str, &str)]) -> StartupNotices {
@@ -546,7 +516,7 @@ mod tests {
     #[test]
     fn every_flag_accepts_its_default() {
         for flag in table::all() {
-            assert_eq!(flag.set(&mut Settings::default(), flag.default), Ok(()), "--{}", flag.name);
+            assert_eq!(flag.set(&mut Config::default(), flag.default), Ok(()), "--{}", flag.name);
         }
     }
 
@@ -554,8 +524,8 @@ mod tests {
     fn every_size_takes_units() {
         for flag in table::all().filter(|flag| flag.name.ends_with("-bytes")) {
             let set = |value| {
-                let mut settings = Settings::default();
-                flag.set(&mut settings, value).map(|()| format!("{settings:?}"))
+                let mut config = Config::default();
+                flag.set(&mut config, value).map(|()| format!("{config:?}"))
             };
             assert_ne!(set("536870912"), set("1500000000"), "--{}", flag.name);
             for value in ["512MiB", "512Mi", "'512 mib'\r", "0.5GiB", "0x20000000"] {
@@ -569,20 +539,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_program_that_takes_the_config_alone_is_warned_of_other_flags() {
-        let (settings, notices) = parsed(&["--value-cache-bytes=1kB", "--name=a"], &[]).unwrap();
-        let warning = StartupNotice::NotInConfig("value-cache-bytes");
-        assert!(settings.value_cache_bytes == Some(1000) && !notices.contains(&warning));
-        let Launch::Run(_, notices) = only_config((settings, notices)) else { panic!("the flags are valid") };
-        assert!(notices.contains(&warning) && !notices.contains(&StartupNotice::NotInConfig("name")));
-    }
-
-    #[test]
     fn the_budget_for_values_comes_from_its_flag_or_variable() {
-        assert_eq!(notices(&[], &[]).value_cache_bytes(), None);
-        assert_eq!(notices(&["--value-cache-bytes=0"], &[]).value_cache_bytes(), Some(0));
+        assert_eq!(run(&[], &[]).unwrap().value_cache_bytes, None);
+        assert_eq!(run(&["--value-cache-bytes=0"], &[]).unwrap().value_cache_bytes, Some(0));
         assert_eq!(
-            notices(&[], &[("ETCD_VALUE_CACHE_BYTES", " '1e6'")]).value_cache_bytes(),
+            run(&[], &[("ETCD_VALUE_CACHE_BYTES", " '1e6'")]).unwrap().value_cache_bytes,
             Some(1_000_000)
         );
         assert_eq!(run(&["--value-cache-bytes=-1"], &[]).unwrap_err().code, 2);
@@ -689,10 +650,10 @@ mod tests {
 
     #[test]
     fn a_password_loses_only_its_line_ending() {
-        let mut settings = Settings::default();
+        let mut config = Config::default();
         let flag = table::all().find(|flag| flag.name == "discovery-password").unwrap();
-        flag.set(&mut settings, "'a' \r").unwrap();
-        assert_eq!(settings.config.discovery.registry.password, "'a' ");
+        flag.set(&mut config, "'a' \r").unwrap();
+        assert_eq!(config.discovery.registry.password, "'a' ");
     }
 
     #[test]

@@ -8,7 +8,7 @@
 
 use resources::MemoryLimits;
 
-use super::{Config, Settings};
+use super::Config;
 
 const MIB: usize = 1 << 20;
 /// A member that does not know its limit sizes its buffers for this one, and refuses nothing.
@@ -63,29 +63,26 @@ pub(crate) struct Division {
 
 impl MemoryBudget {
     /// `limits` are those of the process, and `state_bytes` the size of the state's files.
-    pub(crate) fn new(settings: &Settings, limits: Option<MemoryLimits>, state_bytes: u64) -> Self {
-        let (config, default) = (&settings.config, Config::default());
-        let limits = settings.memory_limit_bytes.map(MemoryLimits::from).or(limits);
+    pub(crate) fn new(config: &Config, limits: Option<MemoryLimits>, state_bytes: u64) -> Self {
+        let limits = config.memory_limit_bytes.map(MemoryLimits::from).or(limits);
         let MemoryLimits { max, high: total } = limits.unwrap_or(UNKNOWN_BYTES.into());
         // The indexes and filters of the files are about this share of them.
-        let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(default.cache_bytes);
-        let has_blocks = settings.has_cache_bytes || config.cache_bytes != default.cache_bytes;
-        let has_responses = settings.has_answer_bytes || config.answer_bytes_max != default.answer_bytes_max;
+        let blocks = usize::try_from(state_bytes / 64).unwrap_or(usize::MAX).max(32 * MIB);
         let stream = (total / 4096).clamp(MIB / 16, MIB);
         Self {
             limit: limits.map(|_| max),
             total,
             // With 12 MiB, loading a million keys and paging through them costs a fifth more CPU time than with 32.
             write_buffer: (total / 16).clamp(4 * MIB, 32 * MIB),
-            block_cache: if has_blocks { config.cache_bytes } else { blocks.min(total / 32) },
+            block_cache: config.cache_bytes.unwrap_or(blocks.min(total / 32)),
             received: (total / 128).clamp(MIB, 64 * MIB),
             apply: (total / 32).clamp(2 * MIB, 64 * MIB),
             watch_inbox: (total / 32).clamp(4 * MIB, 32 * MIB),
-            audit: if settings.audit_log.is_some() { (total / 32).clamp(4 * MIB, 16 * MIB) } else { 0 },
+            audit: if config.audit_log.is_some() { (total / 32).clamp(4 * MIB, 16 * MIB) } else { 0 },
             requests: (max / 4).max(config.max_request_bytes.saturating_mul(8)).clamp(8 * MIB, 512 * MIB),
-            responses: config.answer_bytes_max.min(if has_responses { usize::MAX } else { total / 4 }),
+            responses: config.answer_bytes_max.unwrap_or((total / 4).min(256 * MIB)),
             windows: ReceiveWindows { stream, paused_calls: (total / 6).min(56 * MIB) / stream },
-            value_cache: settings.value_cache_bytes,
+            value_cache: config.value_cache_bytes,
         }
     }
 
@@ -95,8 +92,8 @@ impl MemoryBudget {
     }
 
     /// The budget of a running member under new limits; `None` if they are the same. Its buffers keep their sizes.
-    pub(crate) fn resized(self, settings: &Settings, limits: MemoryLimits) -> Option<Self> {
-        let Self { limit, total, apply, requests, responses, .. } = Self::new(settings, Some(limits), 0);
+    pub(crate) fn resized(self, config: &Config, limits: MemoryLimits) -> Option<Self> {
+        let Self { limit, total, apply, requests, responses, .. } = Self::new(config, Some(limits), 0);
         ((limit, total) != (self.limit, self.total)).then_some(Self {
             limit,
             total,
@@ -189,7 +186,7 @@ mod tests {
     use super::*;
 
     fn budget(limit: usize) -> MemoryBudget {
-        MemoryBudget::new(&Settings::default(), Some(limit.into()), 100 << 30)
+        MemoryBudget::new(&Config::default(), Some(limit.into()), 100 << 30)
     }
 
     #[test]
@@ -209,15 +206,18 @@ mod tests {
 
     #[test]
     fn flags_keep_their_values_and_a_large_member_its_defaults() {
-        let large = MemoryBudget::new(&Settings::default(), Some((8 << 30).into()), 0);
+        let large = MemoryBudget::new(&Config::default(), Some((8 << 30).into()), 0);
         assert_eq!(
             [large.block_cache, large.responses, large.divide(100 * MIB).value_cache],
             [32, 256, 2048].map(|n| n * MIB)
         );
-        let mut settings =
-            Settings { has_cache_bytes: true, value_cache_bytes: Some(70 * MIB), ..Settings::default() };
-        settings.config.answer_bytes_max = 300 * MIB;
-        let small = MemoryBudget::new(&settings, Some((256 * MIB).into()), 0);
+        let config = Config {
+            cache_bytes: Some(32 * MIB),
+            value_cache_bytes: Some(70 * MIB),
+            answer_bytes_max: Some(300 * MIB),
+            ..Config::default()
+        };
+        let small = MemoryBudget::new(&config, Some((256 * MIB).into()), 0);
         assert_eq!(
             [small.block_cache, small.responses, small.divide(0).value_cache],
             [32, 300, 70].map(|n| n * MIB)
@@ -227,22 +227,22 @@ mod tests {
 
     #[test]
     fn only_flags_that_exceed_the_limit_are_named() {
-        let mut settings = Settings::default();
-        let named = |settings: &Settings| {
-            MemoryBudget::new(settings, Some((128 * MIB).into()), 0)
+        let mut config = Config::default();
+        let named = |config: &Config| {
+            MemoryBudget::new(config, Some((128 * MIB).into()), 0)
                 .excessive_flags(128 * MIB)
                 .collect::<Vec<_>>()
         };
-        assert!(named(&settings).is_empty());
-        settings.config.cache_bytes = 100 * MIB;
-        assert_eq!(named(&settings), ["--backend-cache-bytes"]);
-        settings.memory_limit_bytes = Some(1024 * MIB);
-        assert_eq!(named(&settings), ["--memory-limit-bytes"]);
+        assert!(named(&config).is_empty());
+        config.cache_bytes = Some(100 * MIB);
+        assert_eq!(named(&config), ["--backend-cache-bytes"]);
+        config.memory_limit_bytes = Some(1024 * MIB);
+        assert_eq!(named(&config), ["--memory-limit-bytes"]);
     }
 
     #[test]
     fn a_member_that_knows_no_limit_refuses_nothing() {
-        let unknown = MemoryBudget::new(&Settings::default(), None, 0);
+        let unknown = MemoryBudget::new(&Config::default(), None, 0);
         assert_eq!((unknown.keys_max(), unknown.loaded_keys_max()), (usize::MAX, usize::MAX));
         assert_eq!(unknown.divide(9 << 30).value_cache, 256 * MIB);
     }
@@ -250,9 +250,8 @@ mod tests {
     #[test]
     fn a_new_limit_moves_caches_and_refusals_but_memory_high_only_caches() {
         let before = budget(1024 * MIB);
-        let resized = |max, high| {
-            before.resized(&Settings::default(), MemoryLimits { max: max * MIB, high: high * MIB })
-        };
+        let resized =
+            |max, high| before.resized(&Config::default(), MemoryLimits { max: max * MIB, high: high * MIB });
         assert!(resized(1024, 1024).is_none());
         for (max, high) in [(4096, 4096), (512, 512), (1024, 256)] {
             let after = resized(max, high).unwrap();

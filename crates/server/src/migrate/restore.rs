@@ -4,13 +4,12 @@ use std::path::PathBuf;
 
 use api::ClusterId;
 use api::etcdserverpb::Member;
-use datadir::RestoreOptions;
-use mvcc::Imported;
+use datadir::{RestoreOptions, Restored};
 
 use super::founder;
 use crate::cluster::bootstrap;
 use crate::config::Config;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Creates the data directory of a new cluster's member from a snapshot, with etcd's checks and error
 /// messages.
@@ -40,20 +39,6 @@ pub struct Restore {
     pub bump_revision: Option<i64>,
 }
 
-/// The result of a restore.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Restored {
-    /// The current revision of the store.
-    pub revision: i64,
-    /// The number of keys.
-    pub keys: u64,
-    /// The last index of the v2 API, if keys, users and roles of it were restored.
-    pub v2_index: Option<i64>,
-    /// The reason if changes of the v2 API that may be in the log are missing.
-    pub v2_error: Option<Error>,
-}
-
 impl Restore {
     /// The `bump_revision` of `snapshot restore` without flags.
     pub const DEFAULT_REVISION_BUMP: i64 = datadir::DEFAULT_REVISION_BUMP;
@@ -78,16 +63,6 @@ impl Restore {
         }
     }
 
-    /// Restores the snapshot, and returns what was imported.
-    ///
-    /// # Errors
-    /// As for [`restore`](Self::restore).
-    #[deprecated(note = "`restore` also reports whether the keys of the v2 API could be read")]
-    pub async fn run(&self) -> Result<Imported> {
-        let Restored { revision, keys, .. } = self.restore().await?;
-        Ok(Imported { revision, keys: usize::try_from(keys).unwrap_or(usize::MAX) })
-    }
-
     /// Restores the snapshot. If it fails, the new files are deleted.
     ///
     /// If the file is in the data directory of an etcd up to 3.5, the keys, users and roles of the v2 API are
@@ -110,8 +85,6 @@ impl Restore {
         options.skip_hash_check = self.skip_hash_check;
         options.bump_revision = self.bump_revision;
         options.prefixes = prefixes;
-        let datadir::Restored { revision, keys, v2_index, v2_error, .. } =
-            datadir::restore(&options, &founder(&self.config()).await?).await?;
-        Ok(Restored { revision, keys, v2_index, v2_error: v2_error.map(Error::from) })
+        Ok(datadir::restore(&options, &founder(&self.config()).await?).await?)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::Extensions;
 
 use super::GrpcServer;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::transport::{CertificateUri, CommonName};
 
 /// The logins by certificate that etcd lacks.
@@ -16,9 +16,9 @@ pub(crate) struct CertificateLogin {
 }
 
 impl CertificateLogin {
-    pub(crate) fn new(settings: &Settings) -> Self {
-        let (over_json, by_uri) = (settings.json_cert_auth, settings.client_cert_user_by_uri);
-        if (over_json || by_uri) && !settings.config.client_tls.settings.client_cert_auth {
+    pub(crate) fn new(config: &Config) -> Self {
+        let (over_json, by_uri) = (config.json_cert_auth, config.client_cert_user_by_uri);
+        if (over_json || by_uri) && !config.client_tls.settings.client_cert_auth {
             tracing::warn!(
                 "--json-cert-auth and --client-cert-user have no effect without --client-cert-auth"
             );

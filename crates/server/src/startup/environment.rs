@@ -15,16 +15,9 @@ pub struct Environment {
     pub(super) host: Host,
     pub(super) network: Option<Arc<dyn Network>>,
     pub(super) disks: Option<(Arc<dyn Backend>, MemoryLog)>,
-    pub(super) value_cache_bytes: Option<usize>,
 }
 
 impl Environment {
-    /// Sets the default of [`Settings::value_cache_bytes`](crate::Settings::value_cache_bytes).
-    #[must_use]
-    pub fn with_value_cache_bytes(self, bytes: usize) -> Self {
-        Self { value_cache_bytes: Some(bytes), ..self }
-    }
-
     /// Replaces the threads, the wall clock and the random numbers.
     #[must_use]
     pub fn with_host(self, host: Host) -> Self {

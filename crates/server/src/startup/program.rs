@@ -18,11 +18,11 @@ pub fn main() -> ExitCode {
     if let Some(launch) = proxy::from_process() {
         return run_proxy(launch);
     }
-    let (settings, notices) = match flags::settings_from_process() {
+    let (config, notices) = match flags::settings_from_process() {
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
-    if let Err(error) = logging::init(&settings.config) {
+    if let Err(error) = logging::init(&config) {
         tracing::warn!(error = error.to_string(), "failed to verify flags");
         if !tracing::dispatcher::has_been_set() {
             // The log lacks its thread.
@@ -31,13 +31,13 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     notices.log();
-    if let Err(error) = threads::try_out(ThreadBudget::of_process_within(settings.memory_limit_bytes)) {
+    if let Err(error) = threads::try_out(ThreadBudget::of_process_within(config.memory_limit_bytes)) {
         tracing::error!(target: FATAL, %error, "cannot start threads; allow 100 tasks with pids.max, TasksMax or ulimit -u");
         return ExitCode::FAILURE;
     }
     // The threads belong to the process, so an embedded server leaves them to its host.
     backend::size_thread_pools();
-    Server::run_with(settings)
+    Server::run(config)
 }
 
 #[cfg(feature = "program")]

@@ -31,8 +31,8 @@ use crate::cluster::membership::joining::JoinHandler;
 use crate::cluster::peer;
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::versions;
+use crate::config::Config;
 use crate::config::memory_budget::MemoryBudget;
-use crate::config::{Config, Settings};
 use crate::error::{Error, Result};
 use crate::member::MemberState;
 use crate::member::disk::Disk;
@@ -52,7 +52,7 @@ const LOG_CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// # Errors
 /// Fails if the data directory cannot be used, or the member does not belong to its cluster.
 pub(super) async fn start(
-    settings: &Settings,
+    config: Config,
     environment: Environment,
     dial: Arc<dyn Dial>,
     mut ports: Ports,
@@ -60,11 +60,9 @@ pub(super) async fn start(
     let (metrics, memory) = (std::mem::take(&mut ports.metrics), ports.memory.clone());
     let ((hand_over, handed_over), (started, handle)) = (oneshot::channel(), oneshot::channel());
     let opening = Box::pin(async {
-        let source_dialer = SourceDialer::new(
-            &settings.config.standby,
-            environment.network.clone().map(|network| network as _),
-        )?;
-        let (server, starting) = open(settings, environment, dial, ports, &source_dialer).await?;
+        let source_dialer =
+            SourceDialer::new(&config.standby, environment.network.clone().map(|network| network as _))?;
+        let (server, starting) = open(config, environment, dial, ports, &source_dialer).await?;
         tokio::spawn(server.supervise(starting, handed_over, source_dialer, started));
         Ok::<_, Error>(())
     });
@@ -77,15 +75,16 @@ pub(super) async fn start(
 
 /// Checks the files, finds the cluster, and opens the state and the log.
 async fn open(
-    settings: &Settings,
+    config: Config,
     environment: Environment,
     dial: Arc<dyn Dial>,
     ports: Ports,
     source_dialer: &SourceDialer,
 ) -> Result<(RunningMember, Starting)> {
-    let mut config = Arc::new(settings.config.clone());
+    let mut config = Arc::new(config);
+    let given = Arc::clone(&config);
     let (host, (given_state, given_log)) = (environment.host, environment.disks.unzip());
-    let mut restorer = bootstrap::Restorer::new(settings, host)?;
+    let mut restorer = bootstrap::Restorer::new(&given, host)?;
     if given_state.is_none() {
         crate::migrate::convert_restored(&config).await?;
     }
@@ -112,18 +111,16 @@ async fn open(
     }
     let state_size = files.state_size;
     config.wal_dir.as_deref().map_or(Ok(()), private_dir)?;
-    // Earlier versions kept disk space in this file. It does not exist any more after the first start.
+    // A data directory of 0.1.0 may still have this file, which only took up space.
     drop(std::fs::remove_file(data_dir.member.join("RESERVE")));
-    let audit_file = AuditFile::open(host, settings)?;
+    let audit_file = AuditFile::open(host, &config)?;
     let (identity, origin) =
         Box::pin(bootstrap::identity(&config, &data_dir, host, &*dial, &ports.peers, restorer)).await?;
     Box::pin(first_copy::create(source_dialer, host, &data_dir, (identity, &origin), given_state.clone()))
         .await?;
     let limits = if host.is_simulated() { None } else { MemoryLimits::of_process() };
     let limit = limits.map(|limits| limits.max);
-    let (shared, mut budget) =
-        (Arc::clone(&config), MemoryBudget::new(settings, limits, state_size.total_bytes));
-    budget.value_cache = budget.value_cache.or(environment.value_cache_bytes);
+    let (shared, budget) = (Arc::clone(&config), MemoryBudget::new(&config, limits, state_size.total_bytes));
     for flag in limit.iter().flat_map(|limit| budget.excessive_flags(*limit)) {
         tracing::warn!(
             flag,
@@ -151,12 +148,11 @@ async fn open(
     let member = Arc::clone(&parts.member);
     if let Some(file) = audit_file {
         let (id, revision) = (member.member_id, member.reader.revision());
-        let audit = AuditLog::start(host, id, revision, file, &settings.audit_reads, budget.audit)?;
+        let audit = AuditLog::start(host, id, revision, file, &config.audit_reads, budget.audit)?;
         member.audit.get_or_init(|| Arc::new(audit));
     }
-    let settings = Settings { config: Config::clone(&config), ..settings.clone() };
     let (mut server, starting) =
-        open_log(&settings, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
+        open_log(config, given_log, Arc::clone(&dial), ports, data_dir, origin, parts).await?;
     server.tasks.spawn("clock drift", clock_drift::watch(member, dial));
     Ok((server, starting))
 }
@@ -193,7 +189,7 @@ fn announce(config: &Config, data_dir: &DataDir, member: &MemberState) {
 /// Opens the log and connects the components that use it. After `Node::open`, any error must shut the node
 /// down.
 async fn open_log(
-    settings: &Settings,
+    config: Arc<Config>,
     given_log: Option<MemoryLog>,
     dial: Arc<dyn Dial>,
     ports: Ports,
@@ -201,7 +197,6 @@ async fn open_log(
     origin: Origin,
     parts: Parts,
 ) -> Result<(RunningMember, Starting)> {
-    let config = Arc::new(settings.config.clone());
     let Parts { machine, member, compactor } = parts;
     let Ports { mut peers, clients, connections_max, memory, security, .. } = ports;
     // The hub starts at the store's current revision; entries replayed from the log are published to it.
@@ -211,25 +206,23 @@ async fn open_log(
     let mut log = log_config(&config, &data_dir, &member);
     log.bootstrap = origin.founders();
     let is_founding = log.bootstrap.len() == 1 && !data_dir.has_had_log();
-    let root_password =
-        settings.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
+    let root_password = config.auth_root_password_file.clone().map(|file| RootPassword { file, is_founding });
     if !log.bootstrap.is_empty() {
         member.life.found();
     }
     log.dial = Arc::clone(&dial);
     log.answer = Some(Arc::clone(&peer_handler) as Arc<dyn raftlog::RequestHandler>);
-    let mut log = raftlog::Settings::from(log);
     // `check_files` has read the log of each state that it has found.
     log.is_log_checked = member.applied.index() > 0;
     log.received_bytes_max = member.memory.last().budget.received;
-    log.skip_url_verification = settings.peer_skip_url_verification;
+    log.skip_url_verification = config.peer_skip_url_verification;
     if origin.joined {
         let contact = |peer_urls| raftlog::Member { peer_urls };
         log.contacts = origin.members.iter().map(|one| (one.id, contact(one.peer_urls.clone()))).collect();
     }
     let node = match given_log {
-        None => Node::open_with(log, applier).await?,
-        Some(given) => Box::pin(Node::open_in_memory_with(member.host, given, log, applier)).await?,
+        None => Node::open(log, applier).await?,
+        Some(given) => Box::pin(Node::open_in_memory(member.host, given, log, applier)).await?,
     };
     // Record the log's location before the log is used.
     let mut recorded = data_dir.remember_log(config.wal_dir.as_deref());
@@ -293,9 +286,8 @@ async fn open_log(
         data_dir,
     };
     let peer_client = PeerClient::new(node.clone(), config.request_timeout());
-    let certificate_login = CertificateLogin::new(settings);
+    let certificate_login = CertificateLogin::new(&config);
     let joined = Joined {
-        settings: Arc::new(settings.clone()),
         config,
         certificate_login,
         member,
@@ -489,7 +481,7 @@ mod tests {
         let security = Security::prepare(&config).unwrap();
         let mut ports = Ports::bind(&config, &security, Capacity::of_process().unwrap(), None).unwrap();
         ports.clients.push((Listener::without_address(&dir.path().join("socket")), Traffic::Both));
-        let failed = start(&config.clone().into(), Environment::default(), security.dial, ports).await;
+        let failed = start(config.clone(), Environment::default(), security.dial, ports).await;
         assert!(matches!(failed, Err(Error::Io { .. })), "{failed:?}");
         Server::start(config).await.unwrap().shutdown().await.unwrap();
     }

@@ -19,7 +19,7 @@ use crate::cluster::membership::Membership;
 use crate::cluster::peer_client::PeerClient;
 use crate::cluster::publish;
 use crate::cluster::versions;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::grpc::GrpcMetrics;
 use crate::maintenance::flush;
@@ -62,7 +62,6 @@ pub(super) struct Starting {
 
 /// The components of a member that use the log.
 pub(super) struct Joined {
-    pub(super) settings: Arc<Settings>,
     pub(super) config: Arc<Config>,
     pub(super) certificate_login: CertificateLogin,
     pub(super) member: Arc<MemberState>,
@@ -263,11 +262,8 @@ impl Joined {
         let admission = Arc::new(
             Admission::new(member.host, budget.responses).with_requests(budget.requests, budget.windows),
         );
-        let following = super::memory_limit::follow(
-            Arc::clone(&self.settings),
-            Arc::clone(member),
-            Arc::clone(&admission),
-        );
+        let following =
+            super::memory_limit::follow(Arc::clone(&self.config), Arc::clone(member), Arc::clone(&admission));
         server.tasks.spawn_finite("memory limit", following);
         Arc::new(GrpcServer {
             config: Arc::clone(config),
@@ -292,10 +288,7 @@ impl Joined {
             admission,
             stopping,
             leaderless,
-            watch_leaderless_timeout: self
-                .settings
-                .watch_leaderless_timeout
-                .unwrap_or(crate::config::WATCH_LEADERLESS_TIMEOUT),
+            watch_leaderless_timeout: config.watch_leaderless_timeout,
             health: watch::Sender::new(true),
             alive,
         })

@@ -57,7 +57,7 @@ async fn start_on_free_ports(dir: &Path) -> Result<Server> {
     let security = Security::prepare(&config)?;
     let ports = Ports::bind(&config, &security, Capacity::of_process()?, None)?;
     ports.advertise(&mut config)?;
-    Box::pin(start::start(&config.into(), Environment::default(), security.dial, ports)).await
+    Box::pin(start::start(config, Environment::default(), security.dial, ports)).await
 }
 
 #[cfg(test)]

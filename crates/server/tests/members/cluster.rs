@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::status;
-use etcd_rs_server::{ClusterState, Config, Error, Server, Settings};
+use etcd_rs_server::{ClusterState, Config, Error, Server};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -220,10 +220,9 @@ impl Cluster {
 }
 
 /// Returns the error of a start that must fail, when its peer port is free again.
-pub(crate) async fn refusal(settings: impl Into<Settings>) -> String {
-    let settings = settings.into();
-    let address = settings.config.listen_peer_urls[0].trim_start_matches("http://").to_owned();
-    let error = Box::pin(Server::start_with(settings)).await.unwrap_err();
+pub(crate) async fn refusal(config: Config) -> String {
+    let address = config.listen_peer_urls[0].trim_start_matches("http://").to_owned();
+    let error = Box::pin(Server::start(config)).await.unwrap_err();
     eventually(async || std::net::TcpListener::bind(&address).is_ok()).await;
     error.to_string()
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use etcd_rs_server::{ClusterState, Config, Settings};
+use etcd_rs_server::{ClusterState, Config};
 
 use crate::cluster::{Cluster, eventually, refusal};
 
@@ -40,7 +40,7 @@ async fn a_forgotten_flag_is_ignored_until_a_start_without_it() {
     for name in ["b", "c", "a"] {
         cluster.stop(name).await;
     }
-    let mut failing = Settings::from(cluster.config("a", ClusterState::New));
+    let mut failing = cluster.config("a", ClusterState::New);
     failing.audit_log = Some(cluster.dir.path().join("missing/audit.log"));
     assert!(refusal(failing).await.contains("--audit-log"));
     force(&mut cluster, "a").await;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use etcd_rs_server::{Server, Settings};
+use etcd_rs_server::{Config, Server};
 use futures_util::future::{join_all, select_all};
 
 use crate::common::{Client, Status, config, finish, frame, post};
@@ -13,9 +13,8 @@ use crate::metrics_urls::get;
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 
 async fn try_start(dir: &Path, mib: usize) -> etcd_rs_server::Result<(Server, Client)> {
-    let mut settings = Settings::from(config(dir));
-    settings.memory_limit_bytes = Some(mib << 20);
-    let server = Server::start_with(settings).await?;
+    let config = Config { memory_limit_bytes: Some(mib << 20), ..config(dir) };
+    let server = Server::start(config).await?;
     let client = Client::connect(&server).await;
     Ok((server, client))
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use etcd_rs_server::{Config, Server, Settings};
+use etcd_rs_server::{Config, Server};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -64,9 +64,8 @@ async fn connections_that_never_read_do_not_block_health_probes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_member_uses_the_settings_beside_its_config() {
     let dir = tempfile::tempdir().unwrap();
-    let mut settings = Settings::from(config(dir.path()));
-    settings.value_cache_bytes = Some(65_536);
-    let server = Server::start_with(settings).await.unwrap();
+    let config = Config { value_cache_bytes: Some(65_536), ..config(dir.path()) };
+    let server = Server::start(config).await.unwrap();
     let metrics = get(server.client_addresses()[0], "/metrics").await;
     assert!(metrics.contains("\netcd_rs_value_cache_limit_bytes 65536\n"), "{metrics}");
     server.shutdown().await.unwrap();

@@ -43,7 +43,7 @@ async fn json_get(server: &Server, key: &str) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_v2_request_with_a_small_response_waits_for_the_memory_of_its_reads() {
     let dir = tempfile::tempdir().unwrap();
-    let config = Config { answer_bytes_max: MIB, enable_v2: true, ..config(dir.path()) };
+    let config = Config { answer_bytes_max: Some(MIB), enable_v2: true, ..config(dir.path()) };
     let server = Server::start(config).await.unwrap();
     // A listing reads a hidden node, and leaves it out.
     receive(send(&server, "PUT /v2/keys/d/_hidden", &format!("value={}", "x".repeat(200_000))).await).await;
@@ -68,7 +68,8 @@ async fn a_v2_request_with_a_small_response_waits_for_the_memory_of_its_reads() 
 async fn others_are_served_without_cutting_off_a_paused_reader() {
     let dir = tempfile::tempdir().unwrap();
     // Large responses get 9 MiB.
-    let server = Server::start(Config { answer_bytes_max: 12 * MIB, ..config(dir.path()) }).await.unwrap();
+    let server =
+        Server::start(Config { answer_bytes_max: Some(12 * MIB), ..config(dir.path()) }).await.unwrap();
     let (paused, other) = (Client::connect(&server).await, Client::connect(&server).await);
     let list = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
     // A list in this order is created whole. It takes more than half of the memory for large responses, and then
@@ -129,7 +130,8 @@ async fn watchers_that_share_large_events_get_them_whole_and_in_order() {
 async fn paused_exports_delay_no_page_and_outlast_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     // Large responses get 10.5 MiB, which three lists nearly fill.
-    let server = Server::start(Config { answer_bytes_max: 14 * MIB, ..config(dir.path()) }).await.unwrap();
+    let server =
+        Server::start(Config { answer_bytes_max: Some(14 * MIB), ..config(dir.path()) }).await.unwrap();
     let other = Client::connect(&server).await;
     put(&other, "small".into(), 1).await;
     for key in 0..12 {

@@ -14,8 +14,8 @@ mod unit;
 
 use std::path::{Component, Path, PathBuf};
 
+use datadir::MemberRecord;
 use serde::{Deserialize, Serialize};
-use server::MemberRecord;
 
 pub(super) use self::log::{DataFacts, HistoryHash, LogFacts};
 use self::process::MemberProcess;
@@ -157,8 +157,8 @@ async fn examine(process: &MemberProcess, parsed: &Parsed) -> Outcome<Report> {
     std::env::set_current_dir(process.path("cwd"))?;
     let mut report = Report { is_etcd_rs: process.is_etcd_rs(), ..Report::default() };
     report.member.certificate.clone_from(&certificate);
-    if let Some((accepted, settings)) = settings::parse(process, &mut report) {
-        let config = &settings.config;
+    if let Some((accepted, config)) = settings::parse(process, &mut report) {
+        let config = &config;
         let absolute =
             |path: &PathBuf| std::path::absolute(path).map(|path| path.components().collect::<PathBuf>());
         report.member.data_dir = absolute(&config.data_dir)?;
@@ -169,7 +169,7 @@ async fn examine(process: &MemberProcess, parsed: &Parsed) -> Outcome<Report> {
             unit::examine(process, config, &mut report);
             settings::examine(process, &accepted, config, &mut report);
             contents::examine(config, metrics.as_ref(), &mut report);
-            resources::examine(&settings, metrics.as_ref(), &mut report);
+            resources::examine(config, metrics.as_ref(), &mut report);
             report.add(Severity::Unchecked, "other", UNCHECKED, "");
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use server::MemberRecord;
+use datadir::MemberRecord;
 
 use super::check::{DataFacts, HistoryHash, LogFacts};
 use super::record::initial_cluster;
@@ -163,7 +163,7 @@ pub(super) fn choose(candidates: &[Candidate<'_>], voters: usize) -> Result<Choi
 
 #[cfg(test)]
 mod tests {
-    use server::Provenance;
+    use datadir::Provenance;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use server::MemberRecord;
+use datadir::MemberRecord;
 
 use super::check::LogFacts;
 use super::comparison::{self, Candidate};

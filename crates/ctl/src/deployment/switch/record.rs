@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use datadir::MemberRecord;
 use serde::{Deserialize, Serialize};
-use server::MemberRecord;
 
 use super::LOST_HOST;
 use super::check::MemberFacts;

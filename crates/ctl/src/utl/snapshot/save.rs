@@ -1,6 +1,6 @@
 //! `snapshot save` of `etcd-rs-utl`: saves a snapshot from the data directory of a stopped member.
 
-use server::{LogOptions, StoppedMember};
+use datadir::{LogOptions, StoppedMember};
 
 use crate::command::{Command, Invocation};
 use crate::failure::{Failure, Outcome};

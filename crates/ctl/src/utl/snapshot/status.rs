@@ -40,7 +40,7 @@ async fn run(invocation: Invocation) -> Outcome {
     let reader = database::open(&snapshot.path, Access::Read, lock_timeout).await?;
     let shown = ElapsedTime::show("checking");
     let status = status(&reader)?;
-    let has_hash = server::verify_snapshot(&snapshot.path).map_err(Failure::error)?;
+    let has_hash = datadir::verify_snapshot(&snapshot.path).map_err(Failure::error)?;
     drop(shown);
     if !has_hash {
         err_line(

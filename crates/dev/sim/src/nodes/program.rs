@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host::Host;
-use raftlog::{Change, ChangeError, Config, Error, Io, Node, Settings};
+use raftlog::{Change, ChangeError, Config, Error, Io, Node};
 use serve::{Accepted, Listen, MemoryLimit, Port, Wire};
 use server::Network as _;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -27,12 +27,11 @@ pub(crate) async fn run_node(
     machine: &'static Machine,
     stop: oneshot::Receiver<()>,
 ) -> raftlog::Result<()> {
-    let (config, id) = (config(world, machine), id(machine));
+    let (mut config, id) = (config(world, machine), id(machine));
     let digest = Digest::open(world, id, &config.dir).expect("the file is intact");
     let log = machine.state.get().disks.log.clone();
-    let mut settings = Settings::from(config);
-    settings.application_pauses = digest.acts_as_replica();
-    let node = Node::open_in_memory_with(Host::simulated(machine), log, settings, digest).await?;
+    config.application_pauses = digest.acts_as_replica();
+    let node = Node::open_in_memory(Host::simulated(machine), log, config, digest).await?;
     tokio::spawn(serve_peers(world, machine, node.clone()));
     tokio::select! {
         error = node.failed() => check_failure(world, machine, &error),

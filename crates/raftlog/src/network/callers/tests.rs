@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +74,7 @@ async fn a_process_is_called_a_copy_only_if_it_lacks_entries_from_before_its_gre
     members.pipes.cut(Cuts { deaf: Some(id), ..Cuts::default() });
     let config =
         Config { dial: members.pipes.end(id), bootstrap: founders(), ..Config::new(id, 7, "unused") };
-    let links = Links::new(&config, BTreeMap::new(), 99, Failure::new());
+    let links = Links::new(&config, 99, Failure::new());
     let greet = |last| links.greet(leader, Greeting { was_called: true, applied: 0, last });
     for is_copy in [false, true, true] {
         let refusal = greet(last - 1).await.unwrap_err();

@@ -52,7 +52,7 @@ use self::export::Exported;
 use self::gap::BackupGap;
 use self::policy::{MemberData, PeerState, RestoreAction, RestoreFacts, saved_number};
 use crate::cluster::ids::{is_restored, request_number, restored_cluster_id};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::config::restore_request::RestoreRequest;
 use crate::error::{Error, Result};
 use crate::member::{Identity, life};
@@ -75,7 +75,7 @@ struct RestorePlan {
 
 /// Carries out the flags about the backup. Without those flags it does nothing.
 pub(crate) struct Restorer<'a> {
-    settings: &'a Settings,
+    config: &'a Config,
     host: Host,
     request: RestoreRequest,
     /// The time to which a point such as `10m` refers.
@@ -94,19 +94,19 @@ pub(crate) struct Restorer<'a> {
 impl<'a> Restorer<'a> {
     /// # Errors
     /// Fails if the flags are inconsistent.
-    pub(crate) fn new(settings: &'a Settings, host: Host) -> Result<Self> {
-        let request = RestoreRequest::parse(&settings.restore_request)
+    pub(crate) fn new(config: &'a Config, host: Host) -> Result<Self> {
+        let request = RestoreRequest::parse(&config.restore_request)
             .map_err(|why| Error::config(format!("--restore-request {why}")))?;
-        let (has_backup, is_requested) = (!settings.backup_location.is_empty(), request.number > 0);
-        if (has_backup || is_requested) && !settings.config.auto_join {
+        let (has_backup, is_requested) = (!config.backup_location.is_empty(), request.number > 0);
+        if (has_backup || is_requested) && !config.auto_join {
             return Err(Error::config("--backup-location and --restore-request need --auto-join"));
         }
-        let needs_backup = is_requested && !request.is_empty && settings.restore_from.is_empty();
+        let needs_backup = is_requested && !request.is_empty && config.restore_from.is_empty();
         if needs_backup && !has_backup {
             return Err(Error::config("--restore-request needs --backup-location"));
         }
         Ok(Self {
-            settings,
+            config,
             host,
             request,
             started: host.unix_time(),
@@ -125,7 +125,7 @@ impl<'a> Restorer<'a> {
 
     /// The request as it was given. The founders must agree on it.
     pub(super) fn request_text(&self) -> &str {
-        &self.settings.restore_request
+        &self.config.restore_request
     }
 
     /// Whether the member waits with data that the request replaces.
@@ -153,7 +153,7 @@ impl<'a> Restorer<'a> {
         self.has_seen_data |= self.data.is_some() || peers.iter().any(has_data);
         let facts = RestoreFacts {
             request: &self.request,
-            is_clone: !self.settings.restore_from.is_empty(),
+            is_clone: !self.config.restore_from.is_empty(),
             data: self.data,
             peers,
             may_bootstrap,
@@ -165,7 +165,7 @@ impl<'a> Restorer<'a> {
             return action;
         }
         if self.listing.as_ref().is_none_or(|(at, _)| at.elapsed() >= RETRY_INTERVAL) {
-            let clusters = match self.settings.backup_location.as_str() {
+            let clusters = match self.config.backup_location.as_str() {
                 "" => Ok(Vec::new()),
                 location => Box::pin(export::clusters(location)).await,
             };
@@ -181,7 +181,7 @@ impl<'a> Restorer<'a> {
 
     pub(super) fn listing_error(&self) -> String {
         let error = self.listing.as_ref().and_then(|(_, listed)| listed.as_ref().err());
-        let is_directory = self.settings.backup_location.starts_with('/');
+        let is_directory = self.config.backup_location.starts_with('/');
         let hint = if is_directory { ". If the backup is on a share, mount it" } else { "" };
         format!("cannot list the backup, which may have data: {}{hint}", error.map_or("", String::as_str))
     }
@@ -193,8 +193,7 @@ impl<'a> Restorer<'a> {
 
     /// What the operator can do while all listed members are empty, and no request applies to them.
     pub(super) fn choices(&self) -> String {
-        let (Settings { backup_location, restore_from, .. }, clusters) =
-            (self.settings, self.saved_clusters());
+        let (Config { backup_location, restore_from, .. }, clusters) = (self.config, self.saved_clusters());
         let is_done = saved_number(clusters) >= Some(self.request.number);
         let unused = match (self.request.number, self.request.cluster) {
             (0, _) => String::new(),
@@ -222,14 +221,14 @@ impl<'a> Restorer<'a> {
 
     /// How the operator makes a request.
     fn command(&self, request: &str) -> String {
-        match self.settings.restore_hint.as_str() {
+        match self.config.restore_hint.as_str() {
             "" => format!("restart every member with ETCD_RESTORE_REQUEST={request}"),
             hint => format!("run `{}`", hint.replace("{}", request)),
         }
     }
 
     fn plan(&self) -> RestorePlan {
-        let Settings { backup_location, restore_from, .. } = self.settings;
+        let Config { backup_location, restore_from, .. } = self.config;
         let location = if restore_from.is_empty() { backup_location } else { restore_from }.clone();
         RestorePlan {
             request: self.request.clone(),
@@ -250,7 +249,7 @@ impl<'a> Restorer<'a> {
     /// # Errors
     /// Fails if the data directory cannot be read or written.
     pub(super) fn open_old_data(&mut self) -> Result<Option<(DataDir, MemberId)>> {
-        let (config, number) = (&self.settings.config, self.request.number);
+        let (config, number) = (self.config, self.request.number);
         if number == 0 || datadir::data_dir::state_dir(&config.data_dir)?.is_none() {
             return Ok(None);
         }
@@ -303,11 +302,10 @@ impl<'a> Restorer<'a> {
         let Some(MemberData { cluster, .. }) = self.data.filter(|_| plan.request.revision.is_none()) else {
             return Ok(());
         };
-        let (ranges, time) =
-            export::survey(self.settings, plan, self.started).await.map_err(Error::Config)?;
+        let (ranges, time) = export::survey(self.config, plan, self.started).await.map_err(Error::Config)?;
         // A clone gives up its own data on purpose.
         let is_clone =
-            !self.settings.restore_from.is_empty() && ranges.iter().all(|[from, _]| from.cluster != cluster);
+            !self.config.restore_from.is_empty() && ranges.iter().all(|[from, _]| from.cluster != cluster);
         let Some(gap) = BackupGap::find(&ranges, time, cluster).filter(|_| !is_clone) else { return Ok(()) };
         let found = match self.revision {
             Some(revision) => Ok(revision),
@@ -369,7 +367,7 @@ impl<'a> Restorer<'a> {
     pub(super) fn move_data_aside(&mut self, data_dir: &DataDir) -> Result<()> {
         self.data = None;
         // The log goes first, because only the identity tells the next start that the log is old.
-        let log = self.settings.config.wal_dir.as_ref().map(|dir| dir.join("log")).filter(|log| log.exists());
+        let log = self.config.wal_dir.as_ref().map(|dir| dir.join("log")).filter(|log| log.exists());
         log.iter().chain([&data_dir.member]).try_for_each(|old| move_aside(old, self.request.number))
     }
 
@@ -377,7 +375,7 @@ impl<'a> Restorer<'a> {
         let directory = work_dir(data_dir);
         clear(data_dir)?;
         private_dir(&directory)?;
-        Box::pin(export::export(self.settings, plan, self.started, &directory)).await.map_err(Error::Config)
+        Box::pin(export::export(self.config, plan, self.started, &directory)).await.map_err(Error::Config)
     }
 
     /// Prepares a cluster whose only member is the founder with the id `own`.

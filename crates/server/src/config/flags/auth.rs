@@ -11,7 +11,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "auth-token-ttl", Kind::Number("SECONDS"), "300",
         [auth_token_ttl: |v| unless_zero(number(v), 300).map(Duration::from_secs)],
         "Time after its last use at which a simple token expires.";
-    "auth-root-password-file", Kind::Path, "", [settings.auth_root_password_file: path],
+    "auth-root-password-file", Kind::Path, "", [auth_root_password_file: path],
         "If authentication is disabled at the start, give root this password and enable authentication before \
          serving clients. A restore sets the password, too (only in etcd-rs).";
     "bcrypt-cost", Kind::Number("4..31"), "10", [bcrypt_cost: number],

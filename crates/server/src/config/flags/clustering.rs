@@ -25,7 +25,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "leader-priority", Kind::Number("NUMBER"), "0", [leader_priority: number],
         "The leader transfers leadership to a voter with a higher priority that has kept up for ten seconds \
          (only in etcd-rs).";
-    "peer-skip-url-verification", Kind::Switch, "false", [settings.peer_skip_url_verification: boolean],
+    "peer-skip-url-verification", Kind::Switch, "false", [peer_skip_url_verification: boolean],
         "Let a member that is unreachable at its peer URLs participate over its outbound connections, as \
          etcd does. A copy of its data may then take its place while it is down (only in etcd-rs).";
     "strict-reconfig-check", Kind::Switch, "true", [strict_reconfig_check: boolean],

@@ -6,13 +6,13 @@
 
 use super::features::gates;
 use super::table::{self, Flag, Kind, flag};
-use crate::config::Settings;
+use crate::config::Config;
 
 /// A flag whose prefix was removed.
 macro_rules! renamed {
     ($name:literal, $kind:expr, $default:literal) => {
-        flag(concat!("experimental-", $name), $kind, $default, concat!("--", $name), |settings, value| {
-            set($name, settings, value)
+        flag(concat!("experimental-", $name), $kind, $default, concat!("--", $name), |config, value| {
+            set($name, config, value)
         })
     };
 }
@@ -25,14 +25,14 @@ macro_rules! gated {
             Kind::Switch,
             $default,
             concat!("--feature-gates=", $gate, "=true"),
-            |settings, value| gates(&mut settings.config, &format!("{}={value}", $gate)),
+            |config, value| gates(config, &format!("{}={value}", $gate)),
         )
     };
 }
 
-fn set(name: &str, settings: &mut Settings, value: &str) -> Result<(), String> {
+fn set(name: &str, config: &mut Config, value: &str) -> Result<(), String> {
     let flag = table::all().find(|flag| flag.name == name).expect("every old name has a current one");
-    flag.set(settings, value)
+    flag.set(config, value)
 }
 
 /// The help of each flag is its current name.

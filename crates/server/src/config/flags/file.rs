@@ -25,7 +25,7 @@ use super::Given;
 use super::secrets::HIDDEN;
 use super::table::{self, Flag, Kind, flag, flags};
 use super::value::{list, number, put};
-use crate::config::Settings;
+use crate::config::Config;
 use yaml::{Map, Node, Value, parse};
 
 /// A section of the file, in which flags have other names.
@@ -112,7 +112,7 @@ const EMPTY_IS_UNSET: &[&str] = &["initial-cluster-state", "enable-v2"];
 /// The contents of a configuration file.
 #[derive(Debug)]
 pub(super) struct Contents {
-    pub(super) settings: Settings,
+    pub(super) config: Config,
     pub(super) given: Given,
     /// Unknown keys with their lines.
     pub(super) unknown: Vec<(String, u64)>,
@@ -160,12 +160,12 @@ fn contents(text: &str) -> Result<Contents, String> {
     let keys = parse(text)?;
     let mut found = Found::default();
     found.search(&keys, &mut Vec::new())?;
-    let (mut settings, mut given) = (Settings::default(), Given::default());
+    let (mut config, mut given) = (Config::default(), Given::default());
     // The table has old names first, so that current names override them.
     for flag in all_flags() {
         for (_, path, node) in found.flags.iter().filter(|(found, ..)| found.name == flag.name) {
             let text = as_typed(flag, &node.value).map_err(|why| refused(path, node.line, why))?;
-            flag.set(&mut settings, &text).map_err(|why| refused(path, node.line, &why))?;
+            flag.set(&mut config, &text).map_err(|why| refused(path, node.line, &why))?;
             given.add(flag, &text);
         }
     }
@@ -175,7 +175,7 @@ fn contents(text: &str) -> Result<Contents, String> {
     let unknown = found.unknown.iter().map(|(path, node)| (shown_key(path), node.line)).collect();
     let mut lines: KeyLines = found.flags.iter().map(|(flag, _, node)| (flag.name, node.line)).collect();
     lines.sort_by_key(|(_, line)| *line);
-    Ok(Contents { settings, given, unknown, lines })
+    Ok(Contents { config, given, unknown, lines })
 }
 
 fn all_flags() -> impl Iterator<Item = &'static Flag> {
@@ -264,8 +264,8 @@ fn same(known: &[&str], path: &[&str]) -> bool {
 fn as_typed(flag: &Flag, value: &Value) -> Result<String, &'static str> {
     let joined = |words: Option<Vec<String>>| Ok(words.ok_or("must be a list of texts")?.join(","));
     match (flag.kind, value) {
-        // etcd reads a bare number as nanoseconds. Its flags are all in `Config`; newer flags require a unit.
-        (Kind::Duration, Value::Scalar(text)) if flag.is_in_config => {
+        // etcd reads a bare number as nanoseconds. Our own flag requires a unit.
+        (Kind::Duration, Value::Scalar(text)) if flag.is_duration_of_etcd() => {
             Ok(number::<u64>(text).map_or_else(|_| text.clone(), |nanoseconds| format!("{nanoseconds}ns")))
         }
         (_, Value::Scalar(text)) => Ok(text.clone()),

@@ -23,8 +23,7 @@ pub fn flags(bytes: &[u8]) {
             drop(url.address());
         }
     }
-    if let Ok(Parsed::Settings(settings, _)) = parse(args.into_iter(), &environment) {
-        let config = settings.config;
+    if let Ok(Parsed::Config(config, _)) = parse(args.into_iter(), &environment) {
         assert!(config.check().is_ok(), "an accepted configuration is valid");
         assert!(config.min_lease_ttl() >= 1);
         assert!(config.request_timeout() > config.election_timeout);

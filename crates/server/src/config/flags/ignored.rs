@@ -4,25 +4,25 @@
 use super::features::why_fixed;
 use super::table::{Flag, Kind, flag};
 use super::value::{boolean, duration, number, put};
-use crate::config::Settings;
+use crate::config::Config;
 
-fn any_number(_: &mut Settings, value: &str) -> Result<(), String> {
+fn any_number(_: &mut Config, value: &str) -> Result<(), String> {
     number::<i64>(value).map(drop)
 }
 
-fn any_count(_: &mut Settings, value: &str) -> Result<(), String> {
+fn any_count(_: &mut Config, value: &str) -> Result<(), String> {
     number::<u64>(value).map(drop)
 }
 
-fn any_switch(_: &mut Settings, value: &str) -> Result<(), String> {
+fn any_switch(_: &mut Config, value: &str) -> Result<(), String> {
     boolean(value).map(drop)
 }
 
-fn any_duration(_: &mut Settings, value: &str) -> Result<(), String> {
+fn any_duration(_: &mut Config, value: &str) -> Result<(), String> {
     duration(value).map(drop)
 }
 
-fn any_text(_: &mut Settings, _: &str) -> Result<(), String> {
+fn any_text(_: &mut Config, _: &str) -> Result<(), String> {
     Ok(())
 }
 
@@ -55,7 +55,7 @@ pub(super) const FLAGS: &[Flag] = &[
     flag("raft-read-timeout", Kind::Duration, "5s", STREAMS, any_duration),
     flag("raft-write-timeout", Kind::Duration, "5s", STREAMS, any_duration),
     flag("grpc-keepalive-min-time", Kind::Duration, "5s", PINGS, |c, v| {
-        put(&mut c.config.grpc_keepalive_min_time, v, duration)
+        put(&mut c.grpc_keepalive_min_time, v, duration)
     }),
     flag("v2-deprecation", Kind::Choice(V2_STAGES), "", V2, any_text),
     flag("discovery-fallback", Kind::Choice(&["exit", "proxy"]), "exit", V2, |_, v| match v {

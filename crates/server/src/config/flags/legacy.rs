@@ -2,9 +2,9 @@
 //! etcd-rs. As variables and as keys of the file they are unknown, which is only a warning.
 
 use super::table::{Flag, Kind, flag};
-use crate::config::Settings;
+use crate::config::Config;
 
-fn any(_: &mut Settings, _: &str) -> Result<(), String> {
+fn any(_: &mut Config, _: &str) -> Result<(), String> {
     Ok(())
 }
 

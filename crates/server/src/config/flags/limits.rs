@@ -23,7 +23,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "Maximum size of a client request.";
     "max-txn-ops", Kind::Number("OPERATIONS"), "128", [max_txn_ops: number],
         "Maximum number of comparisons, and of operations in each branch, of a transaction.";
-    "max-answer-bytes", Kind::Size, "268435456", [answer_bytes_max: number],
+    "max-answer-bytes", Kind::Size, "268435456", [answer_bytes_max: |value| number(value).map(Some)],
         "Memory budget for large responses in flight; further responses wait. If unset, at most a quarter of \
          the memory limit (only in etcd-rs).";
     "max-concurrent-streams", Kind::Number("STREAMS"), "4294967295", [max_concurrent_streams: number],
@@ -36,7 +36,7 @@ pub(super) const FLAGS: &[Flag] = flags! {
         [watch_progress_notify_interval: progress_interval],
         "Interval of progress notifications to idle watchers that asked for them (0: 10m; at least 100ms).";
     "watch-leaderless-timeout", Kind::Duration, "30s",
-        [settings.watch_leaderless_timeout: |value| duration(value).map(Some)],
+        [watch_leaderless_timeout: duration],
         "End all watch streams after this time without a leader, so that clients move to another member \
          (0: never; only in etcd-rs).";
     "enable-grpc-gateway", Kind::Switch, "true", [enable_grpc_gateway: boolean],
@@ -80,6 +80,6 @@ mod tests {
     #[test]
     fn the_help_names_the_default_timeout_of_watches() {
         let flag = FLAGS.iter().find(|flag| flag.name == "watch-leaderless-timeout").unwrap();
-        assert_eq!(duration(flag.default), Ok(crate::config::WATCH_LEADERLESS_TIMEOUT));
+        assert_eq!(duration(flag.default), Ok(crate::Config::default().watch_leaderless_timeout));
     }
 }

@@ -23,13 +23,13 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "log-rotation-config-json", Kind::Text, r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
         [log_rotation: rotation],
         "When to rotate (maxsize in MB), how many days and how many files to keep (0: all). File names are in UTC.";
-    "audit-log", Kind::Path, "", [settings.audit_log: path],
+    "audit-log", Kind::Path, "", [audit_log: path],
         "File, or stdout, for the audit log: JSON lines that record who changed each key, logins, and \
          rejected requests (only in etcd-rs).";
-    "audit-reads", Kind::List, "", [settings.audit_reads: sorted_list],
+    "audit-reads", Kind::List, "", [audit_reads: sorted_list],
         "Prefixes whose reads and watches the audit log records, too; * for all keys (only in etcd-rs).";
     "audit-log-rotation-config-json", Kind::Text, "",
-        [settings.audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation_keeping(OLD_AUDIT_FILES, v).map(Some) }],
+        [audit_log_rotation: |v| if v.is_empty() { Ok(None) } else { rotation_keeping(OLD_AUDIT_FILES, v).map(Some) }],
         "Like --log-rotation-config-json. maxbackups is 9 unless it is set. The files take at most a tenth of the data disk (only in etcd-rs).";
     "logger", Kind::Choice(&["zap", "capnslog"]), "zap", [|_, _| Ok(())],
         "Kind of log lines. They are always structured, for which zap is etcd's name.";

@@ -39,13 +39,13 @@ pub(super) const FLAGS: &[Flag] = flags! {
     "snapshot-catchup-entries", Kind::Number("ENTRIES"), "5000",
         [snapshot_catchup_entries: |v| unless_zero(number(v), 5000)],
         "Number of log entries kept after truncation, so that a slow follower needs no snapshot. A log of 512 MiB keeps fewer.";
-    "memory-limit-bytes", Kind::Size, "", [settings.memory_limit_bytes: memory_limit],
+    "memory-limit-bytes", Kind::Size, "", [memory_limit_bytes: memory_limit],
         "Memory limit of the member, at least 32MiB. Default: the cgroup's limit, or the machine's memory \
          (only in etcd-rs).";
-    "backend-cache-bytes", Kind::Size, "33554432", [cache_bytes: number],
+    "backend-cache-bytes", Kind::Size, "33554432", [cache_bytes: |value| number(value).map(Some)],
         "Memory for the block cache of the database. If unset, it scales with the data size and the memory \
          limit (only in etcd-rs).";
-    "value-cache-bytes", Kind::Size, "", [settings.value_cache_bytes: |v| (!v.is_empty()).then(|| number(v)).transpose()],
+    "value-cache-bytes", Kind::Size, "", [value_cache_bytes: |v| (!v.is_empty()).then(|| number(v)).transpose()],
         "Size of the cache of current values; 0 disables it. Default: 32MiB, and up to a quarter of the memory \
          limit for values that are read often (only in etcd-rs).";
     "socket-reuse-port", Kind::Switch, "false", [socket_reuse_port: boolean],

@@ -14,9 +14,6 @@ pub struct StartupNotices {
     notices: Vec<StartupNotice>,
     /// The settings that differ from their defaults, without secrets.
     pub(super) settings: startup::ChangedSettings,
-    /// The given flags for which a `Config` has no field.
-    pub(super) beside_config: Vec<&'static str>,
-    pub(super) value_cache_bytes: Option<usize>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -32,8 +29,6 @@ pub(super) enum StartupNotice {
     Unrecognized(String),
     /// A flag without effect was given.
     Unneeded { flag: String, why: &'static str },
-    /// A flag was given, but the program has asked only for a `Config`.
-    NotInConfig(&'static str),
     /// A flag was given by its old name.
     Renamed { flag: String, now: &'static str },
     /// The request limit, in bytes, is larger than recommended.
@@ -49,12 +44,6 @@ pub(super) enum StartupNotice {
 impl StartupNotices {
     pub(super) fn push(&mut self, notice: StartupNotice) {
         self.notices.push(notice);
-    }
-
-    /// The value of `--value-cache-bytes`, for a program that does not use [`Settings`](crate::Settings).
-    #[must_use]
-    pub fn value_cache_bytes(&self) -> Option<usize> {
-        self.value_cache_bytes
     }
 
     /// The flags, variables and keys that are given, but unknown or without effect.
@@ -105,11 +94,6 @@ impl StartupNotice {
                 tracing::warn!(environment_variable = name, "unrecognized environment variable");
             }
             Self::Unneeded { flag, why } => tracing::warn!(flag, why, "flag has no effect"),
-            Self::NotInConfig(flag) => tracing::warn!(
-                flag,
-                "this program may ignore the flag, because `Config` has no field for it; it should call \
-                 `flags::settings_from_process`"
-            ),
             Self::Renamed { flag, now } => {
                 tracing::warn!(
                     "--{flag} is deprecated in v3.6 and will be decommissioned in v3.7. Use '{now}' instead."
@@ -146,7 +130,7 @@ mod tests {
         let environment: Vec<_> =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let arguments = arguments.iter().map(|argument| (*argument).to_owned());
-        let Ok(Parsed::Settings(_, notices)) = parse(arguments, &environment) else {
+        let Ok(Parsed::Config(_, notices)) = parse(arguments, &environment) else {
             panic!("the arguments are valid")
         };
         let file = Arc::new(tempfile::tempfile().unwrap());
@@ -191,7 +175,7 @@ mod tests {
             "--host-whitelist=a,b",
         ];
         let environment = [("ETCD_ELECTION_TIMEOUT".to_owned(), "2_000".to_owned())];
-        let Ok(Parsed::Settings(_, notices)) = parse(arguments.into_iter().map(str::to_owned), &environment)
+        let Ok(Parsed::Config(_, notices)) = parse(arguments.into_iter().map(str::to_owned), &environment)
         else {
             panic!("the arguments are valid")
         };

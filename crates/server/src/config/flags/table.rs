@@ -4,7 +4,7 @@ use api::GoDuration;
 
 use super::secrets;
 use super::value::{bare, choice, path_in_use, size};
-use crate::config::{Settings, url};
+use crate::config::{Config, url};
 
 /// Flags with a default that an empty value selects, as in etcd. Templates write empty values for unset variables.
 const EMPTY_IS_DEFAULT: &[&str] = &[
@@ -22,7 +22,7 @@ const EMPTY_IS_DEFAULT: &[&str] = &[
 ];
 
 /// Applies the text of a flag to the settings. The error says which values are allowed.
-pub(super) type Set = fn(&mut Settings, &str) -> Result<(), String>;
+pub(super) type Set = fn(&mut Config, &str) -> Result<(), String>;
 
 /// A flag. It is also an environment variable and a key of the configuration file.
 pub(super) struct Flag {
@@ -31,8 +31,6 @@ pub(super) struct Flag {
     /// The default as it would be given on the command line.
     pub(super) default: &'static str,
     pub(super) help: &'static str,
-    /// Whether the flag changes only the [`Config`](crate::Config).
-    pub(super) is_in_config: bool,
     change: Set,
 }
 
@@ -68,53 +66,50 @@ pub(super) const fn flag(
     help: &'static str,
     change: Set,
 ) -> Flag {
-    Flag { name, kind, default, help, is_in_config: true, change }
+    Flag { name, kind, default, help, change }
 }
 
-/// Defines flags: name, type, default, setting, help. A setting has one of three forms:
+/// Defines flags: name, type, default, setting, help. A setting has one of two forms:
 ///
 /// | form | meaning |
 /// |---|---|
-/// | `[settings.field: parse]` | a field of the [`Settings`], with the function that parses its value |
-/// | `[field: parse]` | the same for a field of their `config` |
-/// | `[change]` | a function that changes their `config` |
+/// | `[field: parse]` | a field of the [`Config`], with the function that parses its value |
+/// | `[change]` | a function that changes the [`Config`] |
 macro_rules! flags {
     ($($name:literal, $kind:expr, $default:literal, [$($setting:tt)+], $help:literal;)*) => {
         &[$(flags!(@ ($name, $kind, $default, $help) $($setting)+)),*]
     };
-    (@ ($($row:expr),+) settings.$field:ident: $parse:expr) => {
-        flag($($row),+, |settings, value| put(&mut settings.$field, value, $parse)).beside_config()
-    };
     (@ ($($row:expr),+) $($field:ident).+: $parse:expr) => {
-        flag($($row),+, |settings, value| put(&mut settings.config.$($field).+, value, $parse))
+        flag($($row),+, |config, value| put(&mut config.$($field).+, value, $parse))
     };
     (@ ($($row:expr),+) $change:expr) => {
-        flag($($row),+, |settings, value| ($change)(&mut settings.config, value))
+        flag($($row),+, |config, value| ($change)(config, value))
     };
 }
 pub(super) use flags;
 
 impl Flag {
-    pub(super) const fn beside_config(self) -> Self {
-        Self { is_in_config: false, ..self }
+    /// Whether etcd's lenient rules for durations apply. With our own flag, a mistake would turn a safeguard off.
+    pub(super) fn is_duration_of_etcd(&self) -> bool {
+        self.name != "watch-leaderless-timeout"
     }
 
     /// Applies a value to the settings.
     ///
     /// # Errors
     /// The value is invalid. The text says which values are allowed.
-    pub(super) fn set(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
+    pub(super) fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
         let has_password =
             self.name.ends_with("-password") || (self.name.ends_with("-user") && value.contains(':'));
         if has_password {
             // Blanks and quotes may be part of a password.
-            return (self.change)(settings, value.trim_end_matches(['\r', '\n']));
+            return (self.change)(config, value.trim_end_matches(['\r', '\n']));
         }
         secrets::check(self.name, value)?;
-        self.set_bare(settings, value).map_err(|why| url::safe_error(value, why))
+        self.set_bare(config, value).map_err(|why| url::safe_error(value, why))
     }
 
-    fn set_bare(&self, settings: &mut Settings, value: &str) -> Result<(), String> {
+    fn set_bare(&self, config: &mut Config, value: &str) -> Result<(), String> {
         let is_negative = |text| GoDuration::parse(text).is_ok_and(|duration| duration.to_std().is_none());
         let value = match (self.kind, bare(value)) {
             // Later errors quote the path.
@@ -124,16 +119,16 @@ impl Flag {
             (Kind::Path, bare) => path_in_use(value, bare)?,
             (_, "") if EMPTY_IS_DEFAULT.contains(&self.name) => self.default,
             // etcd tests whether its durations are above zero.
-            (Kind::Duration, text) if self.is_in_config && is_negative(text) => "0s",
+            (Kind::Duration, text) if self.is_duration_of_etcd() && is_negative(text) => "0s",
             (_, bare) => bare,
         };
         match self.kind {
             // If the default is empty, an empty value selects it.
             Kind::Choice(names) if !(value.is_empty() && self.default.is_empty()) => {
-                (self.change)(settings, choice(value, names)?)
+                (self.change)(config, choice(value, names)?)
             }
-            Kind::Size if !value.is_empty() => (self.change)(settings, &size(value)?.to_string()),
-            _ => (self.change)(settings, value),
+            Kind::Size if !value.is_empty() => (self.change)(config, &size(value)?.to_string()),
+            _ => (self.change)(config, value),
         }
     }
 }

@@ -41,9 +41,9 @@ pub(super) const FLAGS: &[Flag] = flags! {
         "CA certificates that verify clients; setting it requires client certificates.";
     "client-cert-auth", Kind::Switch, "false", [client_tls.settings.client_cert_auth: boolean],
         "Require client certificates (mTLS), and take the user name from them.";
-    "client-cert-user", Kind::Choice(&["cn", "uri"]), "cn", [settings.client_cert_user_by_uri: |v| Ok(v == "uri")],
+    "client-cert-user", Kind::Choice(&["cn", "uri"]), "cn", [client_cert_user_by_uri: |v| Ok(v == "uri")],
         "With uri, the only URI in a client certificate names the user, if that user exists (only in etcd-rs).";
-    "json-cert-auth", Kind::Switch, "false", [settings.json_cert_auth: boolean],
+    "json-cert-auth", Kind::Switch, "false", [json_cert_auth: boolean],
         "Let JSON clients log in by certificate, except browsers and proxies (only in etcd-rs).";
     "client-cert-allowed-hostname", Kind::List, "", [client_tls.settings.allowed_hostnames: list],
         "Allowed host names or addresses; a client certificate must match one.";
@@ -90,12 +90,11 @@ pub(super) const FLAGS: &[Flag] = flags! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Settings};
+    use crate::config::Config;
 
     fn set(config: &mut Config, name: &str, value: &str) -> Result<(), String> {
         let flag = FLAGS.iter().find(|flag| flag.name == name).unwrap();
-        let mut settings = Settings::from(config.clone());
-        flag.set(&mut settings, value).map(|()| *config = settings.config)
+        flag.set(config, value)
     }
 
     #[test]

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use datadir::MemberRecord;
 use diagnosis::Scrape;
 use futures_util::future::join_all;
 use serde_json::Value;
-use server::{Config, MemberRecord};
+use server::Config;
 use tls::{Settings, Side};
 
 use super::Report;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use datadir::{LogOptions, Provenance, StoppedEtcd, StoppedMember};
 use mvcc::KvHash;
 use serde::{Deserialize, Serialize};
-use server::{LogOptions, Provenance, StoppedEtcd, StoppedMember};
 
 use crate::failure::{Failure, Outcome};
 use crate::utl::hashkv;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use server::Settings;
+use server::Config;
 
 use super::Report;
 use super::Severity::{Problem, Unchecked};
@@ -26,7 +26,7 @@ pub(super) fn data_bytes(metrics: &MemberMetrics) -> Option<u64> {
     size(metrics, "etcd_mvcc_db_total_size_in_use_in_bytes")
 }
 
-pub(super) fn examine(settings: &Settings, metrics: Option<&MemberMetrics>, report: &mut Report) {
+pub(super) fn examine(config: &Config, metrics: Option<&MemberMetrics>, report: &mut Report) {
     let keys = metrics.and_then(|metrics| size(metrics, "etcd_debugging_mvcc_keys_total"));
     let (Some(bytes), Some(keys)) = (report.data_bytes, keys) else {
         return report.add(
@@ -40,8 +40,8 @@ pub(super) fn examine(settings: &Settings, metrics: Option<&MemberMetrics>, repo
     report.member.pause_seconds = FIXED_SECONDS + (bytes * members).div_ceil(BYTES_PER_SECOND);
 
     // Any host may have to convert the data for all members. A rollback needs a second copy.
-    let needed = bytes * 2 * members + settings.config.disk_reserve_bytes + BASE_BYTES;
-    if let Ok(disk) = rustix::fs::statvfs(&settings.config.data_dir)
+    let needed = bytes * 2 * members + config.disk_reserve_bytes + BASE_BYTES;
+    if let Ok(disk) = rustix::fs::statvfs(&config.data_dir)
         && disk.f_bavail * disk.f_frsize < needed
     {
         let text = format!(

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
-use server::{Config, Settings};
+use server::Config;
 
 use super::Report;
 use super::Severity::{Advice, Manual, Problem};
@@ -19,13 +19,13 @@ pub(super) struct Launch {
 }
 
 /// Reports each flag and variable that the server rejects, and returns the others with their settings.
-pub(super) fn parse(process: &MemberProcess, report: &mut Report) -> Option<(Launch, Settings)> {
+pub(super) fn parse(process: &MemberProcess, report: &mut Report) -> Option<(Launch, Config)> {
     let environment =
         process.environment.iter().filter(|(name, _)| name.starts_with("ETCD_")).cloned().collect();
     let mut launch = Launch { args: process.args.clone(), environment };
     loop {
         match server::flags::settings_from(&launch.args, &launch.environment) {
-            Ok((settings, notices)) => {
+            Ok((config, notices)) => {
                 if !notices.ignored().is_empty() {
                     let text = format!("etcd-rs accepts and ignores {}", notices.ignored().join(", "));
                     report.add(
@@ -35,7 +35,7 @@ pub(super) fn parse(process: &MemberProcess, report: &mut Report) -> Option<(Lau
                         "No action is needed, unless you rely on such a setting.",
                     );
                 }
-                return Some((launch, settings));
+                return Some((launch, config));
             }
             Err(error) => {
                 let error = error.lines().next().unwrap_or_default();
@@ -132,6 +132,6 @@ pub(super) fn check_start() -> Outcome {
     let mut input = Vec::new();
     std::io::stdin().read_to_end(&mut input)?;
     let Launch { args, environment } = serde_json::from_slice(&input).map_err(Failure::invalid_input)?;
-    let (settings, _) = server::flags::settings_from(&args, &environment).map_err(Failure::error)?;
-    server::check_keys(&settings.config).map_err(Failure::error)
+    let (config, _) = server::flags::settings_from(&args, &environment).map_err(Failure::error)?;
+    server::check_keys(&config).map_err(Failure::error)
 }

@@ -1,6 +1,6 @@
 //! Finds the voters that the cluster has now, and the voter of each host.
 
-use server::MemberRecord;
+use datadir::MemberRecord;
 
 use super::switched_host::SwitchedHost;
 use crate::deployment::switch::member_host::{MemberHost, check, on_each};

@@ -12,7 +12,7 @@ use backup::{Backup, Keys, Point, Range, RestoreOptions, Store, Target, times};
 use super::RestorePlan;
 use super::gap::{SavedPoint, SavedRange};
 use crate::cluster::ids::request_number;
-use crate::config::Settings;
+use crate::config::Config;
 
 #[cfg(not(feature = "program"))]
 const UNSUPPORTED: &str = "reading a backup needs the feature `program` of etcd-rs-server";
@@ -49,12 +49,12 @@ pub(super) async fn clusters(location: &str) -> Result<Vec<u64>, String> {
 
 /// What the backup of a plan can restore, and the time that its request names. A relative time refers to `now`.
 pub(super) async fn survey(
-    settings: &Settings,
+    config: &Config,
     plan: &RestorePlan,
     now: Duration,
 ) -> Result<(Vec<SavedRange>, Option<i64>), String> {
     #[cfg(feature = "program")]
-    let surveyed = list_ranges(settings, plan, now).await;
+    let surveyed = list_ranges(config, plan, now).await;
     #[cfg(not(feature = "program"))]
     let surveyed = Err(UNSUPPORTED);
     surveyed.map_err(|error| error.to_string())
@@ -64,7 +64,7 @@ pub(super) async fn survey(
 /// So a range is split at the pause in which the requested time lies. The last revisions of a range may have no time either.
 #[cfg(feature = "program")]
 async fn list_ranges(
-    settings: &Settings,
+    config: &Config,
     plan: &RestorePlan,
     now: Duration,
 ) -> backup::Result<(Vec<SavedRange>, Option<i64>)> {
@@ -83,7 +83,7 @@ async fn list_ranges(
     for Range { from, to, .. } in listed {
         let (is_last, mut around) = (Some(to.time) == last_end, None);
         if let Some(time) = time.filter(|time| is_last || (from.time..to.time).contains(time)) {
-            let backup = Backup::new(store.clone(), keys(settings)?, PathBuf::new());
+            let backup = Backup::new(store.clone(), keys(config)?, PathBuf::new());
             around = match backup.observations_around(&catalog, from.chain, time).await {
                 // The export reports an object that the point needs.
                 Err(backup::Error::Broken { .. }) => None,
@@ -102,8 +102,8 @@ async fn list_ranges(
 }
 
 #[cfg(feature = "program")]
-fn keys(settings: &Settings) -> backup::Result<Keys> {
-    settings.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)
+fn keys(config: &Config) -> backup::Result<Keys> {
+    config.backup_key_file.as_deref().map_or_else(|| Ok(Keys::none()), Keys::read)
 }
 
 #[cfg(feature = "program")]
@@ -120,13 +120,13 @@ fn requested_time(plan: &RestorePlan, now: Duration) -> backup::Result<Option<i6
 
 /// Writes the point of a plan into `directory`. A relative time refers to `now`.
 pub(super) async fn export(
-    settings: &Settings,
+    config: &Config,
     plan: &RestorePlan,
     now: Duration,
     directory: &Path,
 ) -> Result<Exported, String> {
     #[cfg(feature = "program")]
-    let exported = write_snapshot(settings, plan, now, directory).await;
+    let exported = write_snapshot(config, plan, now, directory).await;
     #[cfg(not(feature = "program"))]
     let exported = Err(UNSUPPORTED);
     exported.map_err(|error| error.to_string())
@@ -134,7 +134,7 @@ pub(super) async fn export(
 
 #[cfg(feature = "program")]
 async fn write_snapshot(
-    settings: &Settings,
+    config: &Config,
     plan: &RestorePlan,
     now: Duration,
     directory: &Path,
@@ -148,7 +148,7 @@ async fn write_snapshot(
         Some(time) => Target::Time(time),
         None => request.revision.map_or(Target::Latest, Target::Revision),
     };
-    let backup = Backup::new(Store::open(&plan.location)?, keys(settings)?, directory.to_owned());
+    let backup = Backup::new(Store::open(&plan.location)?, keys(config)?, directory.to_owned());
     let restored = backup.restore_with_syntax(&options, "@chain=CHAIN in the request").await?;
     let (point, mut highest) = (restored.point(), restored.highest_revision());
     if options.target == Target::Latest && options.chain.is_none() && highest > point.revision {
@@ -160,8 +160,8 @@ async fn write_snapshot(
             "users and roles are those of an earlier time, because no snapshot has their next change"
         );
     }
-    if plan.saved_number.is_some() && plan.location != settings.backup_location {
-        let own = Store::open(&settings.backup_location)?.catalog().await?;
+    if plan.saved_number.is_some() && plan.location != config.backup_location {
+        let own = Store::open(&config.backup_location)?.catalog().await?;
         highest = own.ranges().iter().map(|range| range.to.revision).fold(highest, i64::max);
     }
     let snapshot = directory.join("snapshot.db");

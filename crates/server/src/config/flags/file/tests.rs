@@ -9,7 +9,7 @@ fn refusal(text: &str) -> String {
 
 #[test]
 fn keys_are_case_insensitive_and_the_last_value_counts() {
-    let Contents { settings: Settings { config, .. }, given, .. } = contents(
+    let Contents { config, given, .. } = contents(
         "name: other\nname: node1\nLISTEN-peer-urls: http://127.0.0.1:2,http://127.0.0.1:1\n\
          quota-backend-bytes: -1\ngrpc-keepalive-timeout: 1500000000\nlog-outputs: [stdout]\nforce-new-cluster: true\n\
          initial-cluster-token: 7\nmax-wals: 5\nheartbeat-interval:\nfeature-gates: PriorityRequest=true\n",
@@ -36,7 +36,7 @@ fn common_variants_of_values_are_accepted() {
          client-transport-security:\n  client-cert-auth: yes\n",
     )
     .unwrap()
-    .settings.config;
+    .config;
     assert_eq!((config.name.as_str(), config.initial_cluster_token.as_str()), ("no", "007"));
     assert_eq!(config.heartbeat_interval, Duration::from_millis(200));
     assert_eq!(config.election_timeout, Duration::from_secs(2));
@@ -55,7 +55,7 @@ fn common_variants_of_values_are_accepted() {
 #[test]
 fn etcds_sample_file_is_accepted() {
     let text = include_str!("../../../../../../fuzz/corpus/server_config_file/etcd_sample");
-    let Contents { settings: Settings { config, .. }, unknown, .. } = contents(text).unwrap();
+    let Contents { config, unknown, .. } = contents(text).unwrap();
     config.check().unwrap();
     assert!(!config.strict_reconfig_check);
     assert_eq!(config.client_tls.settings.cipher_suites.len(), 2);
@@ -75,7 +75,7 @@ fn unknown_keys_are_ignored_and_returned_with_their_lines() {
 fn registry_settings_are_read_from_nested_sections() {
     let text = "discovery-config:\n  token: t\n  client:\n    endpoints: [b:1, a:1]\n    dial-timeout: 1000000000\n    \
                 secure: {insecure-transport: false, cacert: /ca}\n    auth: {username: u, password: p}\n";
-    let registry = contents(text).unwrap().settings.config.discovery.registry;
+    let registry = contents(text).unwrap().config.discovery.registry;
     assert_eq!(
         (registry.token.as_str(), registry.endpoints),
         ("t", vec!["a:1".to_owned(), "b:1".to_owned()])
@@ -93,7 +93,7 @@ fn an_empty_file_selects_all_defaults() {
 
 #[test]
 fn only_an_empty_document_may_follow_the_first() {
-    assert_eq!(contents("---\nname: 1.10\n---\n").unwrap().settings.config.name, "1.10");
+    assert_eq!(contents("---\nname: 1.10\n---\n").unwrap().config.name, "1.10");
     assert!(refusal("name: a\n---\nname: b\n").starts_with("line 3: the file has a second YAML document"));
 }
 
@@ -158,12 +158,12 @@ fn unknown_cipher_suites_are_refused_with_their_line_and_the_supported_names() {
 /// A name such as `1.10` was read as the number 1.1.
 #[test]
 fn texts_that_look_like_numbers_keep_their_spelling() {
-    let name = |text: &str| contents(text).unwrap().settings.config.name;
+    let name = |text: &str| contents(text).unwrap().config.name;
     assert_eq!(name("name: 1.0"), "1.0");
     assert_eq!(name("\u{feff}initial-cluster-token: \"\u{e9}\" # \u{e9}\nname: 1.10 # comment"), "1.10");
     assert_eq!(name("{heartbeat-interval: 1.0e2, name: 1e3}"), "1e3");
     assert_eq!(name("initial-cluster-token: &version 3.70\nname: *version"), "3.70");
-    let initial = contents("initial-cluster: {1.0: \"http://a:1\"}").unwrap().settings.config.initial_cluster;
+    let initial = contents("initial-cluster: {1.0: \"http://a:1\"}").unwrap().config.initial_cluster;
     assert_eq!(initial, "1.0=http://a:1");
 }
 
@@ -172,7 +172,7 @@ fn texts_that_look_like_numbers_keep_their_spelling() {
 fn empty_sections_are_accepted() {
     for empty in ["", " \"\"", " {}", " null", "\n  # cert-file: /cert"] {
         let text = format!("client-transport-security:{empty}\npeer-transport-security:{empty}\nname: a\n");
-        let Contents { settings: Settings { config, .. }, unknown, .. } = contents(&text).unwrap();
+        let Contents { config, unknown, .. } = contents(&text).unwrap();
         assert_eq!((config.name.as_str(), unknown), ("a", Vec::new()), "{text:?}");
     }
 }
@@ -181,7 +181,7 @@ fn empty_sections_are_accepted() {
 #[test]
 fn errors_of_checks_that_need_several_flags_contain_the_lines() {
     let refused = |text: &str| {
-        let Contents { settings: Settings { config, .. }, lines, .. } = contents(text).unwrap();
+        let Contents { config, lines, .. } = contents(text).unwrap();
         locate("etcd.yml", &lines, &config.check().unwrap_err().to_string())
     };
     assert_eq!(
@@ -251,7 +251,7 @@ fn a_misplaced_key_that_would_restrict_nothing_more_is_ignored() {
 #[test]
 fn revocation_lists_and_the_common_names_of_clients_are_read() {
     let text = "client-crl-file: /a\npeer-crl-file: /b\nclient-transport-security: {allowed-cn: [c]}";
-    let config = contents(text).unwrap().settings.config;
+    let config = contents(text).unwrap().config;
     let (client, peer) = (config.client_tls.settings, config.peer_tls.settings);
     assert_eq!((client.crl_file, peer.crl_file), (Some("/a".into()), Some("/b".into())));
     assert_eq!(client.allowed_cns, ["c"]);
@@ -259,7 +259,7 @@ fn revocation_lists_and_the_common_names_of_clients_are_read() {
 
 #[test]
 fn an_empty_cluster_state_is_the_default_but_an_empty_switch_of_tls_is_refused() {
-    let config = contents("initial-cluster-state: ''\nenable-v2: ''\nlog-level: ''").unwrap().settings.config;
+    let config = contents("initial-cluster-state: ''\nenable-v2: ''\nlog-level: ''").unwrap().config;
     assert_eq!(config.initial_cluster_state, ClusterState::New);
     assert!(refusal("client-transport-security: {client-cert-auth: ''}").ends_with("must be true or false"));
 }

@@ -17,8 +17,7 @@ const SECRET_VALUES: &[&str] = &[
 /// Everything that a start with these settings prints before it opens its data.
 fn output(arguments: &[String], environment: &[(String, String)]) -> String {
     let printed = match parse(arguments.iter().cloned(), environment) {
-        Ok(Parsed::Settings(settings, notices)) => {
-            let config = settings.config;
+        Ok(Parsed::Config(config, notices)) => {
             let tokens = crate::member::authenticator::tokens(&config).err();
             let listed = InitialCluster::parse(&config.initial_cluster).err();
             format!("{notices:?} {tokens:?} {listed:?} {:?}", config.tracing.url().err())
